@@ -9,6 +9,7 @@
 pub mod addresses;
 pub mod cluster;
 pub mod config;
+mod identity;
 pub mod machine;
 #[doc(hidden)]
 pub mod memory;

@@ -10,9 +10,9 @@ use tracing_subscriber::filter::LevelFilter;
 /// The first entry that matches counts.
 const RENAMED: &[(&str, &[&str])] = &[
     ("addresses", &["paxos_runtime::addresses"]),
-    ("cluster_settings", &["paxos_runtime::node::cluster_settings"]),
+    ("cluster_settings", &["paxos_runtime::node::health::cluster_settings"]),
     ("config", &["paxos_runtime::config"]),
-    ("differing_state", &["paxos_runtime::node::differing_state"]),
+    ("differing_state", &["paxos_runtime::node::health::differing_state"]),
     ("first_token", &["paxos::service::admin::first_token"]),
     ("http::connections", &["paxos::api::http::connection"]),
     ("http::access", &["paxos::service::admin::users"]),
@@ -23,7 +23,7 @@ const RENAMED: &[(&str, &[&str])] = &[
     ("members", &["paxos_runtime::cluster"]),
     ("metrics", &["paxos_runtime::telemetry::metrics"]),
     ("node::core", &["paxos_runtime::node::driver"]),
-    ("node::room", &["paxos_runtime::node::disk_space"]),
+    ("node::room", &["paxos_runtime::node::driver::disk_space"]),
     ("node", &["paxos_runtime::node"]),
     ("notices", &["paxos_runtime::telemetry::log_throttle"]),
     ("private_files", &["paxos_runtime::util::private_files"]),
@@ -31,12 +31,29 @@ const RENAMED: &[(&str, &[&str])] = &[
     ("running", &["paxos_runtime::running"]),
     ("service::first_token", &["paxos::service::admin::first_token"]),
     ("service::users", &["paxos::service::admin::users"]),
-    ("storage::found", &["paxos_runtime::storage::open_check"]),
+    ("storage::found", &["paxos_runtime::storage::lmdb::open_check"]),
     ("storage", &["paxos_runtime::storage"]),
     ("tls", &["paxos_runtime::tls"]),
     ("trace", &["paxos_runtime::telemetry::trace"]),
     ("transport", &["paxos_runtime::transport"]),
     ("upkeep", &["paxos_runtime::cluster::maintenance"]),
+];
+
+/// Modules that log, below `paxos_runtime::`: the path in 0.3.0, and the present one.
+const MOVED: &[(&str, &str)] = &[
+    ("node::cluster_settings", "node::health::cluster_settings"),
+    ("node::differing_state", "node::health::differing_state"),
+    ("node::leadership", "node::health::leadership"),
+    ("node::peer_contact", "node::health::peer_contact"),
+    ("storage::files", "storage::journal::files"),
+    ("storage::open_check", "storage::lmdb::open_check"),
+    ("storage::space_budget", "storage::space::budget"),
+    ("transport::follow", "transport::peers::follow"),
+    ("transport::pin_files", "identity::pin_files"),
+    ("transport::pins", "identity::pins"),
+    ("transport::predecessors", "identity::predecessors"),
+    ("transport::probe", "identity::probe"),
+    ("transport::reach", "transport::peers::reach"),
 ];
 
 /// Starts the log. `level` counts unless the environment has a `RUST_LOG`.
@@ -49,7 +66,8 @@ pub(crate) fn start(level: &str, json: bool) -> Result<(), String> {
     if directives.chars().all(char::is_alphanumeric) {
         directives.parse::<LevelFilter>().map_err(|_| failed(&"it must be off, error, warn, info, debug or trace"))?;
     }
-    let filter = EnvFilter::try_new(with_present_names(&directives)).map_err(|error| failed(&error))?;
+    let filter =
+        EnvFilter::try_new(with_moved_modules(&with_present_names(&directives))).map_err(|error| failed(&error))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(output::log)
@@ -79,6 +97,21 @@ fn with_present_names(directives: &str) -> String {
     directives.collect::<Vec<_>>().join(",")
 }
 
+/// Gives each module of [`MOVED`] the level of the most specific directive for its old path.
+fn with_moved_modules(directives: &str) -> String {
+    let levels = directives.split(',').filter_map(|directive| {
+        let directive = directive.trim().strip_prefix("paxos_runtime::")?;
+        Some(directive.split_once('=').unwrap_or((directive, "trace")))
+    });
+    MOVED.iter().fold(directives.into(), |all, (old, new)| {
+        let matching = levels.clone().filter(|(target, _)| old.starts_with(target) || new.starts_with(target));
+        match matching.max_by_key(|(target, _)| target.len()) {
+            Some((target, level)) if !new.starts_with(target) => format!("{all},paxos_runtime::{new}={level}"),
+            _ => all,
+        }
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -91,7 +124,10 @@ mod tests {
             "info,paxos_runtime::cluster::maintenance=debug,paxos_runtime::transport::tcp=off,paxos=warn"
         );
         assert_eq!(with_present_names("paxos_node::serve=off"), "paxos_node::serve=off,paxos_node::node::serve=off");
-        for name in RENAMED.iter().flat_map(|(_, names)| *names) {
+        let filter = with_moved_modules("paxos_runtime::transport::pins=debug,paxos_runtime::transport=off");
+        assert!(filter.contains("identity::pins=debug") && filter.contains("identity::probe=off"), "{filter}");
+        let moved = MOVED.iter().map(|(_, new)| format!("paxos_runtime::{new}"));
+        for name in RENAMED.iter().flat_map(|(_, names)| *names).map(ToString::to_string).chain(moved) {
             let path = name.replace("paxos_runtime::", "crates/runtime/src/").replace("paxos::", "src/");
             let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path.replace("::", "/"));
             assert!(path.exists() || path.with_extension("rs").exists(), "there is no {name}");

@@ -10,11 +10,11 @@
 //! member to confirm its support, and only then proposes the change.
 
 use crate::cluster::maintenance::submit_apart;
+use crate::identity::pins;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
 use crate::storage::Store;
 use crate::transport::PeerVersions;
-use crate::transport::pins;
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Act;

@@ -5,9 +5,9 @@
 //! change, it tries them one at a time.
 
 use crate::cluster::maintenance::submit_apart;
+use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
-use crate::transport::pins::Pins;
 use crate::transport::{AddressBook, has_quorum};
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::message::{Act, Done};

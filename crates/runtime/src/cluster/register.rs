@@ -1,9 +1,9 @@
 //! A node that starts registers its addresses and its store in the log, if the log has others.
 
 use crate::cluster::maintenance::submit_apart;
+use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
-use crate::transport::pins::Pins;
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Registration;
 use paxos_model::replica::settings::Settings;

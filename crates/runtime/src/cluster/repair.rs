@@ -4,6 +4,8 @@
 
 use crate::cluster::maintenance::submit_apart;
 use crate::config::Config;
+use crate::identity::pin_files::{Content, Files, version};
+use crate::identity::pins::{self, Pins};
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
 use crate::running::cluster_of;
@@ -12,8 +14,6 @@ use crate::storage::disk::DiskStore;
 use crate::storage::identity::{Identity as StoreIdentity, StoreId};
 use crate::storage::memory::MemoryStore;
 use crate::storage::{OpenError, Store, set_aside};
-use crate::transport::pin_files::{Content, Files, version};
-use crate::transport::pins::{self, Pins};
 use paxos_model::identity::repair::{Damage, NoRepair};
 use paxos_model::identity::{Identity, Record};
 use stateright::actor::Id;

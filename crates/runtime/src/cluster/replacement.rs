@@ -7,12 +7,12 @@
 use crate::cluster::maintenance::{submit, submit_apart};
 use crate::cluster::questions::{Asker, ask, get, why_refused};
 use crate::config::{Config, NodeConfig};
+use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::{Consistency, NodeHandle};
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
 use crate::tls;
-use crate::transport::pins::Pins;
 use crate::{Stored, StoredOf};
 use paxos_model::identity::{self, Step, succession};
 use paxos_model::kv::Kv;

@@ -1,11 +1,11 @@
 //! Scrubs the data directory again and again, and reports what is damaged: in the log, to `kv
 //! doctor` and as a metric.
 
+use crate::identity::pin_files;
+use crate::node::health::vitals::Vitals;
 use crate::node::no_thread;
-use crate::node::vitals::Vitals;
 use crate::storage::scrub::{Scrub, Stop};
 use crate::telemetry::log_throttle;
-use crate::transport::pin_files;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use std::sync::Arc;
 use std::time::Duration;

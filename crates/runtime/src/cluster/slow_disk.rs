@@ -5,7 +5,7 @@
 
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
-use crate::node::vitals::{Contact, EventKind, SLOW_SYNC, in_ms};
+use crate::node::health::vitals::{Contact, EventKind, SLOW_SYNC, in_ms};
 use paxos_model::replica::configuration::Configuration;
 use stateright::actor::Id;
 use std::time::Duration;

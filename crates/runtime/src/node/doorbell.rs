@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Ring it after filling a queue. Only one thread may wait for it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Doorbell(Arc<Shared>);
+pub(crate) struct Doorbell(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {

@@ -1,8 +1,8 @@
 //! A stand-in for the node loop, for tests of the layers above it.
 
-use super::applied_state::StatePublisher;
 use super::doorbell::Doorbell;
 use super::handle::Delivered;
+use super::requests::applied_state::StatePublisher;
 use super::{ClientAnswer, Common, NodeHandle, NumberedRequest, Status};
 use crate::machine::PermissionsRecord;
 use crossbeam_channel::{Receiver, bounded};

@@ -3,12 +3,12 @@
 //! Each way is a bounded queue, and no call here blocks. If a queue is full, a message is dropped
 //! and a request is refused.
 
-use super::applied_state::{AppliedStates, StateChannel};
 use super::doorbell::Doorbell;
-use super::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
-use super::sizes;
-use super::timers::now;
-use super::vitals::Vitals;
+use super::driver::timers::now;
+use super::health::vitals::Vitals;
+use super::requests::applied_state::{AppliedStates, StateChannel};
+use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
+use super::requests::sizes;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::{MessageOf, RequestOf, memory};
 use crossbeam_channel::Sender;
@@ -262,7 +262,7 @@ mod tests {
     use super::*;
     use crate::Request;
     use crate::node::fake::FakeLoop;
-    use crate::node::sizes::tests::large;
+    use crate::node::requests::sizes::tests::large;
     use paxos_model::kv::Query;
     use paxos_model::replica::message::Message;
 

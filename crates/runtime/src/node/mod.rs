@@ -8,72 +8,58 @@
 //!
 //! # The way of a request
 //!
-//! 1. `pending_requests.rs` numbers the request and keeps its client waiting; `handle.rs` queues
+//! 1. `requests/pending_requests.rs` numbers the request and keeps its client waiting; `handle.rs` queues
 //!    the request for the actor thread.
 //! 2. `run.rs`: the actor thread takes the request from the queue.
-//! 3. `driver.rs` hands it to the replica, as it does with messages and timers, and puts the
+//! 3. `driver/mod.rs` hands it to the replica, as it does with messages and timers, and puts the
 //!    outputs of each step into the present batch.
-//! 4. `batch.rs` holds each message back until the saves before it are synced.
-//! 5. `disk.rs`: the disk thread commits the batch's save, and then releases the messages after it.
-//! 6. `output_router.rs` sends released messages to other nodes, back to this replica, or to the
+//! 4. `driver/batch.rs` holds each message back until the saves before it are synced.
+//! 5. `driver/disk.rs`: the disk thread commits the batch's save, and then releases the messages after it.
+//! 6. `driver/output_router.rs` sends released messages to other nodes, back to this replica, or to the
 //!    waiting client.
 //!
-//! A read of many keys does not run in the loop. It passes a barrier (`barrier.rs`), and then reads
-//! the state that the loop publishes (`applied_state.rs`).
+//! A read of many keys does not run in the loop. It passes a barrier (`requests/barrier.rs`), and then reads
+//! the state that the loop publishes (`requests/applied_state.rs`).
 //!
 //! # When may a PUT be answered?
 //!
 //! As soon as its entry is decided and applied here, and all that this node saved up to then is
 //! synced. An entry is decided once a majority has voted for it, and a vote is an output, too: it
-//! leaves its node only after it is synced there. So the write survives any crash. `batch.rs` holds
+//! leaves its node only after it is synced there. So the write survives any crash. `driver/batch.rs` holds
 //! the answer back until then.
 //!
 //! Neither the driver nor the code that carries out its orders to the disk depends on threads or a
 //! clock. So tests run the same loop with a simulated time, network and disk.
 
-mod applied_state;
-mod barrier;
-mod batch;
-#[doc(hidden)]
-pub mod cluster_settings;
-#[doc(hidden)]
-pub mod differing_state;
-mod disk;
-mod disk_space;
 mod doorbell;
 mod driver;
 #[doc(hidden)]
 pub mod fake;
-#[doc(hidden)]
-pub mod gauges;
-mod granted;
 mod handle;
-mod keepalive;
-mod leadership;
-mod member_events;
-mod output_router;
-mod pacing;
-mod peer_contact;
-mod pending_requests;
-mod round_trips;
+pub(crate) mod health;
+pub(crate) mod requests;
 mod run;
-pub(crate) mod sizes;
-mod timers;
-#[doc(hidden)]
-pub mod vitals;
 
+pub use driver::disk::{Order, Report};
 #[doc(hidden)]
-pub use applied_state::AppliedStates;
-#[doc(hidden)]
-pub use barrier::{BarrierError, Consistency};
-pub use disk::{Order, Report};
+pub use driver::output_router::Envelope;
+pub use driver::output_router::{OutputRouter, Peers};
 pub use driver::{ReplicaDriver, Settings};
 pub(crate) use handle::Admission;
 pub use handle::{Common, NodeHandle, NumberedRequest, Status};
 #[doc(hidden)]
-pub use output_router::Envelope;
-pub use output_router::{OutputRouter, Peers};
-pub use pending_requests::{ClientAnswer, Overloaded, PendingRequests};
+pub use health::cluster_settings;
+#[doc(hidden)]
+pub use health::differing_state;
+#[doc(hidden)]
+pub use health::gauges;
+#[doc(hidden)]
+pub use health::vitals;
+#[doc(hidden)]
+pub use requests::applied_state::AppliedStates;
+#[doc(hidden)]
+pub use requests::barrier::{BarrierError, Consistency};
+pub use requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 pub use run::{Ended, start};
 pub(crate) use run::{Loaded, no_thread, start_boxed};
 

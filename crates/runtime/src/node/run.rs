@@ -5,25 +5,25 @@
 //! replica's state changes in batches. While the disk thread commits one batch, the actor thread
 //! fills the next. A third thread speaks for them while either is busy: see `keepalive.rs`.
 
-use super::applied_state::StatePublisher;
-use super::disk::{self, Order, Report};
 use super::doorbell::Doorbell;
+use super::driver::disk::{self, Order, Report};
+use super::driver::keepalive;
+use super::driver::output_router::{OutputRouter, Peers};
+use super::driver::pacing::Paced;
+use super::driver::timers::now;
 use super::driver::{ReplicaDriver, Settings};
 use super::handle::{Admission, Common, Delivered, NodeHandle, NumberedRequest, Status};
-use super::keepalive;
-use super::leadership::Leadership;
-use super::member_events;
-use super::output_router::{OutputRouter, Peers};
-use super::pacing::Paced;
-use super::peer_contact::PeerContact;
-use super::pending_requests::PendingRequests;
-use super::timers::now;
-use super::vitals::{EventKind, OfLoop};
+use super::health::cluster_settings::DifferenceLog;
+use super::health::differing_state;
+use super::health::leadership::Leadership;
+use super::health::member_events;
+use super::health::peer_contact::PeerContact;
+use super::health::vitals::{EventKind, OfLoop};
+use super::requests::applied_state::StatePublisher;
+use super::requests::pending_requests::PendingRequests;
 use crate::StoredOf;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::memory::{self, Pressure};
-use crate::node::cluster_settings::DifferenceLog;
-use crate::node::differing_state;
 use crate::storage::identity::Identity;
 use crate::storage::{CommitError, OpenError, Store, Usage};
 use crate::telemetry::log_throttle;

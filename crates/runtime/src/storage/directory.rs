@@ -2,7 +2,9 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::{OpenError, journal, lmdb_files, reserve};
+use super::lmdb::file_names;
+use super::space::reserve;
+use super::{OpenError, journal};
 use crate::util::private_files;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -20,7 +22,7 @@ pub const BOOTSTRAP_FILE: &str = "bootstrap.json";
 
 /// The name of the file that each data directory with a store has.
 #[doc(hidden)]
-pub const STORE_FILE: &str = lmdb_files::FILE;
+pub const STORE_FILE: &str = file_names::FILE;
 
 /// Where `paxos-etcd` has its data directory, below etcd's `--data-dir`.
 #[doc(hidden)]
@@ -30,14 +32,14 @@ pub const BELOW_ETCD: &str = "member/paxos";
 #[doc(hidden)]
 pub fn data_directory(path: &Path) -> PathBuf {
     let below = path.join(BELOW_ETCD);
-    if below.is_dir() && !path.join(lmdb_files::FILE).exists() { below } else { path.into() }
+    if below.is_dir() && !path.join(file_names::FILE).exists() { below } else { path.into() }
 }
 
 /// The files in the directory of a store. The last two belong to the connections with other nodes.
 const FILES: [&str; 10] = [
     LOCK,
-    lmdb_files::FILE,
-    lmdb_files::READERS,
+    file_names::FILE,
+    file_names::READERS,
     journal::FILE,
     reserve::FILE,
     NEW_TOKEN_FILE,

@@ -7,12 +7,13 @@
 //! The crate `paxos-storage` decides all of that, and is model checked. `files.rs` carries its
 //! decisions out.
 
-use super::files::Files;
 use super::identity::Identity;
+use super::journal::files::Files;
 use super::lmdb::LmdbStore;
-use super::reserve::with_reserve;
+use super::lmdb::peek;
 use super::scrub::Scrub;
-use super::{CommitError, OpenError, Store, Usage, journal, lmdb_peek};
+use super::space::reserve::with_reserve;
+use super::{CommitError, OpenError, Store, Usage, journal};
 use crate::machine::Hosted;
 use crate::{Stored, StoredOf};
 use paxos_model::kv::Kv;
@@ -190,7 +191,7 @@ pub fn peek(path: &Path) -> Result<(Identity, Option<Stored>), OpenError> {
 /// The same for any state machine.
 pub fn peek_of<M: Hosted>(path: &Path) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
     let (identity, stored, records) =
-        lmdb_peek::peek(path, |identity, start, has_writer| journal::records(path, identity, start, has_writer))?;
+        peek::peek(path, |identity, start, has_writer| journal::records(path, identity, start, has_writer))?;
     Ok((identity, journal::replay(path, stored, &records)?))
 }
 

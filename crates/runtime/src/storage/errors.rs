@@ -3,8 +3,8 @@
 //! This module sorts the errors of the operating system and of LMDB into a few causes, so that a
 //! caller can decide what to do next.
 
-use super::full_disk::is_disk_full;
 use super::identity;
+use super::space::full_disk::is_disk_full;
 use crate::util::private_files::file_of_another_owner;
 use heed::MdbError;
 use paxos_model::storage::Fault;
@@ -195,7 +195,7 @@ impl CommitError {
             heed::Error::Io(io) if is_disk_full(path, io, bytes) => CommitError::Full("the disk is full".into()),
             heed::Error::Mdb(
                 MdbError::Corrupted | MdbError::PageNotFound | MdbError::CursorFull | MdbError::PageFull,
-            ) => CommitError::damaged(path, format!("{}: {error}", super::lmdb_files::FILE)),
+            ) => CommitError::damaged(path, format!("{}: {error}", super::lmdb::file_names::FILE)),
             _ => CommitError::Failed(error.to_string()),
         }
     }

@@ -6,11 +6,11 @@
 //! A *copy-on-write* file system needs free space even to overwrite an existing block. On a full
 //! disk, a write through a memory map therefore kills the process with SIGBUS. The only memory map
 //! that LMDB writes to is its reader lock table. So on these file systems LMDB is opened without
-//! that table: see [`super::lmdb_map`].
+//! that table: see [`super::lmdb::map`].
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::lmdb_files::FILE;
+use super::lmdb::file_names::FILE;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

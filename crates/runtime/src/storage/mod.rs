@@ -19,40 +19,20 @@
 //! This module decides nothing about the protocol. The node decides what to refuse while a store is
 //! full.
 
-mod checkpoint;
-mod codec;
-mod direct_file;
 pub(crate) mod directory;
 pub mod disk;
 mod errors;
 mod file_system;
-mod files;
-mod full_disk;
-mod gradual;
 pub mod identity;
 mod journal;
 mod lmdb;
-mod lmdb_create;
-mod lmdb_files;
-mod lmdb_layout;
-mod lmdb_map;
-mod lmdb_peek;
-mod lmdb_transaction;
-mod lmdb_verify;
 pub mod memory;
-mod open_check;
 pub mod process_limits;
-mod reserve;
-mod schema;
 pub(crate) mod scrub;
 pub(crate) mod set_aside;
-mod space_budget;
-mod space_class;
-mod split_table;
-mod state_tables;
+pub(crate) mod space;
 #[cfg(test)]
 mod tests;
-mod upgrade;
 
 use crate::StoredOf;
 use crate::machine::Hosted;
@@ -68,7 +48,7 @@ use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::room::{Credit, Room};
 pub(crate) use paxos_model::storage::{SpaceClass, delta::changes_snapshots};
-pub(crate) use space_class::space_class;
+pub(crate) use space::class::space_class;
 use std::path::Path;
 
 /// The highest limit that can be configured for a store, in MiB. The memory map of such a store
@@ -149,7 +129,7 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
 
 /// Whose store there is in the directory `path`. This only reads.
 pub fn identity_in(path: &Path) -> Result<Identity, OpenError> {
-    open_check::verify(path).map(|(identity, _)| identity)
+    lmdb::open_check::verify(path).map(|(identity, _)| identity)
 }
 
 /// How full a store is, in bytes.

@@ -1,6 +1,6 @@
 //! The limits that the system sets for this process, as far as they concern a store.
 
-use super::lmdb_map::MAP_SIZE_FACTOR;
+use super::lmdb::map::MAP_SIZE_FACTOR;
 use rlimit::Resource;
 
 /// A store that is smaller than configured, because of a limit of this process.

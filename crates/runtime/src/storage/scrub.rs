@@ -6,15 +6,16 @@
 //! pin no pages, so the writer may reuse one meanwhile. Therefore a finding counts only if a second
 //! read, during which nothing was committed, finds it too.
 
-use super::codec::value_in;
-use super::direct_file::DirectFile;
-use super::lmdb_layout::{Checked, Source};
-use super::lmdb_transaction::Writer;
-use super::lmdb_verify::{free_lists, records_from};
-use super::open_check::{verify_file, verify_heads};
-use super::schema::{self, JOURNAL, rests_of};
-use super::split_table::may_have_rest;
-use super::{OpenError, journal, lmdb_files};
+use super::lmdb::codec::value_in;
+use super::lmdb::direct_file::DirectFile;
+use super::lmdb::file_names;
+use super::lmdb::layout::{Checked, Source};
+use super::lmdb::open_check::{verify_file, verify_heads};
+use super::lmdb::schema::{self, JOURNAL, rests_of};
+use super::lmdb::split_table::may_have_rest;
+use super::lmdb::transaction::Writer;
+use super::lmdb::verify::{free_lists, records_from};
+use super::{OpenError, journal};
 use paxos_model::storage::Format;
 use paxos_model::storage::recovery::Scan;
 use std::cell::Cell;
@@ -111,7 +112,7 @@ impl Scrub {
             busy.set(left.saturating_sub(time));
             pause(time)
         };
-        let file = self.open(lmdb_files::FILE, pause)?;
+        let file = self.open(file_names::FILE, pause)?;
         let (identity, start) = self.confirmed(|| {
             let (identity, newest) = verify_heads(&self.path, &file).map_err(in_words)?;
             Ok((identity, schema::journal_start(newest.meta.get(JOURNAL).map(Vec::as_slice), newest.transaction)?))
@@ -139,14 +140,14 @@ impl Scrub {
                 file.rest()?;
             }
         }
-        self.confirmed(|| free_lists(&file).map_err(|why| format!("{}: {why}", lmdb_files::FILE)))?;
+        self.confirmed(|| free_lists(&file).map_err(|why| format!("{}: {why}", file_names::FILE)))?;
         self.whole_commit(&file)
     }
 
     /// Lets the next start read the disk, where the damage is, and not the page cache. The store
     /// must be closed. The journal needs none of this, since a start writes it again.
     pub(crate) fn evict(&self) -> io::Result<()> {
-        DirectFile::open(&self.path.join(lmdb_files::FILE))?.evict()
+        DirectFile::open(&self.path.join(file_names::FILE))?.evict()
     }
 
     /// Whether the files of a repaired store are still there.
@@ -231,7 +232,7 @@ fn some_records(file: &Metered<'_>, (table, rests): (&str, Option<&str>), from: 
         next = (file.bytes.get() - begin >= TRANSACTION_BYTES).then(|| [key, &[0]].concat());
         Ok(next.is_none())
     });
-    checked.map(|()| next).map_err(|why| format!("{}: {why}", lmdb_files::FILE))
+    checked.map(|()| next).map_err(|why| format!("{}: {why}", file_names::FILE))
 }
 
 fn in_words(error: OpenError) -> String {

@@ -4,9 +4,11 @@
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::directory::sync;
-use super::full_disk::free_bytes;
 use super::identity::Identity;
-use super::{OpenError, journal, lmdb_create, lmdb_files, reserve};
+use super::lmdb::{create, file_names};
+use super::space::full_disk::free_bytes;
+use super::space::reserve;
+use super::{OpenError, journal};
 use crate::util::private_files;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -16,7 +18,7 @@ use std::path::Path;
 pub(crate) const DIRECTORY: &str = "damaged";
 /// Its name until it has all files.
 const UNFINISHED: &str = "damaged.new";
-const MOVED: [&str; 3] = [journal::FILE, lmdb_files::READERS, lmdb_files::FILE];
+const MOVED: [&str; 3] = [journal::FILE, file_names::READERS, file_names::FILE];
 
 /// Whether the disk has space for a store of the size of that in `path`.
 pub(crate) fn second_store_fits(path: &Path) -> bool {
@@ -44,10 +46,10 @@ pub(crate) fn finish(path: &Path, identity: &Identity, bytes_max: usize) -> Resu
             fs::rename(&aside, path.join(DIRECTORY))?;
         }
         sync(path)?;
-        path.join(lmdb_files::FILE).try_exists()
+        path.join(file_names::FILE).try_exists()
     };
     let is_created = move_files().map_err(|error| OpenError::from_io(path, &error))?;
-    if is_created { Ok(()) } else { lmdb_create::create_beside_others(path, identity, bytes_max) }
+    if is_created { Ok(()) } else { create::create_beside_others(path, identity, bytes_max) }
 }
 
 fn unless_missing(result: io::Result<()>) -> io::Result<()> {

@@ -2,11 +2,11 @@
 //!
 //! The question takes the place of a handshake. [`paxos_model::identity::Vacancy`] is the answer.
 
-use super::address_book::AddressBook;
-use super::codec::Seal;
-use super::pins::Pins;
-use super::tcp_frames::{HELLO_MAX, read, write};
+use super::peers::address_book::AddressBook;
+use super::wire::codec::Seal;
+use super::wire::tcp_frames::{HELLO_MAX, read, write};
 use crate::config::{Config, split};
+use crate::identity::pins::Pins;
 use crate::tls::{self, Secured, Tls};
 use futures_util::future::join_all;
 use paxos_model::identity::Vacancy;

@@ -1,12 +1,12 @@
 //! Sends the messages of the node loop by TCP or UDP.
 
-use super::codec::{self, Encoded, MESSAGE_MAX};
-use super::peer_queue::PeerQueues;
-use super::pins::Pins;
+use super::peers::peer_queue::PeerQueues;
 use super::udp;
-use super::versions::PeerVersions;
+use super::wire::codec::{self, Encoded, MESSAGE_MAX};
+use super::wire::versions::PeerVersions;
 use crate::MessageOf;
 use crate::config::Kind;
+use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::Peers;
 use crate::telemetry::log_throttle::dropped;

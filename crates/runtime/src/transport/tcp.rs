@@ -6,21 +6,21 @@
 //! A connection begins with an introduction ([`Hello`]). The peer answers with its own, or with the
 //! reason why it rejects the node. After that come frames, each with one message.
 
-use super::address_book::AddressBook;
-use super::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
-use super::handshake::Handshake;
-use super::introduction::Refused;
 use super::joining;
-use super::peer_queue::{PeerQueueEnd, PeerQueues};
-use super::pins::{Pins, id};
-use super::probe::rival_answers;
-use super::reach::{Call, NotReached, Reached, reach};
-use super::rejection::Rejection;
-use super::tcp_frames::{HELLO_MAX, read, write};
-use super::versions::{NEWEST, Versions};
+use super::peers::address_book::AddressBook;
+use super::peers::peer_queue::{PeerQueueEnd, PeerQueues};
+use super::peers::reach::{Call, NotReached, Reached, reach};
+use super::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
+use super::wire::handshake::Handshake;
+use super::wire::rejection::Rejection;
+use super::wire::tcp_frames::{HELLO_MAX, read, write};
+use super::wire::versions::{NEWEST, Versions};
 use crate::addresses::{Listeners, Name};
 use crate::config::cluster_name::descends_from;
 use crate::config::split;
+use crate::identity::introduction::Refused;
+use crate::identity::pins::{Pins, id};
+use crate::identity::probe::rival_answers;
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle::{self, LossReasons, dropped};

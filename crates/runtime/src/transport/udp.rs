@@ -1,11 +1,11 @@
 //! Messages over UDP: each datagram holds an introduction and one message.
 
-use super::address_book::AddressBook;
-use super::codec::{self, HEADER, Hello, Seal};
-use super::introduction::Refused;
-use super::peer_queue::{PeerQueueEnd, PeerQueues};
-use super::pins::Pins;
+use super::peers::address_book::AddressBook;
+use super::peers::peer_queue::{PeerQueueEnd, PeerQueues};
+use super::wire::codec::{self, HEADER, Hello, Seal};
 use crate::addresses::Name;
+use crate::identity::introduction::Refused;
+use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle::dropped;

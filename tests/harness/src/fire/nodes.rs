@@ -105,7 +105,7 @@ impl<'a> Nodes<'a> {
         }
         let mut command = self.network.command(node, &self.program);
         command.arg(self.launcher.config()).arg(node.to_string()).args(self.storage_flags);
-        command.arg("--log-level=warn,paxos_runtime::storage::files=debug");
+        command.arg("--log-level=warn,paxos_runtime::storage::journal::files=debug");
         if self.encrypts {
             // Clients are not encrypted, and may be in another namespace.
             command.arg("--insecure");

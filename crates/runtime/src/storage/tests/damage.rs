@@ -7,10 +7,10 @@
 use super::snapshots::{Life, Step};
 use super::{ROOM, change_tables, entry, open, open_lmdb, table, value};
 use crate::Stored;
-use crate::storage::codec::encode;
 use crate::storage::lmdb::LmdbStore;
-use crate::storage::lmdb_peek::peek;
-use crate::storage::schema::MARKS;
+use crate::storage::lmdb::codec::encode;
+use crate::storage::lmdb::peek::peek;
+use crate::storage::lmdb::schema::MARKS;
 use crate::storage::{OpenError, Store, directory, disk};
 use heed::{Env, RwTxn, WithoutTls};
 use paxos_model::kv::{Kv, Versioned};

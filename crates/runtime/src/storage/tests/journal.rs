@@ -6,7 +6,7 @@ use crate::Command;
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::identity::Identity;
 use crate::storage::journal::{self, SECTOR_BYTES};
-use crate::storage::lmdb_create::create;
+use crate::storage::lmdb::create::create;
 use crate::storage::{CommitError, OpenError, Store};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;

@@ -17,13 +17,13 @@ mod record_sizes;
 mod scrub;
 mod snapshots;
 
-use super::codec::encode;
 use super::disk::DiskStore;
 use super::identity::Identity;
 use super::lmdb::LmdbStore;
-use super::lmdb_map::map;
-use super::schema::STAMP;
-use super::split_table::Table;
+use super::lmdb::codec::encode;
+use super::lmdb::map::map;
+use super::lmdb::schema::STAMP;
+use super::lmdb::split_table::Table;
 use super::{CommitError, OpenError, SpaceClass, Store, Usage};
 use crate::{Command, Stored};
 use heed::{Env, RwTxn, WithoutTls};

@@ -4,7 +4,7 @@ use super::full_disk::Disk;
 use super::{ROOM, open, value};
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::identity::{FORMAT, Identity};
-use crate::storage::lmdb_create::create;
+use crate::storage::lmdb::create::create;
 use crate::storage::{OpenError, STORE_MIB_MAX, Store, directory};
 use std::fs;
 use std::io::{ErrorKind, Write};

@@ -5,8 +5,8 @@
 
 use super::{ROOM, entry, open, value};
 use crate::storage::disk::{self, DiskStore};
-use crate::storage::lmdb_files::READERS;
-use crate::storage::lmdb_map::map;
+use crate::storage::lmdb::file_names::READERS;
+use crate::storage::lmdb::map::map;
 use crate::storage::{OpenError, Store};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;

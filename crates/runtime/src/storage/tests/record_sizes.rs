@@ -3,10 +3,11 @@
 #![allow(clippy::disallowed_types, reason = "the verifier reads a file")]
 
 use super::{ROOM, change_tables, entry, open, open_lmdb, table, value};
-use crate::storage::lmdb_files::FILE;
-use crate::storage::lmdb_map::map;
-use crate::storage::schema::META;
-use crate::storage::{Store, disk, lmdb_verify};
+use crate::storage::lmdb::file_names::FILE;
+use crate::storage::lmdb::map::map;
+use crate::storage::lmdb::schema::META;
+use crate::storage::lmdb::verify;
+use crate::storage::{Store, disk};
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
@@ -24,7 +25,7 @@ use std::sync::Arc;
 const PAGE: usize = 4096;
 
 fn verify(path: &Path) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
-    lmdb_verify::verify(&fs::File::open(path.join(FILE)).unwrap()).map(|[newest, _]| newest.meta)
+    verify::verify(&fs::File::open(path.join(FILE)).unwrap()).map(|[newest, _]| newest.meta)
 }
 
 /// A length near a multiple of half a page, where LMDB changes how it stores a record.

@@ -5,8 +5,8 @@
 
 use super::mvcc::{entry, put};
 use crate::storage::disk::DiskStore;
-use crate::storage::lmdb_files::FILE as LMDB;
-use crate::storage::lmdb_layout::meta_pages;
+use crate::storage::lmdb::file_names::FILE as LMDB;
+use crate::storage::lmdb::layout::meta_pages;
 use crate::storage::scrub::Stop;
 use crate::storage::{CommitError, OpenError, Store, journal};
 use paxos_model::machine::StateMachine;

@@ -1,0 +1,12 @@
+//! Which data directory and cluster a node and its peers belong to.
+//!
+//! The rules are in [`paxos_model::identity`]. This module stores the evidence, asks those rules at
+//! each handshake, and explains their verdicts.
+
+pub(crate) mod explanation;
+pub(crate) mod introduction;
+pub(crate) mod pin_files;
+pub mod pins;
+pub mod predecessors;
+pub(crate) mod probe;
+pub(crate) mod refused_stores;

@@ -1,0 +1,248 @@
+//! The two files in which a node keeps the [`Record`] of its identity.
+//!
+//! `peers.json` has the layout that every release reads: the pinned stores, and the number of
+//! nodes. That number determines the size of a majority at feature level 0, so the data must not be
+//! used with another. `identity.json` has the whole record. An earlier release may have run in
+//! between, so a pin in `peers.json` outranks a different one in the record.
+//!
+//! Losing `peers.json` would disable the checks. So each file has a checksum, and a missing
+//! `peers.json` is an error unless the store has never been used.
+
+use super::pins::{FILE, RECORD_FILE, id};
+use crate::storage::identity::StoreId;
+use crate::util::private_files::NewFile;
+use crate::util::strict_json::{Object, present};
+use paxos_model::identity::{Abandoned, Holder, Origin, Pin, Record};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// What an operator can do if `peers.json` is damaged or missing.
+const REMEDY: &str = "It says how many nodes the cluster has, and which store each peer has. Bring it back as it was, or replace this node as \
+    one that lost its disk. If no peer has ever lost or changed its disk, you may instead write a new file, where N is the number of \
+    nodes in the cluster: {\"nodes\": N, \"stores\": {}}";
+
+/// Stands for [`Holder::Expected`]. The first release reads it as an ordinary ID, and also refuses
+/// the peer, because no store has this ID.
+const EXPECTED: StoreId = StoreId(0);
+/// Stands for [`Holder::Any`].
+const ANY: StoreId = StoreId(u128::MAX);
+
+fn placeholder_or_store(holder: Holder) -> StoreId {
+    holder.store().map_or(if holder == Holder::Any { ANY } else { EXPECTED }, StoreId)
+}
+
+fn checksum(content: &impl Serialize) -> String {
+    format!("{:08x}", crc32fast::hash(&serde_json::to_vec(content).expect("it has a form in JSON")))
+}
+
+fn verify(told: &str, content: &impl Serialize) -> Result<(), String> {
+    let sum = checksum(content);
+    if told == sum { Ok(()) } else { Err(format!("its checksum is {told:?}, but its content has {sum:?}")) }
+}
+
+/// The content of `peers.json`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Peers {
+    nodes: u64,
+    stores: BTreeMap<u64, StoreId>,
+    /// The CRC-32 of the other fields, in hexadecimal. Missing in files of early versions, and in
+    /// files that were written by hand.
+    #[serde(default, deserialize_with = "present")]
+    checksum: Option<String>,
+}
+
+impl Peers {
+    fn new(nodes: u64, stores: BTreeMap<u64, StoreId>) -> Peers {
+        Peers { checksum: Some(checksum(&(nodes, &stores))), nodes, stores }
+    }
+
+    fn read(bytes: &[u8]) -> Result<Peers, String> {
+        let Object::<Peers>(peers) = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+        peers.checksum.as_ref().map_or(Ok(()), |told| verify(told, &(peers.nodes, &peers.stores)))?;
+        Ok(peers)
+    }
+}
+
+/// What `identity.json` holds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Content {
+    pub(crate) record: Record,
+    /// The addresses that the configuration had at the last start, this node's included.
+    pub(crate) addresses: BTreeMap<u64, String>,
+    /// See [`paxos_model::identity::Calling`].
+    pub(crate) abandoned: Abandoned,
+    /// The [`version`] that last ran on the store. Earlier releases refuse this field and the next,
+    /// so they are saved only from feature level 3 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) opened_by: Option<String>,
+    /// Whether the record is that of a damaged store's successor, which is still to be created.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) awaits_store: bool,
+}
+
+/// The version of this program.
+pub(crate) fn version() -> String {
+    env!("CARGO_PKG_VERSION").into()
+}
+
+/// What is damaged in the two files, which `read` reads by their names.
+pub(crate) fn damage(read: impl Fn(&str) -> io::Result<Vec<u8>>) -> Option<String> {
+    let check = |name: &str, parse: fn(&[u8]) -> Option<String>| {
+        let why = match read(name) {
+            Ok(bytes) => parse(&bytes)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => "it is missing".into(),
+            Err(error) if error.raw_os_error() == Some(libc::EIO) => error.to_string(),
+            // A lack of file descriptors, for example, says nothing about the file.
+            Err(_) => return None,
+        };
+        Some(format!("{name}: {why}"))
+    };
+    check(FILE, |bytes| Peers::read(bytes).err()).or_else(|| check(RECORD_FILE, |bytes| RecordFile::read(bytes).err()))
+}
+
+impl Default for Content {
+    /// No store has the number 0.
+    fn default() -> Content {
+        let record = Record::new(0, Origin::Existing, false, 0);
+        Content {
+            record,
+            addresses: BTreeMap::new(),
+            abandoned: Abandoned::new(),
+            opened_by: None,
+            awaits_store: false,
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RecordFile {
+    content: Content,
+    checksum: String,
+}
+
+impl RecordFile {
+    fn read(bytes: &[u8]) -> Result<Content, String> {
+        let Object(RecordFile { content, checksum }) =
+            serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+        verify(&checksum, &content).map(|()| content)
+    }
+}
+
+/// The files of one data directory.
+#[derive(Debug)]
+pub(crate) struct Files {
+    directory: PathBuf,
+    /// What `peers.json` holds.
+    peers: Peers,
+}
+
+impl Files {
+    pub(crate) fn new(directory: &Path) -> Files {
+        Files { directory: directory.into(), peers: Peers::default() }
+    }
+
+    /// Reads both files, and creates `peers.json` for a store that was not `used`. Unless the
+    /// members are `in_log`, that file must be one of `nodes` nodes.
+    pub(crate) fn open(&mut self, nodes: u64, used: bool, in_log: bool) -> Result<Content, String> {
+        let file = self.directory.join(FILE);
+        let path = file.display();
+        match fs::read(&file) {
+            Ok(bytes) => {
+                self.peers = Peers::read(&bytes).map_err(|why| format!("{path} is damaged: {why}. {REMEDY}"))?
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound && used => {
+                return Err(format!("{path} is missing, although the store beside it was used. {REMEDY}"));
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let peers = Peers::new(nodes, BTreeMap::new());
+                self.write_peers(peers).map_err(|error| format!("{FILE} cannot be written: {error}"))?;
+            }
+            Err(error) => return Err(format!("{path} cannot be read: {error}")),
+        }
+        if self.peers.nodes != nodes && !in_log {
+            return Err(format!(
+                "it was used in a cluster of {} nodes, and the configuration has {nodes}: the members of a cluster cannot be changed by \
+                 editing its configuration. Configure all nodes as they were, or name another directory",
+                self.peers.nodes
+            ));
+        }
+        if let Err(error) = self.write_peers(Peers::new(self.peers.nodes, self.peers.stores.clone())) {
+            tracing::warn!(%error, "{FILE} has no checksum, and adding one failed");
+        }
+        let mut content = self.read_record()?.unwrap_or_default();
+        for (node, store) in &self.peers.stores {
+            let holder = match *store {
+                EXPECTED => Holder::Expected,
+                ANY => Holder::Any,
+                StoreId(store) => Holder::Met(store),
+            };
+            let pin = content.record.pins.entry(id(*node)).or_insert_with(|| Pin::new(holder));
+            if placeholder_or_store(pin.holder) != *store {
+                *pin = Pin::new(holder);
+            }
+        }
+        Ok(content)
+    }
+
+    /// The number of nodes in the configuration file of this directory's node; 0 if it has joined.
+    pub(crate) fn read_nodes(&self) -> Result<u64, String> {
+        let file = self.directory.join(FILE);
+        let path = file.display();
+        let bytes = fs::read(&file).map_err(|error| format!("{path} cannot be read: {error}"))?;
+        Ok(Peers::read(&bytes).map_err(|why| format!("{path} is damaged: {why}. {REMEDY}"))?.nodes)
+    }
+
+    /// `None` for a store that only earlier releases have used.
+    pub(crate) fn read_record(&self) -> Result<Option<Content>, String> {
+        let file = self.directory.join(RECORD_FILE);
+        let path = file.display();
+        let bytes = match fs::read(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|error| format!("{path} cannot be read: {error}"))?,
+        };
+        RecordFile::read(&bytes).map(Some).map_err(|why| {
+            format!(
+                "{path} is damaged: {why}. It says whether this store may vote. Bring it back as it was, or replace this node as one that \
+                 lost its disk"
+            )
+        })
+    }
+
+    /// Writes and syncs both files. A pin must not count without its floor, so the record is first.
+    pub(crate) fn write(&mut self, content: &Content) -> io::Result<()> {
+        self.write_record(content)?;
+        let pins = content.record.pins.iter();
+        let stores = pins.map(|(node, pin)| (usize::from(*node) as u64, placeholder_or_store(pin.holder)));
+        self.write_peers(Peers::new(self.peers.nodes, stores.collect()))
+    }
+
+    pub(crate) fn write_record(&self, content: &Content) -> io::Result<()> {
+        self.write_file(RECORD_FILE, &RecordFile { checksum: checksum(content), content: content.clone() })
+    }
+
+    /// Writes both files for a new store, which has no pins. Its configuration has `nodes` nodes.
+    pub(crate) fn begin_again(&mut self, nodes: u64, content: &Content) -> io::Result<()> {
+        self.write_peers(Peers::new(nodes, BTreeMap::new()))?;
+        self.write_record(content)
+    }
+
+    fn write_peers(&mut self, peers: Peers) -> io::Result<()> {
+        if peers != self.peers {
+            self.write_file(FILE, &peers)?;
+            self.peers = peers;
+        }
+        Ok(())
+    }
+
+    fn write_file(&self, name: &str, content: &impl Serialize) -> io::Result<()> {
+        let mut new = NewFile::in_data_directory(&self.directory.join(name))?;
+        new.write_all(serde_json::to_string_pretty(content)?.as_bytes())?;
+        new.finish(true)
+    }
+}

@@ -1,0 +1,59 @@
+//! The file that names the clusters which this node's cluster has replaced. The rules are in
+//! [`paxos_model::identity::succession`].
+//!
+//! It is apart from `identity.json`, which the releases would refuse with another field.
+
+use crate::util::private_files::NewFile;
+use paxos_model::identity::succession::Predecessors;
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+const FILE: &str = "predecessors.json";
+
+/// The predecessors that a node knows. Without a directory, they last as long as the process.
+#[derive(Debug, Default)]
+pub struct PredecessorFile {
+    directory: Option<PathBuf>,
+    known: Mutex<Predecessors>,
+}
+
+impl PredecessorFile {
+    /// Reads the file in `directory`. It only fences other nodes, so this one runs without it.
+    pub fn open(directory: &Path) -> PredecessorFile {
+        let read = || io::Result::Ok(serde_json::from_slice(&std::fs::read(directory.join(FILE))?)?);
+        let known = read().unwrap_or_else(|error| {
+            if error.kind() != ErrorKind::NotFound {
+                tracing::warn!(%error, "{FILE} cannot be read, so this node fences no node of a replaced cluster");
+            }
+            Predecessors::default()
+        });
+        PredecessorFile { directory: Some(directory.into()), known: Mutex::new(known) }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Predecessors> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What the file says.
+    pub fn get(&self) -> Predecessors {
+        self.lock().clone()
+    }
+
+    /// Writes and syncs the file in `directory`.
+    pub fn write(directory: &Path, predecessors: &Predecessors) -> io::Result<()> {
+        let mut file = NewFile::in_data_directory(&directory.join(FILE))?;
+        file.write_all(&serde_json::to_vec(predecessors)?)?;
+        file.finish(true)
+    }
+
+    /// Takes over what an admitted peer has `told`.
+    pub(crate) fn adopt(&self, told: &Predecessors) {
+        let mut known = self.lock();
+        if known.adopt(told)
+            && let Some(Err(error)) = self.directory.as_ref().map(|directory| Self::write(directory, &known))
+        {
+            tracing::warn!(%error, "{FILE} cannot be written");
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Tracks which peers this node refuses because their data store was replaced, and which peers
+//! refuse this node for that reason.
+//!
+//! Such refusals are easy to miss. A node with a new store seems to work as long as it forms a
+//! majority with the peers that admit it. But the other peers receive none of its votes, so the
+//! cluster may not survive the next failure. Therefore `/readyz`, `/status` and the metrics report
+//! each refusal.
+//!
+//! A refused node retries every second. A refusal that is not repeated expires, since one of the
+//! two nodes has presumably stopped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// A refusal is forgotten if it was not repeated for this long. On a slow network, a refused node's
+/// attempts to connect are up to six seconds apart.
+const REPEATED_WITHIN: Duration = Duration::from_secs(10);
+
+/// Why this node refuses the store of a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// The peer had another store before, and no operator has said that it was replaced.
+    Unexpected,
+    /// The peer was replaced, and answered writes could be lost if its new store voted now.
+    NotSafeYet,
+    /// The peer was replaced, but comes with a log that may be another cluster's.
+    NotEmpty,
+    /// The peer's store is a copy, or was displaced by one.
+    Copy,
+    /// The identity of the store cannot be saved.
+    NotSaved,
+}
+
+/// What was noted of each node, and when.
+#[derive(Debug)]
+struct Notes<T>(Mutex<BTreeMap<u64, (T, Instant)>>);
+
+impl<T> Default for Notes<T> {
+    fn default() -> Self {
+        Notes(Mutex::default())
+    }
+}
+
+impl<T: Copy> Notes<T> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (T, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The notes that are still true at `now`.
+    fn at(&self, now: Instant) -> Vec<(u64, T)> {
+        let notes = self.lock();
+        let recent = notes.iter().filter(|(_, (_, noted))| now.saturating_duration_since(*noted) < REPEATED_WITHIN);
+        recent.map(|(node, (note, _))| (*node, *note)).collect()
+    }
+}
+
+/// The stores that are refused at present.
+#[derive(Debug, Default)]
+pub struct RefusedStores {
+    of_peers: Notes<Reason>,
+    by_peers: Notes<()>,
+    ever: Notes<()>,
+    /// Whether a peer has said that this node was removed from the cluster.
+    removed: watch::Sender<bool>,
+}
+
+impl RefusedStores {
+    /// Notes that a peer has said that this node was removed.
+    pub(crate) fn note_removed(&self) {
+        self.removed.send_replace(true);
+    }
+
+    /// Whether a peer has said so. The receiver is told of it.
+    pub fn removed(&self) -> watch::Receiver<bool> {
+        self.removed.subscribe()
+    }
+
+    /// Notes that this node has refused the store of `peer`.
+    pub(crate) fn refuse(&self, peer: u64, reason: Reason) {
+        self.of_peers.lock().insert(peer, (reason, Instant::now()));
+        self.ever.lock().insert(peer, ((), Instant::now()));
+    }
+
+    /// Notes that this node admits the store of `peer` from now on.
+    pub(crate) fn admit(&self, peer: u64) {
+        self.of_peers.lock().remove(&peer);
+    }
+
+    /// Notes how `peer` has answered the introduction of this node.
+    pub(crate) fn answered(&self, peer: u64, refuses: bool) {
+        let mut notes = self.by_peers.lock();
+        if refuses {
+            notes.insert(peer, ((), Instant::now()));
+        } else {
+            notes.remove(&peer);
+        }
+    }
+
+    /// Returns the peers whose store this node refuses. Each peer comes with a text that gives the
+    /// reason and tells the operator what to do. `this_node` is this node's number, for use in that
+    /// text.
+    pub fn of_peers(&self, this_node: u64) -> Vec<(u64, String)> {
+        let refused = self.of_peers.at(Instant::now());
+        refused.into_iter().map(|(peer, reason)| (peer, advice(this_node, peer, reason))).collect()
+    }
+
+    /// The peers whose store this node has refused since its start.
+    pub fn ever_refused(&self) -> BTreeSet<u64> {
+        self.ever.lock().keys().copied().collect()
+    }
+
+    /// The peers that refuse the store of this node.
+    pub fn by_peers(&self) -> Vec<u64> {
+        self.by_peers.at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
+    }
+}
+
+fn advice(this_node: u64, peer: u64, reason: Reason) -> String {
+    match reason {
+        Reason::Unexpected => format!(
+            "node {peer} has another store than before, and this node refuses it. If the disk of node {peer} was replaced, give it a new \
+             number: `kv member replace {peer} HOST:PORT`. Or, if this node has a configuration file, stop it, run `node replace \
+             CONFIG {this_node} {peer}`, and start it again. If nothing was replaced, give node {peer} the disk that it had"
+        ),
+        Reason::NotSafeYet => format!(
+            "node {peer} was replaced, and this node admits its new store as soon as it is up to date with a majority"
+        ),
+        Reason::NotEmpty => format!(
+            "node {peer} was replaced, but comes with data that may be another cluster's. Stop it, move its data \
+             directory away, and start it with an empty one"
+        ),
+        Reason::Copy => format!(
+            "two copies of the data directory of node {peer} were started, and this node refuses one. Stop that one for good. If it is the \
+             only one left, empty it, and replace node {peer} as one that lost its disk"
+        ),
+        Reason::NotSaved => format!("this node refuses node {peer}, because it cannot write its file peers.json"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_forgotten_when_it_is_taken_back_or_not_repeated() {
+        let refused = RefusedStores::default();
+        refused.refuse(2, Reason::Unexpected);
+        refused.answered(1, true);
+        assert!(matches!(&*refused.of_peers(0), [(2, why)] if why.contains("`node replace CONFIG 0 2`")));
+        assert_eq!(refused.by_peers(), [1]);
+        let later = Instant::now() + REPEATED_WITHIN;
+        assert!(refused.of_peers.at(later).is_empty() && refused.by_peers.at(later).is_empty());
+        refused.admit(2);
+        refused.answered(1, false);
+        assert!(refused.of_peers(0).is_empty() && refused.by_peers().is_empty());
+    }
+}

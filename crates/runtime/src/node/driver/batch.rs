@@ -1,0 +1,55 @@
+//! Holds back the outputs of the replica's steps until they may leave the node. A step handles one
+//! input, and may save the durable state and send messages.
+//!
+//! **No output of a step leaves before the save of that step, and of every earlier step, is synced
+//! to disk.** [`Batch`] enforces this rule: once it holds a save, every message added to it waits
+//! in `after_save`. The answer to a client's PUT waits there in the same way as a vote for another
+//! node.
+//!
+//! The disk commits one batch at a time. Meanwhile the driver fills the next one, so the saves of
+//! several steps share one sync.
+
+use crate::machine::Hosted;
+use crate::{MessageOf, StoredOf};
+use paxos_model::kv::Kv;
+use paxos_model::replica::executor::Executor;
+use stateright::actor::Id;
+
+/// The outputs of consecutive steps, in order, divided at the first save among them.
+#[derive(Debug)]
+pub struct Batch<M: Hosted = Kv> {
+    /// Messages that no save of this batch precedes. They may leave once all earlier batches are
+    /// synced.
+    pub(crate) before_save: Vec<(Id, MessageOf<M>)>,
+    /// Messages that follow a save of this batch. They may leave once `save` is synced, too.
+    pub(crate) after_save: Vec<(Id, MessageOf<M>)>,
+    /// The durable state from the latest save in this batch. A replica saves its whole durable
+    /// state each time, so the latest save replaces the earlier ones.
+    pub(crate) save: Option<StoredOf<M>>,
+    /// The applied state, if the store has asked for it.
+    pub(crate) applied: Option<Box<Executor<M>>>,
+}
+
+impl<M: Hosted> Default for Batch<M> {
+    fn default() -> Self {
+        Batch { before_save: Vec::new(), after_save: Vec::new(), save: None, applied: None }
+    }
+}
+
+impl<M: Hosted> Batch<M> {
+    /// Records that a step saves `value`. Call this before [`Batch::send`] for the same step: none
+    /// of its messages may leave before its save.
+    pub(crate) fn save(&mut self, value: StoredOf<M>) {
+        self.save = Some(value);
+    }
+
+    /// Records that a step sends `message` to `dst`.
+    pub(crate) fn send(&mut self, dst: Id, message: MessageOf<M>) {
+        if self.save.is_some() { self.after_save.push((dst, message)) } else { self.before_save.push((dst, message)) }
+    }
+
+    /// The number of messages that wait in this batch.
+    pub(crate) fn len(&self) -> usize {
+        self.before_save.len() + self.after_save.len()
+    }
+}

@@ -1,0 +1,58 @@
+//! The space that a node has, and the credit that it has granted for it. The rules are in
+//! [`paxos_model::replica::room`].
+
+use crate::machine::Hosted;
+use crate::storage::{Store, Usage};
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::room::{Grant, Report, Room};
+
+/// What the disk thread tells the actor thread and the peers.
+#[derive(Clone, Copy)]
+pub(crate) struct Granted {
+    /// `None` for a store that holds no space back.
+    pub(crate) room: Option<Room>,
+    pub(crate) grant: Grant,
+    /// The size of the largest entry, which the credit must cover.
+    pub(crate) entry_bytes: usize,
+}
+
+impl Default for Granted {
+    fn default() -> Self {
+        Granted { room: None, grant: Grant { report: Report::UNLIMITED, ..Grant::default() }, entry_bytes: 0 }
+    }
+}
+
+impl Granted {
+    pub(crate) fn start<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
+        if let Some(room) = store.room() {
+            self.grant = Grant::at_start(stored, room);
+        }
+        self.renew(store, None);
+    }
+
+    /// Asks `store` for its space, and tells it what it owes. `stored` is what it holds, if that
+    /// has changed.
+    pub(crate) fn renew<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: Option<&Durable<M>>) {
+        store.expect_entries(self.entry_bytes);
+        self.room = store.room();
+        match (self.room, stored) {
+            (Some(room), Some(stored)) => self.grant.renew(stored, room),
+            (Some(room), None) => self.grant.offer(room),
+            (None, _) => self.follow(store.usage()),
+        }
+        store.owe(self.grant.owed);
+    }
+
+    /// A store that holds no space back takes values until it is nearly full.
+    pub(crate) fn follow(&mut self, usage: Usage) {
+        if self.room.is_none() {
+            let report = if usage.is_nearly_full() { Report::default() } else { Report::UNLIMITED };
+            self.grant.report = Report { free_at_quorum: self.grant.report.free_at_quorum, ..report };
+        }
+    }
+
+    /// Whether the store needs the space of its history and its log.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.room.map_or(self.grant.report.free == 0, |room| room.is_tight)
+    }
+}

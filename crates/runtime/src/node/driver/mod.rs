@@ -1,0 +1,624 @@
+//! The node loop without threads, channels or a clock.
+//!
+//! [`ReplicaDriver`] feeds inputs to the replica and collects the outputs in a [`Batch`]. The
+//! caller tells the driver the time, carries out the driver's orders for the disk, and hands the
+//! reports back. In a running node the caller is the actor thread (`run.rs`), in tests a
+//! simulation. The same seed, inputs, times and reports always give the same outputs.
+
+pub(crate) mod batch;
+pub(crate) mod disk;
+pub(crate) mod disk_space;
+pub(crate) mod granted;
+pub(crate) mod keepalive;
+pub(crate) mod output_router;
+pub(crate) mod pacing;
+pub(crate) mod timers;
+
+use super::handle::{NumberedRequest, Status};
+use super::health::leadership::View;
+use super::requests::pending_requests::ClientAnswer;
+use crate::machine::{Hosted, Intake};
+use crate::memory::Pressure;
+use crate::storage::{self, Usage};
+use crate::telemetry::log_throttle::dropped;
+use crate::{MessageOf, RequestOf, StoredOf};
+use batch::Batch;
+use disk::{Order, Report};
+use disk_space::DiskSpace;
+use output_router::{Envelope, OutputRouter};
+use paxos_model::identity::{self, Participation};
+use paxos_model::kv::Kv;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request};
+use paxos_model::replica::retained::Retained;
+use paxos_model::replica::room::{self, Allowance, Reports};
+use paxos_model::replica::{Options, Replica, Role, State, Timer};
+use paxos_model::trace::Input;
+use stateright::actor::{Actor, Command as Output, Id, Out};
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+use timers::Timers;
+
+/// The source of clients' requests, as the replica sees it. No node has this number.
+const CLIENT: usize = u32::MAX as usize;
+/// When this many messages wait for the disk, the driver takes no more inputs until a commit is
+/// done.
+const WAITING_MAX: usize = 16 * 1024;
+/// How long a timer is postponed if the store had no room for the save of its step.
+const FULL_PAUSE: Duration = Duration::from_millis(500);
+/// How long a timer is postponed while the node may not act on it. Nodes differ by chance.
+const HELD_PAUSE: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(200);
+
+/// What a node is started with.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The node's number.
+    pub id: Id,
+    /// The members of the cluster at the first slot.
+    pub configuration: Configuration,
+    /// The options of the replica.
+    pub options: Options,
+    /// The capacity of each input queue: peer messages, client requests and local reads.
+    pub inputs_max: usize,
+}
+
+/// Whether the disk is carrying out an order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Disk {
+    Idle,
+    Busy,
+}
+
+/// Runs a replica: keeps its timers, and holds back its outputs until the state that they depend on
+/// is saved.
+///
+/// The caller repeats four steps:
+///
+/// 1. Deliver the messages that the node sent to itself ([`take_own`](Self::take_own)).
+/// 2. Deliver other inputs.
+/// 3. Fire the timers that have expired ([`run_timers`](Self::run_timers)).
+/// 4. Fetch the next job for the disk, such as a commit ([`next_order`](Self::next_order)).
+pub struct ReplicaDriver<M: Hosted = Kv> {
+    replica: Replica<M>,
+    id: Id,
+    /// The replica's state. It is taken out while a handler runs, so that the handler changes it in
+    /// place instead of cloning it.
+    state: Option<State<M>>,
+    timers: Timers,
+    batch: Batch<M>,
+    /// Messages of this node to itself that are released and not yet handled.
+    to_self: VecDeque<MessageOf<M>>,
+    disk: Disk,
+    space: DiskSpace<M>,
+    /// What the nodes have said about their space.
+    reports: Reports,
+    /// [`Reports::free`], until a report or a step may change it. A client's request does not.
+    free_at_quorum: Option<u64>,
+    retained: Retained<M>,
+    router: Arc<OutputRouter<M>>,
+    /// What the store holds.
+    stored: StoredOf<M>,
+    participation: Participation,
+    /// See [`ReplicaDriver::take_progress`].
+    has_progressed: bool,
+    /// Of the applied state, as it was last published.
+    intake: Intake,
+    /// See [`ReplicaDriver::free_log`].
+    frees_log: bool,
+    pressure: Pressure,
+}
+
+enum Step<M: Hosted> {
+    Message(Id, MessageOf<M>),
+    Timer(Timer),
+}
+
+impl<M: Hosted> Step<M> {
+    /// The step's input, as the trace records it.
+    fn input(&self) -> Input<MessageOf<M>, Timer> {
+        match self {
+            Step::Message(src, msg) => Input::Deliver { src: *src, msg: msg.clone() },
+            Step::Timer(timer) => Input::Timeout(timer.clone()),
+        }
+    }
+}
+
+impl<M: Hosted> ReplicaDriver<M> {
+    /// Starts a replica at time `now` from the durable state `stored`. `usage` says how full the
+    /// store is. `seed` seeds the random delays of timers.
+    pub fn new(
+        settings: &Settings,
+        stored: Option<StoredOf<M>>,
+        usage: Usage,
+        router: Arc<OutputRouter<M>>,
+        seed: u64,
+        now: Instant,
+    ) -> ReplicaDriver<M> {
+        router.granted().follow(usage);
+        let granted = *router.granted();
+        let mut driver = ReplicaDriver {
+            replica: Replica::new(settings.configuration.clone(), settings.options.clone()),
+            id: settings.id,
+            state: None,
+            timers: Timers::new(seed),
+            batch: Batch::default(),
+            to_self: VecDeque::new(),
+            disk: Disk::Idle,
+            space: DiskSpace::new(granted, now),
+            reports: Reports::default(),
+            free_at_quorum: None,
+            retained: Retained::default(),
+            router,
+            stored: StoredOf::<M>::default(),
+            participation: Participation::default(),
+            has_progressed: true,
+            intake: Intake::default(),
+            frees_log: false,
+            pressure: Pressure::Low,
+        };
+        driver.start_replica(&stored, now);
+        driver.follow_space(usage);
+        driver
+    }
+
+    /// Starts the replica from the value `stored`.
+    fn start_replica(&mut self, stored: &Option<StoredOf<M>>, now: Instant) {
+        self.timers.clear();
+        self.router.keepalive().follow(None);
+        self.stored = stored.clone().unwrap_or_default();
+        self.has_progressed = true;
+        let mut out = Out::new();
+        let state = self.replica.on_start(self.id, stored, &mut out);
+        if let Some(trace) = self.router.trace() {
+            trace.begin(self.id, &self.replica, stored);
+            trace.step(Input::Start, Allowance::default(), &out, &state);
+        }
+        self.state = Some(state);
+        self.carry_out(out, now);
+    }
+
+    /// Restarts the replica from `stored` after a commit that found no room. As in a crash, the
+    /// steps since `stored` are lost. This is safe because the messages that depend on their saves
+    /// were held back, and have not left the node.
+    fn restart_from_store(&mut self, stored: &Option<StoredOf<M>>, why: &str, now: Instant) {
+        tracing::warn!(
+            why,
+            "the store is full: the replica restarts from what is stored, and drops inputs whose save does not fit"
+        );
+        self.batch = Batch::default();
+        self.to_self.clear();
+        self.retained.keep(self.state.as_ref().expect("the state is back after every step"));
+        self.start_replica(stored, now);
+        self.router.clients().interrupt_admitted();
+        // A restarted replica must save a new incarnation number before it answers any request,
+        // even a read. It does so on its first request. Trigger that save now with a dummy read,
+        // while nothing else has changed and the save is small. A later save would also include
+        // everything learned since the restart. It might not fit in the full store, and the replica
+        // could then serve no reads. The dummy read has request number 0, for which no client
+        // waits.
+        let request = Request::Read(M::probe());
+        self.step(Step::Message(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: 1, request }), now);
+    }
+
+    /// Hands one input to the replica, and returns whether the step took effect. If the store has
+    /// no room for what the step would save, undoes the step, drops the input and returns false.
+    fn step(&mut self, step: Step<M>, now: Instant) -> bool {
+        let state = self.state.take().expect("the state is back after every step");
+        let allowance = self.allowance(&step, &state);
+        self.free_at_quorum.take_if(|_| !matches!(step, Step::Message(_, Message::Request { .. })));
+        self.replica.allow(allowance);
+        let (followed, applied) = (state.following, state.executor.applied);
+        let was_leaving = self.is_leaving_leader(&state);
+        let before = self.space.is_full().then(|| state.clone());
+        let mut cow = Cow::Owned(state);
+        let mut out = Out::new();
+        let traced = self.router.trace().map(|trace| (trace, step.input()));
+        match step {
+            Step::Message(src, message) => self.replica.on_msg(self.id, &mut cow, src, message, &mut out),
+            Step::Timer(timer) => self.replica.on_timeout(self.id, &mut cow, &timer, &mut out),
+        }
+        let lacks_room = |output: &_| matches!(output, Output::Save(value) if self.space.lacks_room_for(value));
+        if let Some(before) = before
+            && out.iter().any(lacks_room)
+        {
+            self.state = Some(before);
+            dropped("store_full", "an input whose save does not fit into the store");
+            return false;
+        }
+        let state = cow.into_owned();
+        if let Some((trace, input)) = traced {
+            trace.step(input, allowance, &out, &state);
+        }
+        self.retained.release(&state);
+        if allowance.credit.is_some() {
+            self.reports.note_proposals(&state);
+        }
+        // Until a slot is applied, the view also tells whether the replica has voted.
+        self.has_progressed |= applied == 0 || state.executor.applied != applied;
+        let waits = !state.gateway.writes.is_empty() || !state.gateway.reads.is_empty();
+        if state.following != followed {
+            self.router.keepalive().follow(state.following);
+        }
+        // The previous leader may have lost the requests that this node forwarded to it.
+        let asks_again = waits && state.following.is_some() && state.following != followed;
+        // With fast disks a removal is complete before the next tick. Then the peers would refuse
+        // the hand-over, and wait for an election timeout.
+        let hands_over = !was_leaving && self.is_leaving_leader(&state);
+        self.state = Some(state);
+        self.carry_out(out, now);
+        // The replica does both on a resend tick.
+        if (asks_again || hands_over) && self.timers.cancel(&Timer::Resend) {
+            self.timers.set(Timer::Resend, Duration::ZERO..Duration::ZERO, now);
+        }
+        true
+    }
+
+    /// What memory and the space on the disks allow the replica in `step`.
+    fn allowance(&mut self, step: &Step<M>, state: &State<M>) -> Allowance {
+        let mut allowance = Allowance::default();
+        match step {
+            Step::Timer(Timer::Flush) => {
+                allowance.credit = self.reports.credit(&self.replica, state);
+                allowance.lacks_memory = self.pressure == Pressure::Exhausted;
+            }
+            Step::Timer(Timer::Resend) => {
+                allowance.is_full = self.space.is_full();
+                allowance.takes_snapshot = std::mem::take(&mut self.frees_log);
+                allowance.lacks_memory = self.pressure == Pressure::Exhausted;
+                allowance.saves_decisions = self.space.granted.room.is_some_and(|it| it.is_tight);
+                self.router.granted().grant.report.free_at_quorum = self.reports.free(&self.replica, state);
+            }
+            Step::Timer(Timer::Election) => {
+                self.reports.age();
+                self.reports.note(self.id, self.space.granted.grant.report);
+            }
+            Step::Message(_, Message::Part { .. }) => allowance.is_full = self.space.is_full(),
+            Step::Timer(Timer::Deadline(_)) | Step::Message(..) => {}
+        }
+        allowance
+    }
+
+    /// Takes over what the disk thread has found out about the space of the store.
+    fn follow_space(&mut self, usage: Usage) {
+        self.space.granted = *self.router.granted();
+        self.reports.note(self.id, self.space.granted.grant.report);
+        self.free_at_quorum = None;
+        self.router.vitals.set_space(usage, self.space.granted.room);
+    }
+
+    /// Whether `request` brings a value for which this node or a quorum has no space, or a voter
+    /// has no memory.
+    fn lacks_space_for(&mut self, request: &RequestOf<M>) -> bool {
+        let Request::Write { act: Act::Apply(command), .. } = request else { return false };
+        let at_quorum = self.free_at_quorum.unwrap_or_else(|| self.reports.free(&self.replica, self.state()));
+        self.free_at_quorum = Some(at_quorum);
+        let free = self.space.free().min(at_quorum);
+        M::brings_values(command) && (self.intake.lacks_memory || M::size(command) as u64 >= free)
+    }
+
+    /// Makes the replica take a snapshot on its next resend tick.
+    #[doc(hidden)]
+    pub fn free_log(&mut self) {
+        self.frees_log = true;
+    }
+
+    /// Says how short of memory the node is from now on.
+    #[doc(hidden)]
+    pub fn set_pressure(&mut self, pressure: Pressure) {
+        self.pressure = pressure;
+    }
+
+    fn publish_intake(&mut self) {
+        let intake = M::intake(self.applied());
+        if std::mem::replace(&mut self.intake, intake) != intake {
+            self.router.vitals.set_intake(intake);
+            self.router.granted().entry_bytes = intake.command_bytes;
+        }
+    }
+
+    fn is_leaving_leader(&self, state: &State<M>) -> bool {
+        let settings = state.executor.settings.as_ref();
+        matches!(state.role, Role::Leading(_)) && settings.is_some_and(|it| !it.latest().is_voter(self.id))
+    }
+
+    /// Sets the timers of a step at once, and puts its save and its messages into the batch. The
+    /// save goes first, because no message of the step may leave before it is synced.
+    fn carry_out(&mut self, out: Out<Replica<M>>, now: Instant) {
+        let mut sends = Vec::new();
+        for output in out {
+            match output {
+                Output::SetTimer(timer, range) => self.timers.set(timer, range, now),
+                Output::CancelTimer(timer) => {
+                    self.timers.cancel(&timer);
+                }
+                Output::Save(value) => self.batch.save(value),
+                Output::Send(dst, message) => sends.push((dst, message)),
+                Output::ChooseRandom(..) => unreachable!("a replica makes no random choice"),
+            }
+        }
+        for (dst, message) in sends {
+            self.batch.send(dst, message);
+        }
+    }
+
+    /// Says which inputs reach the replica from now on. At first all do.
+    pub fn set_participation(&mut self, participation: Participation) {
+        if participation == Participation::Excluded && self.participation != participation {
+            self.router.clients().interrupt_admitted();
+        }
+        self.participation = participation;
+    }
+
+    /// What the rules of identity read of the replica.
+    pub fn view(&self) -> identity::View {
+        identity::View::of(self.replica.configurations.at(0).members.len(), self.state(), &self.stored)
+    }
+
+    /// Whether the applied state or the [`view`](Self::view) may have changed since the last call.
+    pub(super) fn take_progress(&mut self) -> bool {
+        if self.has_progressed {
+            self.publish_intake();
+        }
+        std::mem::take(&mut self.has_progressed)
+    }
+
+    /// Hands a message to the replica, unless this node does not take part in it.
+    fn deliver(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
+        if self.participation.takes_message(&message) {
+            self.step(Step::Message(src, message), now);
+        }
+    }
+
+    /// Whether too many messages are waiting for the disk. The driver then takes no inputs except
+    /// the disk's reports.
+    pub fn is_stalled(&self) -> bool {
+        self.batch.len() >= WAITING_MAX
+    }
+
+    /// Whether the driver takes another request of a client now. Local reads are always taken.
+    pub fn admits(&self) -> bool {
+        self.router.clients().admits()
+    }
+
+    /// Handles the next message that this node sent to itself, and returns true. Returns false if
+    /// there is none, or if the driver is stalled because too many messages wait for the disk.
+    pub fn take_own(&mut self, now: Instant) -> bool {
+        if self.is_stalled() {
+            return false;
+        }
+        let Some(message) = self.to_self.pop_front() else { return false };
+        self.deliver(self.id, message, now);
+        true
+    }
+
+    /// Whether a message of this node to itself waits to be handled.
+    pub fn has_own(&self) -> bool {
+        !self.to_self.is_empty()
+    }
+
+    /// The messages of this node to itself that wait to be handled, in order.
+    pub fn own(&self) -> impl Iterator<Item = &MessageOf<M>> {
+        self.to_self.iter()
+    }
+
+    /// Drops the node's messages to itself, since the node is stopping.
+    pub(super) fn drop_own(&mut self) {
+        self.to_self.clear();
+    }
+
+    /// Handles a message from node `src`.
+    pub fn take_message(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
+        self.take_with_report(src, (message, None), now);
+    }
+
+    /// The same for a message that may have come with its sender's `report`.
+    #[doc(hidden)]
+    pub fn take_with_report(&mut self, src: Id, (message, report): Envelope<M>, now: Instant) {
+        if room::Report::goes_with::<M>(&message) {
+            self.reports.note(src, report.unwrap_or(room::Report::UNLIMITED));
+            self.free_at_quorum = None;
+        }
+        self.router.round_trips().received::<M>(src, &message, now);
+        self.deliver(src, message, now);
+    }
+
+    /// Hands a client's request to the replica. Refuses the request if its deadline has passed, or
+    /// if it writes a value for which this node or a quorum has no space.
+    pub fn take_request(&mut self, (number, request): NumberedRequest<M>, now: Instant) {
+        let Some(left) = self.router.clients().admit(number, now) else { return };
+        if let Request::LocalRead(query) = &request
+            && self.participation != Participation::Excluded
+            && let Some(outcome) = self.retained.answer(self.state(), query)
+        {
+            self.router.clients().answer(number, ClientAnswer::Outcome(outcome));
+            return;
+        }
+        if self.lacks_space_for(&request) {
+            self.router.clients().answer(number, ClientAnswer::Full);
+            return;
+        }
+        // Rounded up, so that the replica's deadline is never earlier than the client's.
+        let timeout_ms = u32::try_from(left.as_millis() + 1).unwrap_or(u32::MAX);
+        let message = Message::Request { number, timeout_ms, request };
+        if !self.participation.takes_message(&message) {
+            self.router.clients().answer(number, ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline)));
+        } else if !self.step(Step::Message(Id::from(CLIENT), message), now) {
+            self.router.clients().answer(number, ClientAnswer::Full);
+        }
+    }
+
+    /// Asks the replica to let another node lead: `to`, or any other voter.
+    pub fn hand_over(&mut self, to: Option<Id>, now: Instant) {
+        self.deliver(Id::from(CLIENT), Message::HandOver { to }, now);
+    }
+
+    /// Handles the timers that have run out by `now`, and answers the client requests that have
+    /// timed out. Timers that are set during this call wait for the next call, even those without a
+    /// delay.
+    pub fn run_timers(&mut self, now: Instant) {
+        for (at, timer) in self.timers.due(now) {
+            if self.is_stalled() {
+                break;
+            }
+            // An earlier step of this loop may have cancelled the timer, or set it anew.
+            if self.timers.is_set(&timer, at) {
+                self.run_out(&timer, now);
+            }
+        }
+        self.router.clients().end_overdue(now);
+    }
+
+    /// All timers that are set, whether they have run out or not.
+    pub fn timers(&self) -> impl Iterator<Item = &Timer> {
+        self.timers.active()
+    }
+
+    /// Lets `timer` run out at `now`, even if it is not due yet. Returns false if it is not set.
+    pub fn run_out(&mut self, timer: &Timer, now: Instant) -> bool {
+        if !self.timers.cancel(timer) {
+            return false;
+        }
+        if !self.participation.takes_timer(timer, self.state().executor.applied) {
+            self.timers.set(timer.clone(), HELD_PAUSE, now);
+        } else if !self.step(Step::Timer(timer.clone()), now) {
+            self.timers.set(timer.clone(), FULL_PAUSE..FULL_PAUSE, now);
+        }
+        true
+    }
+
+    /// Returns the next job for the disk, if any: a commit, or a probe for free space. Also sends
+    /// the pending messages that do not depend on unsaved state.
+    ///
+    /// While the disk is busy, this returns `None` and sends nothing, because any pending message
+    /// may depend on a commit that is still in progress.
+    pub fn next_order(&mut self, now: Instant) -> Option<Order<M>> {
+        if self.disk == Disk::Busy {
+            return None;
+        }
+        let released = std::mem::take(&mut self.batch.before_save);
+        self.to_self.extend(self.router.release(released));
+        // A probe goes before a commit. Otherwise a steady load of small saves would never let the
+        // disk look for room.
+        let order = if self.space.next_probe().is_some_and(|at| at <= now) {
+            *self.router.unsaved() = self.space.unsaved(&self.state().durable);
+            Order::Probe
+        } else if let Some(value) = &self.batch.save {
+            self.router.keepalive().set_writes_snapshot(storage::changes_snapshots(&self.stored, value));
+            if let Some(trace) = self.router.trace() {
+                trace.hands_over();
+            }
+            if self.router.store_wants_applied.load(Relaxed) {
+                self.batch.applied = Some(Box::new(self.state().executor.clone()));
+            }
+            Order::Commit(std::mem::take(&mut self.batch))
+        } else {
+            return None;
+        };
+        self.disk = Disk::Busy;
+        Some(order)
+    }
+
+    /// Whether the disk is carrying out an order.
+    pub fn awaits_disk(&self) -> bool {
+        self.disk == Disk::Busy
+    }
+
+    /// Whether a save or a message waits for the next order.
+    pub(super) fn has_outputs(&self) -> bool {
+        self.batch.save.is_some() || self.batch.len() > 0
+    }
+
+    /// Takes the result of the order that the disk was given. An error says why the node must stop.
+    pub fn take_report(&mut self, report: Report<M>, now: Instant) -> Result<(), String> {
+        assert_eq!(self.disk, Disk::Busy, "there is one report for each order");
+        self.disk = Disk::Idle;
+        self.router.keepalive().set_writes_snapshot(false);
+        let (was_refusing, was_full) = (self.space.free() == 0, self.space.is_full());
+        match report {
+            Report::Committed(to_self, stored, usage) => {
+                self.to_self.extend(to_self);
+                self.stored = stored.clone();
+                self.has_progressed = true;
+                self.follow_space(usage);
+                self.space.committed(stored);
+            }
+            Report::Full { why, failed, stored } => {
+                self.follow_space(self.router.vitals.space().0);
+                self.space.found_full(stored.as_ref(), &failed, now);
+                self.restart_from_store(&stored, &why, now);
+                return Ok(());
+            }
+            Report::Room(has_room, usage) => {
+                self.follow_space(usage);
+                self.space.probed(has_room, now);
+            }
+            Report::Failed(why) => return Err(why),
+        }
+        let Usage { used, limit } = self.router.vitals.space().0;
+        if self.space.free() > 0 && was_refusing {
+            tracing::info!("the store has free space again");
+        } else if self.space.free() == 0 && (!was_refusing || was_full && !self.space.is_full()) {
+            tracing::warn!(used, limit, "the store is nearly full: writes are refused, except deletes");
+        }
+        Ok(())
+    }
+
+    /// The time at which the driver has something to do, unless an input arrives earlier.
+    pub fn next_wake(&self) -> Option<Instant> {
+        let timer = if self.is_stalled() { None } else { self.timers.next() };
+        let probe = if self.disk == Disk::Idle { self.space.next_probe() } else { None };
+        [timer, probe, self.router.clients().next_due()].into_iter().flatten().min()
+    }
+
+    pub(super) fn state(&self) -> &State<M> {
+        self.state.as_ref().expect("the state is back after every step")
+    }
+
+    /// The applied state. It holds decided entries only, and a decision is never undone, so it may
+    /// be shown even before this node has saved it, or after the save has found no space.
+    pub fn applied(&self) -> &Executor<M> {
+        self.retained.latest_state(self.state())
+    }
+
+    /// What the replica says about its leader.
+    pub(super) fn leadership(&self) -> View {
+        let state = self.state();
+        View { following: state.following, promised: state.durable.promised }
+    }
+
+    /// What the node reports about itself.
+    pub fn status(&self) -> Status {
+        let state = self.state();
+        let role = match state.role {
+            Role::Leading(_) => "leader",
+            Role::Following => "follower",
+            Role::Polling { .. } | Role::Preparing(_) => "candidate",
+        };
+        Status {
+            role,
+            leader: state.following.map(|ballot| ballot.node),
+            ballot: state.durable.promised,
+            decided: state.durable.decided,
+            applied: state.executor.applied,
+            level: state.executor.level(),
+            snapshot: state.durable.snapshot.applied,
+            first: state.durable.first(),
+            log_slots: state.durable.log.len(),
+            sessions: state.executor.sessions.len(),
+            tombstones: state.executor.machine.tombstones(),
+            requests: state.gateway.writes.len() + state.gateway.reads.len(),
+            differs: state.differs,
+            removed: state.has_left(self.id),
+            full: self.space.free() == 0,
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+mod tests;

@@ -1,0 +1,120 @@
+//! The replica's timers, and the only place where the node loop reads the clock.
+
+use paxos_model::replica::Timer;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+#[allow(clippy::disallowed_methods, reason = "the loop is where the clock enters")]
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}
+
+/// The timers that are set, and when each runs out.
+#[derive(Debug)]
+pub(crate) struct Timers {
+    at: BTreeMap<Timer, Instant>,
+    due: BTreeMap<(Instant, Timer), ()>,
+    random: StdRng,
+}
+
+impl Timers {
+    /// No timer is set at first. Delays are drawn with `seed`.
+    pub(crate) fn new(seed: u64) -> Self {
+        Timers { at: BTreeMap::new(), due: BTreeMap::new(), random: StdRng::seed_from_u64(seed) }
+    }
+
+    /// Sets `timer` to run out after a random delay from `range`. If it is set already, this
+    /// replaces the earlier time, unless both times have come.
+    pub(crate) fn set(&mut self, timer: Timer, range: Range<Duration>, now: Instant) {
+        let delay = if range.is_empty() { range.start } else { self.random.random_range(range) };
+        let at = now + delay;
+        // Each request sets the flush timer, which has usually run out already.
+        if delay.is_zero() && self.at.get(&timer).is_some_and(|before| *before <= now) {
+            return;
+        }
+        if let Some(before) = self.at.insert(timer.clone(), at) {
+            self.due.remove(&(before, timer.clone()));
+        }
+        self.due.insert((at, timer), ());
+    }
+
+    /// Cancels `timer`. Returns false if it is not set.
+    pub(crate) fn cancel(&mut self, timer: &Timer) -> bool {
+        self.at.remove(timer).is_some_and(|at| self.due.remove(&(at, timer.clone())).is_some())
+    }
+
+    /// When the next timer runs out.
+    pub(crate) fn next(&self) -> Option<Instant> {
+        self.due.first_key_value().map(|((at, _), ())| *at)
+    }
+
+    /// The timers that have run out by `now`, earliest first. They stay set.
+    pub(crate) fn due(&self, now: Instant) -> Vec<(Instant, Timer)> {
+        self.due.keys().take_while(|(at, _)| *at <= now).cloned().collect()
+    }
+
+    /// Whether `timer` is set to run out at `at`.
+    pub(crate) fn is_set(&self, timer: &Timer, at: Instant) -> bool {
+        self.at.get(timer) == Some(&at)
+    }
+
+    /// All timers that are set.
+    pub(crate) fn active(&self) -> impl Iterator<Item = &Timer> {
+        self.at.keys()
+    }
+
+    /// Cancels all timers.
+    pub(crate) fn clear(&mut self) {
+        self.at.clear();
+        self.due.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+    fn timers_run_out_in_order_and_once() {
+        let now = Instant::now();
+        let (second, minute) = (Duration::from_secs(1), Duration::from_secs(60));
+        let mut timers = Timers::new(1);
+        timers.set(Timer::Resend, minute..minute, now);
+        timers.set(Timer::Flush, Duration::ZERO..Duration::ZERO, now);
+        timers.set(Timer::Election, second..2 * second, now);
+        assert_eq!(timers.due(now), [(now, Timer::Flush)]);
+        assert!(timers.is_set(&Timer::Flush, now) && timers.cancel(&Timer::Flush));
+        assert!(!timers.is_set(&Timer::Flush, now) && !timers.cancel(&Timer::Flush));
+        assert_eq!(timers.due(now), []);
+        let election = timers.next().expect("there are others");
+        assert!(election >= now + second && election < now + 2 * second);
+        timers.set(Timer::Resend, second / 2..second / 2, now);
+        timers.set(Timer::Deadline(1), second..second, now);
+        assert!(timers.cancel(&Timer::Deadline(1)));
+        assert_eq!(timers.due(now + minute), [(now + second / 2, Timer::Resend), (election, Timer::Election)]);
+        timers.clear();
+        assert_eq!(timers.due(now + minute), []);
+        assert_eq!(timers.next(), None);
+    }
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+    fn the_delays_of_a_seed_are_the_same_each_time() {
+        let (now, second) = (Instant::now(), Duration::from_secs(1));
+        let delays = |seed| {
+            let mut timers = Timers::new(seed);
+            let mut draw = || {
+                timers.set(Timer::Election, second..2 * second, now);
+                timers.next()
+            };
+            [draw(), draw()]
+        };
+        assert_eq!(delays(1), delays(1));
+        assert_ne!(delays(1), delays(2));
+        assert_ne!(delays(1)[0], delays(1)[1]);
+    }
+}

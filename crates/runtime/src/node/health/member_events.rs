@@ -1,0 +1,17 @@
+//! Puts a change of the members into words.
+
+use paxos_model::replica::configuration::Role;
+use paxos_model::replica::settings::Settings;
+
+/// A sentence for each member whose role differs. The slot tells repeated changes apart.
+pub(crate) fn between(before: &Settings, after: &Settings) -> Vec<String> {
+    let (old, (slot, new)) = (&before.latest().members, after.configurations.latest());
+    let gone = old.keys().filter(|node| !new.members.contains_key(*node)).map(|node| (node, "is removed"));
+    let changed = new.members.iter().filter_map(|(node, role)| match (old.get(node), role) {
+        (None, Role::Learner) => Some((node, "joins as a learner")),
+        (Some(Role::Voter), Role::Learner) => Some((node, "is a learner")),
+        (None | Some(Role::Learner), Role::Voter) => Some((node, "is a voter")),
+        (Some(_), _) => None,
+    });
+    changed.chain(gone).map(|(node, what)| format!("node {} {what} from slot {slot} on", usize::from(*node))).collect()
+}

@@ -1,0 +1,153 @@
+//! Logs which peers are silent, and when they are back.
+//!
+//! Only a leader, or a node without a leader, can detect silence: a follower does not expect
+//! messages from every peer.
+
+use crate::telemetry::log_throttle::ChangeLimit;
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// A peer is silent if it was not heard for this long, and for some election timeouts.
+const SILENT_TIME: Duration = Duration::from_secs(3);
+/// How often this file looks for silent peers.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// When each peer was heard.
+pub(crate) struct PeerContact {
+    node: Id,
+    peers: BTreeMap<Id, Peer>,
+    pub(crate) silent_time: Duration,
+    /// Since when this node hears every peer that runs.
+    hears_all_since: Option<Instant>,
+    /// When to look next.
+    next: Instant,
+}
+
+#[derive(Default)]
+struct Peer {
+    heard: Option<Instant>,
+    /// When it became a member, if that was after this node's start.
+    added: Option<Instant>,
+    /// If the peer is logged as silent: since when.
+    silent: Option<Instant>,
+    limit: ChangeLimit,
+}
+
+impl PeerContact {
+    /// Starts to watch `peers` for silence, except `node`, which is this node. `election` is the
+    /// longest election timeout.
+    pub(crate) fn new(node: Id, peers: impl Iterator<Item = Id>, election: Duration, now: Instant) -> Self {
+        PeerContact {
+            node,
+            peers: peers.filter(|peer| *peer != node).map(|peer| (peer, Peer::default())).collect(),
+            silent_time: SILENT_TIME.max(2 * election),
+            hears_all_since: None,
+            next: now,
+        }
+    }
+
+    /// Watches these peers from now on. A new one is not silent at once: it may not run yet.
+    pub(crate) fn follow(&mut self, peers: impl Iterator<Item = Id>, now: Instant) {
+        let mut known = std::mem::take(&mut self.peers);
+        let peers = peers.filter(|peer| *peer != self.node);
+        let new = || Peer { added: Some(now), ..Peer::default() };
+        self.peers = peers.map(|peer| (peer, known.remove(&peer).unwrap_or_else(new))).collect();
+    }
+
+    /// When each peer was last heard, if ever.
+    pub(crate) fn last_heard(&self) -> Vec<(Id, Instant)> {
+        self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.heard?))).collect()
+    }
+
+    /// Notes that a message of `peer` has arrived.
+    pub(crate) fn heard(&mut self, peer: Id, now: Instant) {
+        let Some(known) = self.peers.get_mut(&peer) else { return };
+        known.heard = Some(now);
+        if let Some(since) = known.silent.take()
+            && known.limit.admits(now)
+        {
+            let (this_node, peer) = (usize::from(self.node), usize::from(peer));
+            let seconds = now.saturating_duration_since(since).as_secs();
+            tracing::info!(this_node, peer, seconds, "node {peer} is back: it was silent for {seconds} s");
+        }
+    }
+
+    /// Logs the peers that have fallen silent. `hears_all` says whether this node expects messages
+    /// from every live peer; a follower does not, and so cannot detect silence.
+    pub(crate) fn look(&mut self, hears_all: bool, now: Instant) {
+        if !hears_all {
+            // A node that does not hear all peers cannot tell which of them are silent.
+            if self.hears_all_since.take().is_some() {
+                self.peers.values_mut().for_each(|peer| peer.silent = None);
+            }
+            return;
+        }
+        let since = *self.hears_all_since.get_or_insert(now);
+        if now < self.next {
+            return;
+        }
+        self.next = now + INTERVAL;
+        let this_node = usize::from(self.node);
+        for (id, peer) in &mut self.peers {
+            let number = usize::from(*id);
+            let heard = peer.heard.or(peer.added).map_or(since, |heard| heard.max(since));
+            let silence = now.saturating_duration_since(heard);
+            if peer.silent.is_none() && silence >= self.silent_time {
+                peer.silent = Some(heard);
+                if peer.limit.admits(now) {
+                    let seconds = silence.as_secs();
+                    tracing::warn!(
+                        this_node,
+                        peer = number,
+                        seconds,
+                        "node {number} is silent: nothing from it for {seconds} s"
+                    );
+                }
+            }
+            if let Some(left_out) = peer.limit.left_out(now) {
+                let state = if peer.silent.is_some() { "silent" } else { "heard" };
+                tracing::warn!(
+                    this_node,
+                    peer = number,
+                    left_out,
+                    "node {number} is {state}, after {left_out} more changes within a minute"
+                );
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_is_silent_once_it_should_have_been_heard_and_back_with_its_next_message() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let mut contact = PeerContact::new(Id::from(0), (0..3).map(Id::from), second, start);
+        let silent = |contact: &PeerContact| -> Vec<usize> {
+            contact.peers.iter().filter(|(_, peer)| peer.silent.is_some()).map(|(id, _)| usize::from(*id)).collect()
+        };
+        contact.look(false, start + 60 * second);
+        assert!(silent(&contact).is_empty(), "a follower cannot tell");
+        let leads = start + 100 * second;
+        contact.look(true, leads);
+        contact.heard(Id::from(1), leads + second);
+        contact.look(true, leads + 3 * second);
+        assert_eq!(silent(&contact), [2_usize]);
+        contact.heard(Id::from(2), leads + 4 * second);
+        contact.heard(Id::from(7), leads + 4 * second);
+        assert!(silent(&contact).is_empty());
+        contact.look(true, leads + 5 * second);
+        assert_eq!(silent(&contact), [1_usize]);
+        contact.follow([0, 1, 3].map(Id::from).into_iter(), leads + 5 * second);
+        contact.look(true, leads + 7 * second);
+        assert_eq!(silent(&contact), [1_usize], "node 3 is new");
+        contact.look(true, leads + 8 * second);
+        assert_eq!(silent(&contact), [1_usize, 3]);
+        contact.look(false, leads + 9 * second);
+        assert!(silent(&contact).is_empty());
+    }
+}

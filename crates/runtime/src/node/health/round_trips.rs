@@ -1,0 +1,108 @@
+//! Measures the leader's round-trip time to each peer, from a proposal to its vote, and from a new
+//! round of heartbeats to its acknowledgement. This needs no extra messages.
+
+use super::vitals::{Trip, Vitals};
+use crate::MessageOf;
+use crate::machine::Hosted;
+use crate::node::driver::timers::now;
+use metrics::Histogram;
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::message::Message;
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// A measurement is abandoned after this time, and the next proposal is timed instead. By then the
+/// timed proposal or its vote is presumably lost, or this node has lost the leadership.
+const GIVE_UP: Duration = Duration::from_secs(10);
+
+/// One proposal at a time to each peer.
+pub(crate) struct RoundTrips {
+    node: Id,
+    vitals: Arc<Vitals>,
+    peers: Mutex<BTreeMap<Id, Measured>>,
+}
+
+#[derive(Default)]
+struct Measured {
+    /// The proposal whose vote is awaited, and when it was sent.
+    awaited: Option<(Ballot, Slot, Instant)>,
+    /// The latest round of heartbeats. Its repetitions cannot be timed.
+    last_round: (Ballot, u64),
+    awaited_round: Option<((Ballot, u64), Instant)>,
+    seconds: Option<Histogram>,
+}
+
+impl RoundTrips {
+    pub(crate) fn new(node: Id, vitals: Arc<Vitals>) -> Self {
+        RoundTrips { node, vitals, peers: Mutex::default() }
+    }
+
+    /// Begins to measure if `message`, which leaves for `peer`, is a proposal or a heartbeat.
+    pub(crate) fn sent<M: Hosted>(&self, peer: Id, message: &MessageOf<M>) {
+        let (Message::Accept { ballot, .. } | Message::Heartbeat { ballot, .. }) = *message else { return };
+        let now = now();
+        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let measured = peers.entry(peer).or_default();
+        match *message {
+            Message::Accept { slot, .. }
+                if measured.awaited.is_none_or(|(of, _, sent)| of != ballot || now >= sent + GIVE_UP) =>
+            {
+                measured.awaited = Some((ballot, slot, now));
+            }
+            Message::Heartbeat { round, .. } if measured.last_round != (ballot, round) => {
+                measured.last_round = (ballot, round);
+                measured.awaited_round.get_or_insert(((ballot, round), now));
+            }
+            _ => {}
+        }
+    }
+
+    /// Ends the measurement if `message`, which came from `peer`, is the awaited answer.
+    pub(crate) fn received<M: Hosted>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
+        let (Message::Accepted { ballot, .. } | Message::HeartbeatAck { ballot, .. }) = *message else { return };
+        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(measured) = peers.get_mut(&peer) else { return };
+        if let Message::Accepted { slot, .. } = *message
+            && let Some((.., sent)) = measured.awaited.take_if(|(b, s, _)| (*b, *s) == (ballot, slot))
+        {
+            measured.seconds.get_or_insert_with(|| self.histogram(peer)).record(now.saturating_duration_since(sent));
+            self.vitals.note_round_trip(peer, Trip::Vote, sent, now);
+        }
+        if let Message::HeartbeatAck { round, .. } = *message
+            && let Some((awaited, sent)) = measured.awaited_round.take_if(|(awaited, _)| *awaited <= (ballot, round))
+            && awaited == (ballot, round)
+        {
+            self.vitals.note_round_trip(peer, Trip::Heartbeat, sent, now);
+        }
+    }
+
+    fn histogram(&self, peer: Id) -> Histogram {
+        let [node, peer] = [self.node, peer].map(|id| usize::from(id).to_string());
+        metrics::histogram!("paxos_peer_round_trip_seconds", "node" => node, "peer" => peer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use paxos_model::kv::Kv;
+    use paxos_model::replica::message::Entry;
+
+    #[test]
+    fn only_the_vote_for_the_measured_proposal_ends_the_measurement() {
+        let (trips, peer) = (RoundTrips::new(Id::from(0), Arc::default()), Id::from(1));
+        let ballot = Ballot { round: 1, node: Id::from(0) };
+        let awaited = || trips.peers.lock().expect("no panic")[&peer].awaited.map(|(_, slot, _)| slot);
+        for slot in [5, 6] {
+            trips.sent::<Kv>(peer, &Message::Accept { ballot, slot, entry: Entry::Noop });
+            assert_eq!(awaited(), Some(5));
+        }
+        trips.received::<Kv>(peer, &Message::Accepted { ballot, slot: 6 }, now());
+        assert_eq!(awaited(), Some(5));
+        trips.received::<Kv>(peer, &Message::Accepted { ballot, slot: 5 }, now());
+        assert_eq!(awaited(), None);
+        trips.received::<Kv>(Id::from(2), &Message::Accepted { ballot, slot: 5 }, now());
+    }
+}

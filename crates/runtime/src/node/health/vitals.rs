@@ -1,0 +1,313 @@
+//! What a node measures about itself for operators: its syncs, its contact with peers, and recent
+//! events. No guarantee depends on it. It can be read while the loop or the disk hangs.
+
+use crate::machine::Intake;
+use crate::node::driver::timers::now;
+use crate::storage::Usage;
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::room::Room;
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+use std::collections::{BTreeMap, VecDeque};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// A disk is slow if its median sync takes this long.
+pub const SLOW_SYNC: Duration = Duration::from_millis(50);
+/// A node lags if it has not applied what the leader had decided this long ago.
+pub const LAG_TIME: Duration = Duration::from_secs(3);
+/// A median is that of so many of the latest samples, none of them older than [`SAMPLE_AGE_MAX`].
+const SAMPLES_MIN: usize = 3;
+const SAMPLES_MAX: usize = 9;
+const SAMPLE_AGE_MAX: Duration = Duration::from_secs(30);
+/// A probe that has run for this long counts before it ends.
+const PROBE_HANGS: Duration = Duration::from_millis(800);
+/// The same for a commit, which may write a whole snapshot.
+const COMMIT_HANGS: Duration = Duration::from_secs(5);
+/// A disk that has had too few syncs in this time is probed.
+const PROBE_AFTER: Duration = Duration::from_secs(2);
+const EVENTS_MAX: usize = 32;
+
+/// The measurements of one node.
+#[derive(Default)]
+pub struct Vitals(Mutex<Measured>);
+
+#[derive(Default)]
+struct Measured {
+    syncs: Samples,
+    committing_since: Option<Instant>,
+    /// When the probe began, and how many syncs it has begun.
+    probing: Option<(Instant, u32)>,
+    failed_probe: Option<(Instant, String)>,
+    /// What the last scrub has found.
+    damage: Option<String>,
+    has_files_aside: bool,
+    intake: Intake,
+    is_too_full_to_vote: bool,
+    space: Option<(Usage, Option<Room>)>,
+    round_trips: BTreeMap<(Id, Trip), Samples>,
+    of_loop: OfLoop,
+    /// The first undecided slot, from [`LAG_TIME`] ago up to now.
+    decided: VecDeque<(Instant, Slot)>,
+    events: VecDeque<(Instant, EventKind, String)>,
+}
+
+/// What a peer answers. Only a vote needs its disk.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Trip {
+    Vote,
+    Heartbeat,
+}
+
+/// What only the node loop knows.
+#[derive(Default)]
+pub(crate) struct OfLoop {
+    pub(crate) heard: Vec<(Id, Instant)>,
+    pub(crate) silent_time: Duration,
+    pub(crate) resend: Duration,
+    pub(crate) decided: Slot,
+    pub(crate) votes: Vec<(Slot, Ballot)>,
+}
+
+/// The latest durations, each with its end.
+#[derive(Default)]
+struct Samples(VecDeque<(Instant, Duration)>);
+
+impl Samples {
+    fn add(&mut self, begin: Instant, end: Instant) {
+        self.0.truncate(SAMPLES_MAX - 1);
+        self.0.push_front((end, end.saturating_duration_since(begin)));
+    }
+
+    fn median(&self, age_max: Duration, now: Instant) -> Option<Duration> {
+        let mut fresh: Vec<_> = self.0.iter().filter(|(end, _)| *end + age_max > now).map(|(_, time)| *time).collect();
+        fresh.sort_unstable();
+        (fresh.len() >= SAMPLES_MIN).then(|| fresh[(fresh.len() - 1) / 2])
+    }
+}
+
+/// The measurements at one moment. `docs/reference/diagnosis.md` describes the fields.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Reading {
+    pub sync_ms: Option<f64>,
+    pub disk_error: Option<String>,
+    pub damage: Option<String>,
+    pub has_files_aside: bool,
+    pub resend_ms: f64,
+    pub peers: Vec<Contact>,
+    pub decided_earlier: Slot,
+    pub votes: Vec<(Slot, String)>,
+    pub events: Vec<Event>,
+}
+
+/// A peer that was heard since this node started.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Contact {
+    pub node: u64,
+    pub heard_ms_ago: u64,
+    /// Followers are silent towards each other.
+    pub silent: bool,
+    pub round_trip_ms: Option<f64>,
+    pub heartbeat_ms: Option<f64>,
+}
+
+/// All nodes have the same text for the same event.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Event {
+    pub ms_ago: u64,
+    #[serde(flatten)]
+    pub kind: EventKind,
+    pub text: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum EventKind {
+    Elected,
+    /// A planned hand-over is no loss.
+    LeaderLost {
+        ballot: String,
+    },
+    #[serde(other)]
+    Other,
+}
+
+/// Rounded to microseconds.
+pub const fn in_ms(time: Duration) -> f64 {
+    time.as_micros() as f64 / 1000.0
+}
+
+impl Vitals {
+    fn lock(&self) -> MutexGuard<'_, Measured> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn time_commit<T>(&self, commit: impl FnOnce() -> T) -> T {
+        let begin = *self.lock().committing_since.insert(now());
+        let result = commit();
+        let mut measured = self.lock();
+        measured.committing_since = None;
+        measured.syncs.add(begin, now());
+        result
+    }
+
+    /// Measures an idle disk by syncs of a file without a name in `directory`. It blocks.
+    pub fn probe_if_idle(&self, directory: &Path) {
+        let start = now();
+        {
+            let mut measured = self.lock();
+            let has_just_failed = measured.failed_probe.as_ref().is_some_and(|(at, _)| *at + PROBE_AFTER > start);
+            if measured.probing.is_some() || has_just_failed {
+                return;
+            }
+            if measured.syncs.median(PROBE_AFTER, start).is_some() {
+                measured.failed_probe = None;
+                return;
+            }
+            measured.probing = Some((start, 1));
+        }
+        let probed = tempfile::tempfile_in(directory).and_then(|file| {
+            let mut syncs = Samples::default();
+            for count in 1..=SAMPLES_MIN as u32 {
+                self.lock().probing = Some((start, count));
+                let begin = now();
+                file.write_all_at(&[0; 512], 0)?;
+                file.sync_data()?;
+                syncs.add(begin, now());
+            }
+            self.lock().syncs = syncs;
+            Ok(())
+        });
+        let mut measured = self.lock();
+        (measured.probing, measured.failed_probe) = (None, probed.err().map(|error| (now(), error.to_string())));
+    }
+
+    pub(crate) fn set_intake(&self, intake: Intake) {
+        self.lock().intake = intake;
+    }
+
+    /// It is as new as the answers that have left.
+    pub fn intake(&self) -> Intake {
+        self.lock().intake
+    }
+
+    pub(crate) fn set_too_full_to_vote(&self, is_too_full: bool) {
+        self.lock().is_too_full_to_vote = is_too_full;
+    }
+
+    /// Whether the node has learned more than its disk could take at the last probe.
+    pub fn is_too_full_to_vote(&self) -> bool {
+        self.lock().is_too_full_to_vote
+    }
+
+    pub(crate) fn set_space(&self, usage: Usage, room: Option<Room>) {
+        self.lock().space = Some((usage, room));
+    }
+
+    /// How full the store is, and the space that it holds back, if it does.
+    pub fn space(&self) -> (Usage, Option<Room>) {
+        self.lock().space.unwrap_or((Usage { used: 0, limit: u64::MAX }, None))
+    }
+
+    pub(crate) fn set_files_aside(&self, exist: bool) {
+        self.lock().has_files_aside = exist;
+    }
+
+    /// Returns what the scrub before had found.
+    pub(crate) fn set_damage(&self, damage: Option<String>) -> Option<String> {
+        std::mem::replace(&mut self.lock().damage, damage)
+    }
+
+    /// When the latest sync ended, or now if one hangs.
+    pub(crate) fn last_sync(&self) -> Option<Instant> {
+        let (measured, now) = (self.lock(), now());
+        measured.hanging(now).map(|_| now).or(measured.syncs.0.front().map(|(end, _)| *end))
+    }
+
+    pub(crate) fn note_round_trip(&self, peer: Id, trip: Trip, sent: Instant, now: Instant) {
+        self.lock().round_trips.entry((peer, trip)).or_default().add(sent, now);
+    }
+
+    pub(crate) fn note_event(&self, kind: EventKind, text: String) {
+        let events = &mut self.lock().events;
+        events.truncate(EVENTS_MAX - 1);
+        events.push_front((now(), kind, text));
+    }
+
+    pub(crate) fn publish(&self, of_loop: OfLoop, now: Instant) {
+        let mut measured = self.lock();
+        measured.decided.push_back((now, of_loop.decided));
+        while measured.decided.get(1).is_some_and(|(at, _)| *at + LAG_TIME <= now) {
+            measured.decided.pop_front();
+        }
+        measured.round_trips.retain(|(peer, _), _| of_loop.heard.iter().any(|(heard, _)| heard == peer));
+        measured.of_loop = of_loop;
+    }
+
+    pub fn read(&self) -> Reading {
+        let (measured, now) = (self.lock(), now());
+        let ms_ago = |at: Instant| now.saturating_duration_since(at).as_millis() as u64;
+        let trip_ms = |of| measured.round_trips.get(&of)?.median(SAMPLE_AGE_MAX, now).map(in_ms);
+        let contact = |(peer, heard): &(Id, Instant)| Contact {
+            node: usize::from(*peer) as u64,
+            heard_ms_ago: ms_ago(*heard),
+            silent: *heard + measured.of_loop.silent_time <= now,
+            round_trip_ms: trip_ms((*peer, Trip::Vote)),
+            heartbeat_ms: trip_ms((*peer, Trip::Heartbeat)),
+        };
+        let earlier = measured.decided.front().filter(|(at, _)| *at + LAG_TIME <= now);
+        Reading {
+            sync_ms: measured.syncs.median(SAMPLE_AGE_MAX, now).max(measured.hanging(now)).map(in_ms),
+            damage: measured.damage.clone(),
+            has_files_aside: measured.has_files_aside,
+            disk_error: measured.failed_probe.as_ref().map(|(_, why)| why.clone()),
+            resend_ms: in_ms(measured.of_loop.resend),
+            peers: measured.of_loop.heard.iter().map(contact).collect(),
+            decided_earlier: earlier.map_or(0, |(_, slot)| *slot),
+            votes: measured.of_loop.votes.iter().map(|(slot, ballot)| (*slot, ballot.to_string())).collect(),
+            events: measured
+                .events
+                .iter()
+                .map(|(at, kind, text)| Event { ms_ago: ms_ago(*at), kind: kind.clone(), text: text.clone() })
+                .collect(),
+        }
+    }
+}
+
+impl Measured {
+    /// How long a sync takes at least, if one is overdue.
+    fn hanging(&self, now: Instant) -> Option<Duration> {
+        let overdue = |since, limit| Some(now.saturating_duration_since(since)).filter(|time| *time >= limit);
+        let probe = self.probing.and_then(|(since, syncs)| Some(overdue(since, PROBE_HANGS)? / syncs));
+        probe.max(self.committing_since.and_then(|since| overdue(since, COMMIT_HANGS)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unfinished_probe_counts_sooner_than_a_long_commit() {
+        let (start, second) = (now(), Duration::from_secs(1));
+        let probing = Measured { probing: Some((start, 2)), ..Measured::default() };
+        let committing = Measured { committing_since: Some(start), ..Measured::default() };
+        assert_eq!([&probing, &committing].map(|it| it.hanging(start + second)), [Some(second / 2), None]);
+        assert_eq!(committing.hanging(start + 9 * second), Some(9 * second));
+    }
+
+    #[test]
+    fn one_long_sync_does_not_move_the_median_and_old_ones_do_not_count() {
+        let (mut samples, start, ms) = (Samples::default(), now(), Duration::from_millis);
+        let medians = [900, 1, 2, 200, 200].map(|time| {
+            samples.add(start, start + ms(time));
+            samples.median(SAMPLE_AGE_MAX, start)
+        });
+        assert_eq!(medians, [None, None, Some(ms(2)), Some(ms(2)), Some(ms(200))]);
+        assert_eq!(samples.median(SAMPLE_AGE_MAX, start + 2 * SAMPLE_AGE_MAX), None);
+    }
+}

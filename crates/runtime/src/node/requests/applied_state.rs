@@ -1,0 +1,160 @@
+//! Publishes the applied state, for everybody who reads it outside the node loop.
+//!
+//! A published state shares its memory with the replica's. While it exists, each write must copy
+//! the paths of the trees that it changes. So the loop publishes only for subscribers, at most once
+//! an iteration, and only if the state has changed. It withdraws a state that is out of date and
+//! has no subscriber. A state that is still current stays, and is read without waking the loop.
+//!
+//! # Invariants
+//!
+//! - The loop publishes or withdraws before the outputs of its steps leave, and before it publishes
+//!   its status. So a new subscriber gets a state that is at least as new as every answer and
+//!   status that it has seen, unless the replica has restarted since.
+//! - A state holds decided entries only. A decision follows from durable votes, so the state may be
+//!   shown before this node has saved it.
+//! - The next state may skip any number of slots. It is older than the last one if the replica has
+//!   restarted from a full store.
+
+use super::pending_requests::Overloaded;
+use crate::machine::Hosted;
+use crate::node::doorbell::Doorbell;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::executor::Executor;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+enum Published<M: Hosted> {
+    /// The loop must be woken to publish a state.
+    Nothing,
+    State(Arc<Executor<M>>),
+    /// The loop has ended.
+    Closed,
+}
+
+/// The channel between the loop and the subscribers.
+#[derive(Clone)]
+pub(crate) struct StateChannel<M: Hosted> {
+    published: watch::Sender<Published<M>>,
+    /// Wakes the loop, even if it takes no other input.
+    wake: Doorbell,
+}
+
+impl<M: Hosted> StateChannel<M> {
+    pub(crate) fn subscribe(&self) -> AppliedStates<M> {
+        let mut published = self.published.subscribe();
+        published.mark_changed();
+        AppliedStates { published, wake: self.wake.clone() }
+    }
+}
+
+/// A subscription to the applied state. It slows writes down, so drop it when it is not needed.
+#[doc(hidden)]
+pub struct AppliedStates<M: Hosted> {
+    published: watch::Receiver<Published<M>>,
+    wake: Doorbell,
+}
+
+impl<M: Hosted> AppliedStates<M> {
+    /// The first call returns the present state. Each later call waits for another state, and
+    /// returns the latest. Fails once the loop has ended. No state is lost if the future is
+    /// dropped.
+    pub async fn next(&mut self) -> Result<Arc<Executor<M>>, Overloaded> {
+        while !matches!(*self.published.borrow(), Published::Closed) && self.published.changed().await.is_ok() {
+            match &*self.published.borrow_and_update() {
+                Published::State(state) => return Ok(state.clone()),
+                Published::Nothing => self.wake.ring(),
+                Published::Closed => {}
+            }
+        }
+        Err(Overloaded)
+    }
+}
+
+/// The loop's end of the channel. Dropping it closes the channel.
+pub(crate) struct StatePublisher<M: Hosted> {
+    pub(crate) channel: StateChannel<M>,
+    /// The first unapplied slot of the published state. Two states with the same slot are equal.
+    slot: Option<Slot>,
+}
+
+impl<M: Hosted> StatePublisher<M> {
+    pub(crate) fn new(wake: Doorbell) -> Self {
+        let channel = StateChannel { published: watch::Sender::new(Published::Nothing), wake };
+        StatePublisher { channel, slot: None }
+    }
+
+    /// Makes sure that the channel has no state but `state`, and has that if anybody subscribes.
+    pub(crate) fn update(&mut self, state: &Executor<M>) {
+        if self.slot == Some(state.applied) {
+            return;
+        }
+        if self.channel.published.receiver_count() > 0 {
+            self.publish(state.clone());
+        } else if self.slot.take().is_some() {
+            self.channel.published.send_replace(Published::Nothing);
+        }
+    }
+
+    pub(crate) fn publish(&mut self, state: Executor<M>) {
+        self.slot = Some(state.applied);
+        self.channel.published.send_replace(Published::State(Arc::new(state)));
+    }
+}
+
+impl<M: Hosted> Drop for StatePublisher<M> {
+    fn drop(&mut self) {
+        self.channel.published.send_replace(Published::Closed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use paxos_model::mvcc::Mvcc;
+
+    fn at(applied: Slot) -> Executor<Mvcc> {
+        Executor { applied, ..Executor::default() }
+    }
+
+    /// The next state, if there is one without waiting.
+    fn next(states: &mut AppliedStates<Mvcc>) -> Option<Arc<Executor<Mvcc>>> {
+        states.next().now_or_never().map(|state| state.expect("the loop runs"))
+    }
+
+    #[test]
+    fn a_state_is_kept_only_while_it_is_current_and_made_only_for_a_subscriber() {
+        let mut publisher = StatePublisher::new(Doorbell::default());
+        publisher.update(&at(1));
+        let mut states = publisher.channel.subscribe();
+        assert!(next(&mut states).is_none(), "nothing was published without a subscriber");
+        assert!(publisher.channel.wake.take(), "the subscriber wakes the loop");
+        publisher.update(&at(1));
+        let first = Arc::downgrade(&next(&mut states).expect("it is published"));
+        drop(states);
+        publisher.update(&at(1));
+        let again = next(&mut publisher.channel.subscribe()).map(|state| Arc::as_ptr(&state));
+        assert_eq!(again, Some(first.as_ptr()));
+        assert!(!publisher.channel.wake.take(), "a current state is read without the loop");
+        publisher.update(&at(2));
+        assert!(first.upgrade().is_none(), "the state that is out of date is freed");
+        assert!(next(&mut publisher.channel.subscribe()).is_none());
+    }
+
+    #[test]
+    fn a_subscriber_gets_the_latest_state_after_each_change_until_the_loop_ends() {
+        let mut publisher = StatePublisher::new(Doorbell::default());
+        let mut states = publisher.channel.subscribe();
+        for (slots, expected) in [(&[3][..], Some(3)), (&[3], None), (&[4, 900], Some(900)), (&[2], Some(2))] {
+            slots.iter().for_each(|slot| publisher.update(&at(*slot)));
+            assert_eq!(next(&mut states).map(|state| state.applied), expected);
+        }
+        let channel = publisher.channel.clone();
+        drop(publisher);
+        for states in [&mut states, &mut channel.subscribe()] {
+            for _ in 0..2 {
+                assert_eq!(states.next().now_or_never().map(Result::err), Some(Some(Overloaded)));
+            }
+        }
+    }
+}

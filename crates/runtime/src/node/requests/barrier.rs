@@ -1,0 +1,89 @@
+//! Read barriers: a barrier finds out how new a state must be to answer a read.
+//!
+//! It passes once this node has applied everything that the read must see, and reports the first
+//! slot that was not applied then. Any applied state that has reached this slot may answer the
+//! read.
+//!
+//! The replica's requests are released, and each of its reads has a query. So a barrier travels as
+//! a read of [`Hosted::probe`], the machine's cheapest query. Its answer ends in this file.
+
+use super::pending_requests::{ClientAnswer, Overloaded};
+use crate::machine::Hosted;
+use crate::node::handle::NodeHandle;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::message::{Outcome, Refusal, Request};
+
+/// What a read must see.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Consistency {
+    /// Every write that was answered before the read began. This needs a quorum.
+    Linearizable,
+    /// What this node has applied. It may be stale, but is never older than an earlier read here.
+    Local,
+}
+
+/// Why a barrier has not passed. A barrier changes nothing, so it may be repeated.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BarrierError {
+    Refused(Refusal),
+    /// The store has no room for what the replica must save before its first read.
+    Full,
+    /// The replica restarted, the node stopped, or the disk hangs.
+    Interrupted,
+}
+
+impl<M: Hosted> NodeHandle<M> {
+    /// Queues a read barrier. Like [`NodeHandle::queue`], it does not wake the loop.
+    #[doc(hidden)]
+    pub fn queue_barrier(
+        &self,
+        consistency: Consistency,
+        timeout_ms: u32,
+    ) -> Result<impl Future<Output = Result<Slot, BarrierError>> + Send + use<M>, Overloaded> {
+        let request = match consistency {
+            Consistency::Linearizable => Request::Read(M::probe()),
+            Consistency::Local => Request::LocalRead(M::probe()),
+        };
+        let answer = self.queue(request, timeout_ms)?;
+        Ok(async move {
+            match answer.await {
+                Ok(ClientAnswer::Outcome(Outcome::Answer { applied, .. })) => Ok(applied),
+                Ok(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(BarrierError::Refused(refusal)),
+                Ok(ClientAnswer::Full) => Err(BarrierError::Full),
+                // The replica ends only writes as done or unknown.
+                Ok(ClientAnswer::Outcome(Outcome::Done(_) | Outcome::Unknown(_)) | ClientAnswer::Interrupted)
+                | Err(_) => Err(BarrierError::Interrupted),
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::fake::FakeLoop;
+    use futures_util::FutureExt;
+    use paxos_model::kv::Answer;
+
+    #[test]
+    fn a_barrier_asks_for_its_consistency_and_ends_with_a_slot_or_a_reason() {
+        let node = FakeLoop::default();
+        let passed = ClientAnswer::Outcome(Outcome::Answer { applied: 7, answer: Answer::Keys(Vec::new()) });
+        let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
+        for (consistency, answer, expected) in [
+            (Consistency::Linearizable, passed.clone(), Ok(7)),
+            (Consistency::Local, passed, Ok(7)),
+            (Consistency::Linearizable, refused, Err(BarrierError::Refused(Refusal::Deadline))),
+            (Consistency::Linearizable, ClientAnswer::Full, Err(BarrierError::Full)),
+            (Consistency::Local, ClientAnswer::Interrupted, Err(BarrierError::Interrupted)),
+        ] {
+            let barrier = node.handle.queue_barrier(consistency, 1000).expect("there is room");
+            let (number, request) = node.asked.try_recv().expect("it is queued");
+            assert_eq!(matches!(request, Request::Read(_)), consistency == Consistency::Linearizable);
+            node.answer(number, answer);
+            assert_eq!(barrier.now_or_never(), Some(expected));
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! The clients that wait for an answer of this node.
+//!
+//! Every request is answered exactly once:
+//!
+//! - by the replica, once it knows the outcome;
+//! - by this table when the client's time is up, even if the disk hangs and so holds back the
+//!   replica's answer;
+//! - by this table when the replica restarts from a full store, or when the node stops.
+//!
+//! A request is first *queued* for the loop and then *admitted* to the replica. If a request ends
+//! before it was admitted, it was certainly not carried out. After that, only the replica can tell,
+//! so the client is told that the outcome is unknown.
+
+use super::sizes;
+use crate::machine::Hosted;
+use crate::{OutcomeOf, RequestOf, memory};
+use paxos_model::kv::Kv;
+use paxos_model::replica::message::{Outcome, Refusal};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+/// How long past a request's deadline this table waits for the replica before it answers the client
+/// itself.
+const GRACE: Duration = Duration::from_millis(100);
+/// Queued requests take at most this many bytes, unless a single one takes more.
+const QUEUED_BYTES: usize = 64 << 20;
+/// Admission pauses while admitted, unanswered requests take at least this many bytes. Further
+/// requests stay queued.
+const ADMITTED_BYTES: usize = 8 << 20;
+
+/// The answer that a waiting client gets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClientAnswer<M: Hosted = Kv> {
+    /// The outcome that the replica reports.
+    Outcome(OutcomeOf<M>),
+    /// The request brings values, and the store has no room for them. It was not carried out.
+    Full,
+    /// The outcome is unknown, as if the connection had broken: the replica restarted, the node
+    /// stopped, or the disk hangs.
+    Interrupted,
+}
+
+/// The loop's queue is full, or the node has stopped. The request was not carried out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Overloaded;
+
+#[derive(Debug)]
+struct Pending<M: Hosted> {
+    client: oneshot::Sender<ClientAnswer<M>>,
+    deadline: Instant,
+    bytes: usize,
+    /// Whether the replica was given the request. If not, the request was certainly not carried
+    /// out.
+    admitted: bool,
+}
+
+/// The requests that are not answered yet, by their numbers.
+#[derive(Debug)]
+pub struct PendingRequests<M: Hosted = Kv>(Mutex<Table<M>>);
+
+impl<M: Hosted> Default for PendingRequests<M> {
+    fn default() -> Self {
+        PendingRequests(Mutex::default())
+    }
+}
+
+#[derive(Debug, Default)]
+struct Table<M: Hosted> {
+    /// The number of the latest request.
+    latest: u64,
+    waiting: BTreeMap<u64, Pending<M>>,
+    /// When this table must answer each request itself, if the replica has not.
+    due: BTreeSet<(Instant, u64)>,
+    /// The sizes of requests that were answered while they waited in the loop's queue. They take
+    /// memory until the loop takes them out.
+    answered_in_queue: BTreeMap<u64, usize>,
+    queued_bytes: usize,
+    admitted_bytes: usize,
+    closed: bool,
+}
+
+impl<M: Hosted> Pending<M> {
+    fn due(&self) -> Instant {
+        if self.admitted { self.deadline + GRACE } else { self.deadline }
+    }
+}
+
+impl<M: Hosted> Table<M> {
+    fn remove(&mut self, number: u64) -> Option<Pending<M>> {
+        let waiting = self.waiting.remove(&number)?;
+        self.due.remove(&(waiting.due(), number));
+        if waiting.admitted {
+            self.admitted_bytes -= waiting.bytes;
+        } else {
+            self.answered_in_queue.insert(number, waiting.bytes);
+        }
+        Some(waiting)
+    }
+
+    /// Records that the loop took the answered request `number` out of its queue.
+    fn left_queue(&mut self, number: u64) {
+        self.queued_bytes -= self.answered_in_queue.remove(&number).unwrap_or(0);
+    }
+
+    fn interrupt(&mut self, which: impl Fn(&Pending<M>) -> bool) {
+        let numbers: Vec<u64> = self.waiting.iter().filter(|(_, waiting)| which(waiting)).map(|(n, _)| *n).collect();
+        for number in numbers {
+            if let Some(waiting) = self.remove(number) {
+                let _ = waiting.client.send(ClientAnswer::Interrupted);
+            }
+        }
+    }
+}
+
+impl<M: Hosted> PendingRequests<M> {
+    fn table(&self) -> MutexGuard<'_, Table<M>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a request that must be answered within `timeout_ms` from `now`. Returns its number,
+    /// counted from 1, and the receiver of its answer.
+    pub fn begin(
+        &self,
+        request: &RequestOf<M>,
+        timeout_ms: u32,
+        now: Instant,
+    ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
+        self.insert(now + Duration::from_millis(timeout_ms.into()), sizes::of_request::<M>(request))
+    }
+
+    /// Adds a request that takes `bytes` bytes and must be answered by `deadline`. Returns its
+    /// number and the receiver of its answer, like [`PendingRequests::begin`].
+    fn insert(&self, deadline: Instant, bytes: usize) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
+        memory::note_arrival(bytes);
+        let mut table = self.table();
+        if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > QUEUED_BYTES) {
+            return Err(Overloaded);
+        }
+        let (client, answer) = oneshot::channel();
+        table.latest += 1;
+        let number = table.latest;
+        table.queued_bytes += bytes;
+        table.due.insert((deadline, number));
+        table.waiting.insert(number, Pending { client, deadline, bytes, admitted: false });
+        Ok((number, answer))
+    }
+
+    /// Removes a request for which the loop's queue had no place.
+    pub(crate) fn forget(&self, number: u64) {
+        let mut table = self.table();
+        table.remove(number);
+        table.left_queue(number);
+    }
+
+    /// The number of requests that are not answered yet.
+    pub fn waiting(&self) -> usize {
+        self.table().waiting.len()
+    }
+
+    /// Whether another request may be admitted.
+    pub(crate) fn admits(&self) -> bool {
+        self.table().admitted_bytes < memory::part(64, ADMITTED_BYTES)
+    }
+
+    /// Admits request `number`, which the loop took out of its queue. Returns the time until its
+    /// deadline. Returns `None` if the request is already answered, or if it is refused here
+    /// because its deadline has passed.
+    pub(crate) fn admit(&self, number: u64, now: Instant) -> Option<Duration> {
+        let mut table = self.table();
+        let Some(waiting) = table.waiting.get_mut(&number) else {
+            table.left_queue(number);
+            return None;
+        };
+        if waiting.deadline <= now {
+            let waiting = table.remove(number)?;
+            table.left_queue(number);
+            drop(table);
+            let _ = waiting.client.send(ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline)));
+            return None;
+        }
+        let (deadline, bytes, before) = (waiting.deadline, waiting.bytes, waiting.due());
+        waiting.admitted = true;
+        let due = waiting.due();
+        table.queued_bytes -= bytes;
+        table.admitted_bytes += bytes;
+        table.due.remove(&(before, number));
+        table.due.insert((due, number));
+        Some(deadline - now)
+    }
+
+    /// Answers request `number`, unless it is answered already. The client may be gone.
+    pub(crate) fn answer(&self, number: u64, answer: ClientAnswer<M>) {
+        let waiting = self.table().remove(number);
+        if let Some(waiting) = waiting {
+            let _ = waiting.client.send(answer);
+        }
+    }
+
+    /// Sends each answer to its client, unless that request is already answered. The table's lock
+    /// is released first, so that other threads do not wait for it while the clients are woken.
+    pub(crate) fn answer_all(&self, answers: Vec<(u64, ClientAnswer<M>)>) {
+        if answers.is_empty() {
+            return;
+        }
+        let mut table = self.table();
+        let waiting = |(number, answer)| table.remove(number).map(|waiting| (waiting.client, answer));
+        let woken: Vec<_> = answers.into_iter().filter_map(waiting).collect();
+        drop(table);
+        for (client, answer) in woken {
+            let _ = client.send(answer);
+        }
+    }
+
+    /// The next time at which [`PendingRequests::end_overdue`] has a request to answer.
+    pub(crate) fn next_due(&self) -> Option<Instant> {
+        self.table().due.first().map(|(at, _)| *at)
+    }
+
+    /// Answers the requests whose deadline has passed. A request that is still queued is refused.
+    /// For one that the replica was given, the outcome is unknown: it may have been carried out
+    /// while its answer still waits for the disk.
+    pub(crate) fn end_overdue(&self, now: Instant) {
+        let mut table = self.table();
+        while let Some((at, number)) = table.due.first().copied()
+            && at <= now
+        {
+            if let Some(waiting) = table.remove(number) {
+                let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
+                let _ = waiting.client.send(if waiting.admitted { ClientAnswer::Interrupted } else { refused });
+            }
+        }
+    }
+
+    /// Tells every client whose request was admitted that the outcome is unknown.
+    pub(crate) fn interrupt_admitted(&self) {
+        self.table().interrupt(|waiting| waiting.admitted);
+    }
+
+    /// Tells every client that the outcome of its request is unknown, and accepts no further
+    /// request.
+    pub fn close(&self) {
+        let mut table = self.table();
+        table.closed = true;
+        table.interrupt(|_| true);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn each_request_is_answered_once_and_the_counts_return_to_zero() {
+        let clients = PendingRequests::<Kv>::default();
+        let now = Instant::now();
+        let (first, mut first_answer) = clients.insert(now + SECOND, 10).unwrap();
+        let (second, mut second_answer) = clients.insert(now + 2 * SECOND, 10).unwrap();
+        let (third, mut third_answer) = clients.insert(now + 3 * SECOND, 10).unwrap();
+        assert_eq!(clients.admit(second, now), Some(2 * SECOND));
+        assert_eq!(clients.next_due(), Some(now + SECOND));
+        clients.end_overdue(now + SECOND);
+        assert_eq!(first_answer.try_recv(), Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline))));
+        assert_eq!(clients.admit(first, now), None, "its client was told that it is not done");
+        clients.end_overdue(now + 2 * SECOND);
+        assert!(second_answer.try_recv().is_err(), "the replica has a little longer to answer");
+        clients.end_overdue(now + 2 * SECOND + GRACE);
+        assert_eq!(second_answer.try_recv(), Ok(ClientAnswer::Interrupted));
+        clients.answer(second, ClientAnswer::Full);
+        clients.interrupt_admitted();
+        assert!(third_answer.try_recv().is_err(), "it was not admitted");
+        clients.close();
+        assert_eq!(third_answer.try_recv(), Ok(ClientAnswer::Interrupted));
+        assert_eq!(clients.admit(third, now), None);
+        assert_eq!((clients.insert(now, 1).err(), clients.waiting()), (Some(Overloaded), 0));
+        let table = clients.table();
+        assert_eq!((table.queued_bytes, table.admitted_bytes, table.due.len(), table.waiting.len()), (0, 0, 0, 0));
+    }
+
+    #[test]
+    fn waiting_requests_are_bounded_in_bytes() {
+        let clients = PendingRequests::<Kv>::default();
+        let at = Instant::now() + SECOND;
+        let (large, _answer) =
+            clients.insert(at, 2 * QUEUED_BYTES).expect("a single request may be larger than the limit");
+        assert_eq!(clients.insert(at, 1).err(), Some(Overloaded));
+        assert!(clients.admits());
+        clients.admit(large, Instant::now()).expect("there is time");
+        assert!(!clients.admits());
+        let (small, _answer) = clients.insert(at, 1).expect("there is room in the queue");
+        // `small` times out while admission is paused. So it stays in the loop's queue, and its
+        // bytes still count towards the queue's limit.
+        clients.end_overdue(at);
+        assert_eq!(clients.insert(at, QUEUED_BYTES).err(), Some(Overloaded));
+        assert_eq!(clients.admit(small, Instant::now()), None);
+        clients.insert(at, QUEUED_BYTES).expect("there is room again");
+        clients.answer(large, ClientAnswer::Full);
+        assert!(clients.admits());
+    }
+}

@@ -1,0 +1,220 @@
+//! Carries out the actions of [`paxos_model::storage`] on the journal's file and on LMDB, and
+//! measures the space that they have.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::gradual;
+use crate::StoredOf;
+use crate::machine::Hosted;
+use crate::storage::identity::format_at;
+use crate::storage::lmdb::LmdbStore;
+use crate::storage::lmdb::schema::level_of;
+use crate::storage::space::full_disk::is_full;
+use crate::storage::{CommitError, OpenError, SpaceClass, Usage, journal, space_class};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::room::{Credit, Room};
+use paxos_model::storage::delta::Delta;
+use paxos_model::storage::{Disk, Event, Fault, Format, Space, Start};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+/// The journal may grow to this part of the store's limit.
+const JOURNAL_PART: u64 = 32;
+
+pub(crate) struct Files<M: Hosted> {
+    pub(crate) path: PathBuf,
+    pub(crate) lmdb: LmdbStore<M>,
+    pub(crate) journal: File,
+    pub(crate) gradual_bytes_min: u64,
+    /// See [`crate::storage::Store::owe`].
+    pub(crate) owed: Credit,
+    /// See [`crate::storage::Store::on_long_commit`].
+    pub(crate) announce_long_commit: Box<dyn Fn() + Send + Sync>,
+    /// The events so far, if a simulation asks for them.
+    pub(crate) events: Option<Vec<Event>>,
+    /// Whether commits go to LMDB until one has succeeded there.
+    #[cfg(test)]
+    pub(crate) skips_journal: bool,
+}
+
+impl<M: Hosted> Files<M> {
+    pub(crate) fn open(path: &Path, lmdb: LmdbStore<M>) -> Result<Self, OpenError> {
+        Ok(Files {
+            path: path.into(),
+            lmdb,
+            journal: journal::open(path)?,
+            gradual_bytes_min: gradual::GRADUAL_BYTES_MIN,
+            owed: Credit::default(),
+            announce_long_commit: Box::new(|| ()),
+            events: None,
+            #[cfg(test)]
+            skips_journal: false,
+        })
+    }
+
+    /// The usage if the journal holds so many records of so many bytes. Their size in LMDB is an
+    /// estimate: pages are at least half full, and a long entry gets its own pages.
+    pub(crate) fn usage(&self, (records, bytes): (u64, usize)) -> Usage {
+        let Usage { used, limit } = self.lmdb.budget.usage();
+        Usage { used: used + 2 * bytes as u64 + 4096 * records, limit }
+    }
+
+    pub(crate) fn room(&self, held: (u64, usize)) -> Room {
+        self.lmdb.budget.room(self.usage(held))
+    }
+
+    fn of_journal(&self, verb: &str, result: io::Result<()>) -> Result<(), Fault> {
+        result.map_err(|error| match is_full(&error).then(|| OpenError::from_io(&self.path, &error)) {
+            Some(OpenError::NoRoom(_, why)) => Fault::Full(format!("the {} could not be {verb}: {why}", journal::FILE)),
+            _ => Fault::Failed(format!("the {} could not be written: {error}", journal::FILE)),
+        })
+    }
+
+    fn of_lmdb(&self, result: Result<(), CommitError>) -> Result<(), Fault> {
+        result.map_err(|error| match error {
+            CommitError::Full(why) if self.lmdb.is_unusable() => Fault::Unsettled(why),
+            CommitError::Full(why) => Fault::Full(why),
+            CommitError::Failed(why) => Fault::Failed(why),
+        })
+    }
+}
+
+impl<M: Hosted> Disk<M> for Files<M> {
+    fn read(&mut self) -> Result<Vec<u8>, Fault> {
+        // The descriptor of a failed sync may report the error once more.
+        self.journal = journal::open(&self.path).map_err(OpenError::into_fault)?;
+        journal::read(&self.path).map_err(OpenError::into_fault)
+    }
+
+    fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), Fault> {
+        let written = match at < self.start().sectors * journal::SECTOR_BYTES {
+            true => self.journal.write_all_at(bytes, at as u64),
+            false => journal::extend(&self.journal, at, bytes),
+        };
+        self.of_journal("written", written)
+    }
+
+    fn truncate(&mut self, bytes: usize) -> Result<(), Fault> {
+        self.of_journal("cut", self.journal.set_len(bytes as u64))
+    }
+
+    fn sync(&mut self) -> Result<(), Fault> {
+        self.of_journal("synced", self.journal.sync_data())
+    }
+
+    fn load(&mut self) -> Result<Option<StoredOf<M>>, Fault> {
+        self.lmdb.load().map_err(OpenError::into_fault)
+    }
+
+    fn commit(&mut self, value: &StoredOf<M>, class: SpaceClass, sectors: usize) -> Result<(), Fault> {
+        let committed = self.lmdb.commit_of_class(class, value, sectors);
+        #[cfg(test)]
+        {
+            self.skips_journal &= committed.is_err();
+        }
+        self.of_lmdb(committed)
+    }
+
+    fn begin_checkpoint(&mut self, value: &StoredOf<M>, next: Start) -> bool {
+        self.lmdb.begin_checkpoint(value, next, self.events.is_some())
+    }
+
+    fn is_writing(&mut self) -> bool {
+        self.lmdb.is_writing()
+    }
+
+    fn end_checkpoint(&mut self) -> Result<(), Fault> {
+        if self.lmdb.is_writing() {
+            (self.announce_long_commit)();
+        }
+        let ended = self.lmdb.end_checkpoint();
+        if let Err(CommitError::Full(why)) = &ended {
+            tracing::warn!(why, "a checkpoint found no free space");
+        }
+        self.of_lmdb(ended)
+    }
+
+    fn reopen(&mut self) -> Result<(), Fault> {
+        self.lmdb.reopen().map_err(OpenError::into_fault)
+    }
+
+    fn start(&self) -> Start {
+        self.lmdb.journal_start()
+    }
+
+    fn snapshot_slot(&self) -> Option<Slot> {
+        self.lmdb.snapshot_slot()
+    }
+
+    fn format(&self) -> Format {
+        journal::format_of(self.lmdb.format())
+    }
+
+    fn format_with(&self, value: &Durable<M>) -> Format {
+        journal::format_of(self.lmdb.format_with(value))
+    }
+
+    fn encode(&mut self, delta: &Delta<M>) -> Option<Vec<u8>> {
+        #[cfg(test)]
+        if self.skips_journal {
+            return None;
+        }
+        (self.lmdb.format() >= format_at(level_of::<M>(delta.entries()))).then(|| journal::encode(delta))
+    }
+
+    fn decode(&self, record: &[u8]) -> Result<Delta<M>, String> {
+        journal::decode(record)
+    }
+
+    fn space(&self, held: (u64, usize)) -> Space {
+        let usage = self.usage(held);
+        if self.lmdb.budget.room(usage).is_tight {
+            Space::NearlyFull
+        } else if usage.used < usage.limit / 4 * 3 && !self.lmdb.budget.is_tight() && !self.lmdb.has_failed() {
+            Space::Ample
+        } else {
+            Space::Scarce
+        }
+    }
+
+    fn class(&self, before: &Durable<M>, value: &Durable<M>) -> SpaceClass {
+        space_class(before, value, self.owed)
+    }
+
+    fn journal_max(&self) -> usize {
+        // In whole MiB, so that a limit that follows the free space causes no small steps.
+        ((self.lmdb.budget.usage().limit / JOURNAL_PART) as usize >> 20 << 20).max(journal::BYTES)
+    }
+
+    fn reserve(&mut self, bytes: usize) -> bool {
+        self.lmdb.budget.reserve_for_journal(bytes)
+    }
+
+    fn tight_step(&self) -> Option<u64> {
+        self.lmdb.budget.is_tight().then(|| self.lmdb.budget.step())
+    }
+
+    fn gradual_step(&self, stored: &Durable<M>, value: &Durable<M>) -> Option<u64> {
+        gradual::step(stored, value, self.gradual_bytes_min)
+    }
+
+    fn note(&mut self, event: Event) {
+        self.events.iter_mut().for_each(|events| events.push(event));
+        match event {
+            Event::Appended => self.lmdb.budget.count_commit(),
+            Event::SyncFull(bytes) => self.lmdb.ran_out_of_disk(bytes as u64),
+            Event::LongCommit => (self.announce_long_commit)(),
+            Event::Wrapped | Event::Grown | Event::Checkpointed => tracing::debug!("journal: {event:?}"),
+            Event::Torn => tracing::info!("a record that a crash cut off is dropped: its commit had not returned"),
+            Event::DeadSector => tracing::warn!(
+                "an unreadable sector of the journal is written again: no record needs it. Check this disk"
+            ),
+            Event::Settled => {
+                tracing::info!("the disk has synced the files of the store again: it is certain what was committed");
+            }
+        }
+    }
+}

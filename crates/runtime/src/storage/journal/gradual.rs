@@ -1,0 +1,40 @@
+//! Estimates whether a snapshot would take too long in one LMDB transaction.
+
+use crate::machine::Hosted;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::operation::entry_bytes;
+
+/// A snapshot that changes fewer bytes is written at once.
+pub(crate) const GRADUAL_BYTES_MIN: u64 = 16 << 20;
+/// The number of LMDB transactions over which a large snapshot is spread. A full journal forces a
+/// transaction, and the journal fills up more than `PARTS` times between two large snapshots. So
+/// each snapshot is fully written before the next.
+const PARTS: u64 = 8;
+/// A snapshot is written in parts only if the operations in the log average at least
+/// 16 KiB each. That threshold is [`GRADUAL_BYTES_MIN`] divided by this constant.
+///
+/// Writing in parts applies every operation a second time, which would take too long for many small
+/// operations.
+const OPERATION_PART: u64 = 1024;
+
+/// See [`paxos_model::storage::Disk::gradual_step`]. `bytes_min` is [`GRADUAL_BYTES_MIN`] in a
+/// node.
+pub(crate) fn step<M: Hosted>(stored: &Durable<M>, value: &Durable<M>, bytes_min: u64) -> Option<u64> {
+    let (own, new) = (stored.snapshot.applied, value.snapshot.applied);
+    let (mut operations, mut bytes) = (0, 0);
+    for entry in (own..new).filter_map(|slot| value.log.get(&slot).or_else(|| stored.log.get(&slot))) {
+        operations += entry.operations().len() as u64;
+        bytes += entry_bytes::<M>(entry) as u64;
+    }
+    // Write in parts only if the snapshot's changes take at least half as many bytes as the log
+    // entries. If clients overwrote the same keys again and again, the parts together would be
+    // much larger than the snapshot written at once.
+    let mut changed = 0;
+    let is_gradual = bytes >= bytes_min
+        && bytes >= operations * (bytes_min / OPERATION_PART)
+        && value.snapshot.machine.changes(&stored.snapshot.machine).any(|(place, item)| {
+            changed += item.map_or(0, |item| M::item_size(&place, &item) as u64);
+            2 * changed >= bytes
+        });
+    is_gradual.then_some((bytes / PARTS).max(bytes_min / 4))
+}

@@ -1,0 +1,242 @@
+//! The layout of LMDB's data file: its meta pages, its trees, and the pages of the trees.
+//!
+//! Each function here checks that the fields which it reads have valid values. The module
+//! [`super::verify`] checks that the pages agree with each other.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::map::MAP_SIZE_FACTOR;
+use crate::storage::STORE_MIB_MAX;
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
+
+const MAGIC: u32 = 0xBEEF_C0DE;
+const VERSION: u32 = 1;
+pub(crate) const PAGE_HEADER: usize = 16;
+const NODE_HEADER: usize = 8;
+const META_BYTES: usize = 152;
+const TREE_BYTES: usize = 48;
+/// The place of the number of the last page in a meta page. The transaction number follows it.
+pub(crate) const LAST_PAGE: usize = 120;
+/// The size of the map of the largest store that can be configured.
+const MAP_MAX: u64 = ((MAP_SIZE_FACTOR * STORE_MIB_MAX) << 20) as u64;
+
+/// The root of an empty tree.
+pub(crate) const NO_PAGE: u64 = u64::MAX;
+
+// Flags of pages.
+pub(crate) const PAGE_IS_BRANCH: u16 = 1;
+pub(crate) const PAGE_IS_LEAF: u16 = 2;
+pub(crate) const PAGE_IS_OVERFLOW: u16 = 4;
+const PAGE_IS_META: u16 = 8;
+
+// Flags of LMDB's nodes, the key-value pairs in leaf pages.
+/// The node's value lies on separate overflow pages, not in the leaf page.
+pub(crate) const NODE_ON_OVERFLOW: u16 = 1;
+/// The value describes a tree.
+pub(crate) const NODE_IS_TREE: u16 = 2;
+
+/// The flag of a tree whose keys are integers. Only the tree of free pages has it.
+const INTEGER_KEYS: u16 = 8;
+
+/// An error says what is wrong with the file.
+pub(crate) type Checked<T> = Result<T, String>;
+
+/// A way to read the data file without a memory map.
+pub(crate) trait Source {
+    fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()>;
+    fn length(&self) -> io::Result<u64>;
+}
+
+impl Source for File {
+    fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
+        self.read_exact_at(bytes, at)
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        Ok(self.metadata()?.len())
+    }
+}
+
+/// The places of both meta pages in the file, and the number of bytes to read there.
+pub(crate) fn meta_page_places(file: &dyn Source) -> Checked<([u64; 2], usize)> {
+    Ok(([0, MetaPage::page_size(file)? as u64], PAGE_HEADER + META_BYTES))
+}
+
+/// Reads both meta pages, the newest first.
+pub(crate) fn meta_pages(file: &dyn Source) -> Checked<[MetaPage; 2]> {
+    let (first, second) = (MetaPage::read(file, 0, None)?, MetaPage::read(file, 1, Some(MetaPage::page_size(file)?))?);
+    if second.page_size != first.page_size {
+        return Err("its meta pages have different page sizes".into());
+    }
+    for (meta, odd) in [(&first, 0), (&second, 1)] {
+        if meta.transaction % 2 != odd {
+            return Err(format!("meta page {odd} has the number of transaction {}", meta.transaction));
+        }
+    }
+    let (older, newest) = if first.transaction < second.transaction { (first, second) } else { (second, first) };
+    if newest.transaction - older.transaction != 1 {
+        return Err(format!(
+            "its meta pages tell transactions {} and {}, and are not those of two commits in a row",
+            older.transaction, newest.transaction
+        ));
+    }
+    Ok([newest, older])
+}
+
+/// The root of a tree, and the numbers of its pages and records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TreeInfo {
+    pub(crate) pad: u32,
+    pub(crate) flags: u16,
+    pub(crate) depth: u16,
+    pub(crate) branches: u64,
+    pub(crate) leaves: u64,
+    pub(crate) overflows: u64,
+    pub(crate) entries: u64,
+    pub(crate) root: u64,
+}
+
+impl TreeInfo {
+    pub(crate) fn read(bytes: &[u8]) -> Checked<TreeInfo> {
+        if bytes.len() != TREE_BYTES {
+            return Err(format!("a tree is described in {} bytes", bytes.len()));
+        }
+        Ok(TreeInfo {
+            pad: u32_at(bytes, 0),
+            flags: u16_at(bytes, 4),
+            depth: u16_at(bytes, 6),
+            branches: u64_at(bytes, 8),
+            leaves: u64_at(bytes, 16),
+            overflows: u64_at(bytes, 24),
+            entries: u64_at(bytes, 32),
+            root: u64_at(bytes, 40),
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MetaPage {
+    pub(crate) page_size: usize,
+    pub(crate) free: TreeInfo,
+    pub(crate) tables: TreeInfo,
+    pub(crate) map_bytes: u64,
+    pub(crate) last_page: u64,
+    pub(crate) transaction: u64,
+}
+
+impl MetaPage {
+    fn page_size(file: &dyn Source) -> Checked<usize> {
+        let mut bytes = [0; PAGE_HEADER + META_BYTES];
+        read(file, &mut bytes, 0, 0)?;
+        let size = u32_at(&bytes, PAGE_HEADER + 24) as usize;
+        if !size.is_power_of_two() || !(512..=1 << 15).contains(&size) {
+            return Err(format!("its first page gives a page size of {size} bytes"));
+        }
+        Ok(size)
+    }
+
+    fn read(file: &dyn Source, page: u64, page_size: Option<usize>) -> Checked<MetaPage> {
+        let page_size = match page_size {
+            Some(size) => size,
+            None => MetaPage::page_size(file)?,
+        };
+        let mut bytes = [0; PAGE_HEADER + META_BYTES];
+        read(file, &mut bytes, page, page * page_size as u64)?;
+        let (header, meta) = bytes.split_at(PAGE_HEADER);
+        if u64_at(header, 0) != page || u16_at(header, 10) != PAGE_IS_META {
+            return Err(format!("page {page} is not a meta page"));
+        }
+        let (magic, version) = (u32_at(meta, 0), u32_at(meta, 4));
+        if magic != MAGIC || version != VERSION {
+            return Err(format!("meta page {page} is not LMDB's: magic {magic:08x}, version {version}"));
+        }
+        if u64_at(meta, 8) != 0 {
+            return Err(format!("meta page {page} asks for a fixed address"));
+        }
+        let (free, tables) = (TreeInfo::read(&meta[24..72])?, TreeInfo::read(&meta[72..120])?);
+        let free_pad = free.pad as usize;
+        if free_pad != page_size || tables.pad != 0 || free.flags != INTEGER_KEYS || tables.flags != 0 {
+            return Err(format!("meta page {page} has a page size of {free_pad} bytes, or unknown flags"));
+        }
+        let (map_bytes, last_page, transaction) =
+            (u64_at(meta, 16), u64_at(meta, LAST_PAGE), u64_at(meta, LAST_PAGE + 8));
+        if map_bytes > MAP_MAX || last_page < 1 || last_page >= map_bytes / page_size as u64 {
+            return Err(format!("meta page {page} has {last_page} as the last page of a map of {map_bytes} bytes"));
+        }
+        Ok(MetaPage { page_size, free, tables, map_bytes, last_page, transaction })
+    }
+}
+
+pub(crate) struct Node<'p> {
+    pub(crate) key: &'p [u8],
+    pub(crate) data: &'p [u8],
+    pub(crate) flags: u16,
+    pub(crate) length: usize,
+}
+
+impl Node<'_> {
+    /// The child page of a branch node. Its number is stored in the length and flags fields.
+    pub(crate) fn child(&self) -> u64 {
+        self.length as u64 | u64::from(self.flags) << 32
+    }
+}
+
+pub(crate) struct Page<'p> {
+    pub(crate) nodes: Vec<Node<'p>>,
+}
+
+impl<'p> Page<'p> {
+    pub(crate) fn parse(bytes: &'p [u8], number: u64, kind: u16) -> Checked<Page<'p>> {
+        let bad = |why: &str| format!("page {number}: {why}");
+        if u64_at(bytes, 0) != number || u16_at(bytes, 10) != kind {
+            return Err(bad("another page is stored at its position"));
+        }
+        let (lower, upper) = (usize::from(u16_at(bytes, 12)), usize::from(u16_at(bytes, 14)));
+        if lower <= PAGE_HEADER || lower % 2 != 0 || lower > upper || upper > bytes.len() {
+            return Err(bad("its bounds are wrong"));
+        }
+        let mut total = 0;
+        let mut nodes = Vec::new();
+        for at in (PAGE_HEADER..lower).step_by(2) {
+            let offset = usize::from(u16_at(bytes, at));
+            let node = if offset >= upper { bytes.get(offset..) } else { None };
+            let node =
+                node.filter(|node| node.len() >= NODE_HEADER).ok_or_else(|| bad("a record begins outside of it"))?;
+            let flags = u16_at(node, 4);
+            let length = u32_at(node, 0) as usize;
+            let here = match (kind, flags) {
+                (PAGE_IS_BRANCH, _) => 0,
+                (_, NODE_ON_OVERFLOW) => 8,
+                _ => length,
+            };
+            let key_end = NODE_HEADER + usize::from(u16_at(node, 6));
+            let (Some(key), Some(data)) = (node.get(NODE_HEADER..key_end), node.get(key_end..key_end + here)) else {
+                return Err(bad("a record ends outside of it"));
+            };
+            total += (key_end + here).next_multiple_of(2);
+            nodes.push(Node { key, data, flags, length });
+        }
+        if total == bytes.len() - upper { Ok(Page { nodes }) } else { Err(bad("its records do not fill it")) }
+    }
+}
+
+pub(crate) fn read(file: &dyn Source, bytes: &mut [u8], page: u64, at: u64) -> Checked<()> {
+    file.read_bytes(bytes, at).map_err(|error| match error.kind() {
+        ErrorKind::UnexpectedEof => format!("the file is truncated: it ends before the end of page {page}"),
+        _ => format!("page {page} cannot be read: {error}"),
+    })
+}
+
+pub(crate) fn u16_at(bytes: &[u8], at: usize) -> u16 {
+    u16::from_ne_bytes(bytes[at..at + 2].try_into().expect("two bytes"))
+}
+
+pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
+    u32::from_ne_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+}
+
+pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
+    u64::from_ne_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+}

@@ -1,0 +1,107 @@
+//! Maps the file of a store with LMDB, which `heed` wraps.
+//!
+//! Readers normally register in LMDB's memory-mapped reader table, so that the writer does not
+//! reuse pages that they are reading. On copy-on-write file systems the table is turned off,
+//! because writing to it on a full disk could kill the process with SIGBUS; see
+//! [`crate::storage::file_system`]. There, other processes read a clone (reflink) of the data file.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::file_names::{FILE, READERS};
+use crate::storage::OpenError;
+use crate::storage::directory::is_in_use;
+use crate::storage::file_system::copies_on_write;
+use crate::util::private_files;
+use heed::{Env, EnvFlags, EnvOpenOptions, WithoutTls};
+use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
+use std::fs;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+/// The size of LMDB's memory map, as a multiple of the store's configured size limit.
+///
+/// The data file cannot grow beyond the map, and needs more room than the data in it. LMDB keeps
+/// the old copy of every changed page until after the commit, and the commit of a snapshot may
+/// rewrite the whole state. Free pages may also be too scattered to hold a large record. With the
+/// extra room, a store at its limit can still save promises, the number of decided slots, and the
+/// snapshot that lets it truncate its log.
+pub(crate) const MAP_SIZE_FACTOR: usize = 4;
+const MAP_BYTES_MIN: usize = 2 << 20;
+/// More tables than any format has.
+const TABLES_MAX: u32 = 16;
+
+/// Opens the store in `path`. `bytes_max` is the store's size limit in bytes. If it is `None`, the
+/// store is opened read-only.
+pub(crate) fn environment(path: &Path, bytes_max: Option<usize>) -> Result<Env<WithoutTls>, OpenError> {
+    map(path, bytes_max).map_err(|error| OpenError::from_lmdb(path, error))
+}
+
+/// Like [`environment`], with LMDB's own error.
+#[allow(unsafe_code, reason = "LMDB maps its file: nobody else may change it, which the lock sees to")]
+pub(crate) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<WithoutTls>> {
+    let mut options = EnvOpenOptions::new().read_txn_without_tls();
+    options.max_dbs(TABLES_MAX);
+    let mut flags = EnvFlags::empty();
+    match bytes_max {
+        Some(bytes_max) => {
+            // A store that is above a lowered limit must still be able to delete.
+            let file = fs::metadata(path.join(FILE)).map_or(0, |file| file.len() as usize);
+            let bytes_max = bytes_max.max(file / 2);
+            options.map_size((MAP_SIZE_FACTOR * bytes_max).max(MAP_BYTES_MIN).next_multiple_of(MAP_BYTES_MIN));
+        }
+        None => flags |= EnvFlags::READ_ONLY,
+    }
+    if copies_on_write(path) {
+        flags |= EnvFlags::NO_LOCK;
+    }
+    // SAFETY: `READ_ONLY` only forbids writes. `NO_LOCK` turns off LMDB's writer lock and reader
+    // table, and neither is needed: our own lock file admits one writing process, whose threads
+    // never have two transactions at once, and other processes read a clone of the file.
+    unsafe { options.flags(flags) };
+    // SAFETY: only the process that holds the lock file changes the data file, through this
+    // environment. Other processes either read a clone of the file, or register in LMDB's reader
+    // table, which keeps the pages that they read from being overwritten.
+    unsafe { options.open(path) }
+}
+
+/// Opens the store in `path` for reading, while another process may be writing it.
+pub(crate) fn map_beside_writer(path: &Path) -> Result<Env<WithoutTls>, OpenError> {
+    if !copies_on_write(path) {
+        return environment(path, None);
+    }
+    match clone(path) {
+        // The map keeps the clone, whose name is removed when this function returns.
+        Ok(clone) => environment(clone.path(), None),
+        // Such a file system may be read-only.
+        Err(_) if !is_in_use(path) => environment(path, None),
+        Err(error) => Err(OpenError::from_io(path, &error)),
+    }
+}
+
+/// Clones the data file of the store in `path` into a temporary subdirectory of `path`. The clone
+/// is a reflink: it holds the file as it is at one moment, and shares disk blocks with the
+/// original.
+fn clone(path: &Path) -> io::Result<tempfile::TempDir> {
+    let directory = tempfile::Builder::new().prefix(".read-").tempdir_in(path)?;
+    let clone = fs::File::create_new(directory.path().join(FILE))?;
+    rustix::fs::ioctl_ficlone(&clone, fs::File::open(path.join(FILE))?)?;
+    Ok(directory)
+}
+
+/// Allocates disk blocks for the file of LMDB's reader table, and keeps its content.
+///
+/// LMDB writes to this file through a memory map. If the block were not allocated yet and the disk
+/// were full, the write would kill the process with SIGBUS.
+pub(crate) fn allocate_reader_table(path: &Path) -> io::Result<()> {
+    const BYTES: usize = 8192;
+    let mut options = fs::File::options();
+    options.create(true).write(true).truncate(false);
+    let file = private_files::open(&mut options, &path.join(READERS))?;
+    match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, BYTES as u64) {
+        Err(Errno::OPNOTSUPP) if file.metadata()?.len() < BYTES as u64 => file.write_all_at(&[0; BYTES], 0),
+        Err(Errno::OPNOTSUPP) => Ok(()),
+        allocated => Ok(allocated?),
+    }
+}

@@ -1,0 +1,480 @@
+//! The part of a store that lies in LMDB. Each commit is one write transaction.
+//!
+//! The module [`schema`] describes the tables. A commit receives the replica's whole durable
+//! state (the *value*), but writes only the records that changed since the previous commit. These
+//! are found quickly, because the old and the new value share their unchanged parts in memory.
+//!
+//! A commit is atomic, even in a crash. LMDB first writes the changed pages beside the old ones and
+//! syncs them. It then writes and syncs one of its two meta pages, which makes the new pages valid.
+//! LMDB has options to skip these syncs, and the store uses none of them.
+
+pub(crate) mod checkpoint;
+pub(crate) mod codec;
+pub(crate) mod create;
+pub(crate) mod direct_file;
+pub(crate) mod file_names;
+pub(crate) mod layout;
+pub(crate) mod map;
+pub(crate) mod open_check;
+pub(crate) mod peek;
+pub(crate) mod schema;
+pub(crate) mod split_table;
+pub(crate) mod state_tables;
+pub(crate) mod transaction;
+pub(crate) mod upgrade;
+pub(crate) mod verify;
+
+use super::directory::{self, Lock};
+use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, Identity, format_at};
+use super::space::budget::{Shortage, SpaceBudget};
+use super::space::reserve::{SMALL_COMMIT_BYTES, with_reserve};
+use super::{CommitError, OpenError, SpaceClass};
+use crate::StoredOf;
+use crate::machine::Hosted;
+use checkpoint::Checkpoint;
+use create::create;
+use file_names::FILE;
+use heed::{Env, MdbError, WithoutTls};
+use map::{allocate_reader_table, environment};
+use open_check::{complete, find_unnumbered, sync_before_use, verify};
+use paxos_model::kv::Kv;
+use paxos_model::replica::durable::Durable;
+use paxos_model::storage::Start;
+use paxos_model::storage::delta::changes_arriving;
+use schema::{Tables, Used, level_of_change};
+use std::cmp::Ordering;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use transaction::{Committed, Failure, JournalAfter, Transaction, Writer};
+use upgrade::upgrade;
+
+/// The LMDB environment of a store, open for writing.
+struct Environment {
+    env: Env<WithoutTls>,
+    tables: Tables,
+}
+
+/// The part of a store that lies in LMDB, open for writing.
+pub(super) struct LmdbStore<M: Hosted = Kv> {
+    path: PathBuf,
+    identity: Identity,
+    /// While there is one, it has `committed`, and no other transaction may begin.
+    checkpoint: Option<Checkpoint<Checkpointed<M>>>,
+    /// Whether the last transaction has failed.
+    has_failed: bool,
+    /// None if it was closed after a failed commit, and could not be opened again yet.
+    environment: Option<Environment>,
+    /// The value of the last transaction; none before the first commit and before [`Self::load`].
+    committed: Option<StoredOf<M>>,
+    /// Where the journal has the commits after the last transaction.
+    journal_start: Start,
+    pub(super) writer: Writer,
+    /// Whether the committed snapshot lies in the second pair of state tables.
+    snapshot_in_second: bool,
+    pub(super) budget: SpaceBudget,
+    /// Keeps other processes from opening the store for writing.
+    _lock: Lock,
+}
+
+/// The result of a checkpoint. After a failure it has the value that LMDB still holds.
+type Checkpointed<M> = Result<Committed<M>, (Failure, StoredOf<M>)>;
+
+impl<M: Hosted> LmdbStore<M> {
+    /// Opens the store of node `node` of `cluster` in the directory `path`. Creates it if there is
+    /// none, and upgrades it if it has an earlier format. `bytes_max` is the store's size limit in
+    /// bytes.
+    pub(super) fn open(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
+        let unusable = |error| OpenError::from_io(path, &error);
+        directory::create(path).map_err(unusable)?;
+        let lock = directory::lock(path)?;
+        if !path.join(FILE).try_exists().map_err(unusable)? {
+            create(path, &Identity::new(cluster, node), bytes_max)?;
+        }
+        directory::make_private(path).map_err(unusable)?;
+        let (identity, env) = open_verified::<M>(path, cluster, node, bytes_max)?;
+        let writer = Writer::default();
+        let (environment, journal_start, used) = Environment::of(path, env, &writer)?;
+        Ok(LmdbStore {
+            path: path.into(),
+            identity,
+            environment: Some(environment),
+            committed: None,
+            checkpoint: None,
+            has_failed: false,
+            journal_start,
+            writer,
+            snapshot_in_second: false,
+            budget: SpaceBudget::new(path, used, bytes_max as u64),
+            _lock: lock,
+        })
+    }
+
+    /// Reopens and verifies the LMDB environment, as when a node starts. This is needed after LMDB
+    /// has failed to write a commit's meta page. Afterwards the outcome of that commit is known:
+    /// the disk has either all of it or none of it.
+    pub(super) fn reopen(&mut self) -> Result<(), OpenError> {
+        self.environment = None;
+        let Identity { cluster, node, .. } = &self.identity;
+        let (identity, env) = open_verified::<M>(&self.path, cluster, *node, self.budget.configured_limit() as usize)?;
+        let (environment, journal_start, used) = Environment::of(&self.path, env, &self.writer)?;
+        self.environment = Some(environment);
+        // The failed commit may have raised the format.
+        self.identity = identity;
+        self.journal_start = journal_start;
+        self.budget.set_used(used);
+        Ok(())
+    }
+
+    /// Whether the environment must be opened anew before the next transaction.
+    ///
+    /// This is so if it is closed, or if LMDB failed to write a meta page. After that failure LMDB
+    /// refuses even read transactions, and a caller that tried to read would report an intact store
+    /// as damaged.
+    pub(super) fn is_unusable(&self) -> bool {
+        let refused = |Environment { env, .. }: &_| matches!(env.read_txn(), Err(heed::Error::Mdb(MdbError::Panic)));
+        self.environment.as_ref().is_none_or(refused)
+    }
+
+    fn environment(&self) -> Result<&Environment, OpenError> {
+        let closed = || OpenError::NoRoom(self.path.clone(), "LMDB was closed after a failed commit".into());
+        self.environment.as_ref().ok_or_else(closed)
+    }
+
+    /// Where the journal has the commits after the last transaction.
+    pub(super) fn journal_start(&self) -> Start {
+        self.journal_start
+    }
+
+    #[cfg(test)]
+    pub(super) fn env(&self) -> Env<WithoutTls> {
+        self.environment().expect("it is open").env.clone()
+    }
+
+    /// Whether anything was ever committed to the store.
+    pub(super) fn is_used(&self) -> Result<bool, OpenError> {
+        let unreadable = |error| OpenError::from_lmdb(&self.path, error);
+        let Environment { env, tables } = self.environment()?;
+        let txn = env.read_txn().map_err(unreadable)?;
+        tables.has_marks(&txn).map_err(unreadable)
+    }
+
+    /// Whether the snapshot names the members of the cluster.
+    pub(super) fn names_members(&self) -> Result<bool, OpenError> {
+        let Environment { env, tables } = self.environment()?;
+        let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
+        tables.names_members(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))
+    }
+
+    /// The first undecided slot.
+    pub(super) fn decided(&self) -> Result<u64, OpenError> {
+        let Environment { env, tables } = self.environment()?;
+        let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
+        tables.decided::<M>(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))
+    }
+
+    pub(super) fn identity(&self) -> Identity {
+        self.identity.clone()
+    }
+
+    /// The present format of the store.
+    pub(super) fn format(&self) -> u32 {
+        self.identity.format
+    }
+
+    /// The format after a commit of `value`. Until the store needs the next one, the programs of
+    /// earlier releases can open it.
+    pub(super) fn format_with(&self, value: &Durable<M>) -> u32 {
+        match self.identity.format {
+            format if format >= format_at(M::highest_level()) => format,
+            format => format.max(format_at(level_of_change(&self.committed.clone().unwrap_or_default(), value))),
+        }
+    }
+
+    /// Reads the committed value; none if nothing was ever committed.
+    pub(super) fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
+        let Environment { env, tables } = self.environment()?;
+        let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
+        let loaded = tables.read::<M>(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
+        let (committed, in_second) = loaded.unzip();
+        let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
+        drop(txn);
+        self.journal_start = journal_start;
+        self.budget.set_history(committed.as_ref().map_or(0, |it| it.snapshot.machine.history_bytes()));
+        self.committed = committed.map(Arc::new);
+        self.snapshot_in_second = in_second.unwrap_or_default();
+        Ok(self.committed.clone())
+    }
+
+    /// Whether a commit like the last one that found no room may succeed now.
+    pub(super) fn has_room(&mut self) -> bool {
+        self.budget.retake_reserve();
+        self.measure_disk();
+        let free_in_file = self.free_in_file();
+        self.budget.has_room(free_in_file)
+    }
+
+    /// Whether a commit of `value` would fit. Writes it in a transaction that is then aborted.
+    pub(super) fn has_room_for(&mut self, class: SpaceClass, value: &StoredOf<M>) -> bool {
+        let tried =
+            self.transaction(class, value, JournalAfter::From(self.journal_start)).and_then(Transaction::try_out);
+        let free_in_file = self.free_in_file();
+        tried.is_ok_and(|(used, bytes)| self.budget.has_room_for(used, bytes, free_in_file))
+    }
+
+    /// Atomically commits `value`, the replica's whole durable state.
+    ///
+    /// `class` says what kind of data the commit adds. A nearly full store refuses some kinds, such
+    /// as new client data, and still accepts others, such as deletes. The caller must derive the
+    /// class only from data that is new to the store. Entries that merely move from the journal
+    /// (the write-ahead log) to LMDB do not count. A ring begins again with `sectors` sectors.
+    pub(super) fn commit_of_class(
+        &mut self,
+        class: SpaceClass,
+        value: &StoredOf<M>,
+        sectors: usize,
+    ) -> Result<(), CommitError> {
+        let transaction = self.transaction(class, value, JournalAfter::Empty(sectors));
+        match transaction.and_then(Transaction::commit).map_err(|failure| self.note_failure(failure)) {
+            Ok(committed) => {
+                self.note_commit(committed);
+                Ok(())
+            }
+            // There was a reserve, and now there is none: this happens once.
+            Err((_, true)) if class < SpaceClass::Values && !self.is_unusable() => {
+                self.commit_of_class(class, value, sectors)
+            }
+            Err((error, _)) => Err(error),
+        }
+    }
+
+    /// Begins to write `value`, to which the journal's records before `next` lead. Returns whether
+    /// it has begun.
+    pub(super) fn begin_checkpoint(&mut self, value: &StoredOf<M>, next: Start, is_deferred: bool) -> bool {
+        let transaction = self.transaction(SpaceClass::Snapshot, value, JournalAfter::From(next));
+        self.checkpoint = transaction.ok().and_then(|transaction| {
+            let before = transaction.before.clone();
+            let begun =
+                Checkpoint::begin(move || transaction.commit().map_err(|failure| (failure, before)), is_deferred);
+            begun.inspect_err(|error| tracing::warn!(%error, "no thread for a checkpoint: a commit will do it")).ok()
+        });
+        match self.checkpoint {
+            // Freeing the old value takes time, so that is left to the thread.
+            Some(_) => self.committed = None,
+            None => self.has_failed = true,
+        }
+        self.checkpoint.is_some()
+    }
+
+    /// Whether [`Self::end_checkpoint`] would have to wait.
+    pub(super) fn is_writing(&self) -> bool {
+        self.checkpoint.as_ref().is_some_and(|checkpoint| !checkpoint.is_finished())
+    }
+
+    /// Waits for the checkpoint.
+    pub(super) fn end_checkpoint(&mut self) -> Result<(), CommitError> {
+        let checkpoint = self.checkpoint.take().expect("a checkpoint has begun");
+        checkpoint.wait().map(|committed| self.note_commit(committed)).map_err(|(failure, before)| {
+            self.committed = Some(before);
+            self.note_failure(failure).0
+        })
+    }
+
+    /// The slot of the stored snapshot. None until a checkpoint is ended.
+    pub(super) fn snapshot_slot(&self) -> Option<u64> {
+        self.committed.as_ref().map(|committed| committed.snapshot.applied)
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    fn note_commit(&mut self, Committed { value, in_second, format, journal, used }: Committed<M>) {
+        self.budget.set_history(value.snapshot.machine.history_bytes());
+        (self.committed, self.snapshot_in_second, self.has_failed) = (Some(value), in_second, false);
+        (self.identity.format, self.journal_start) = (format, journal);
+        self.budget.set_used(used);
+        self.budget.count_commit();
+        self.measure_disk();
+    }
+
+    /// Returns the error, and whether the reserve was deleted because of it.
+    fn note_failure(&mut self, failure: Failure) -> (CommitError, bool) {
+        self.has_failed = true;
+        // A damaged page number makes LMDB write beyond its map, or beyond the largest file.
+        if !matches!(failure, Failure::Limit(..))
+            && !self.is_unusable()
+            && let Err(OpenError::Damaged(_, why)) = verify(&self.path)
+        {
+            return (CommitError::damaged(&self.path, why), false);
+        }
+        let (error, shortage) = match failure {
+            Failure::Limit(SpaceClass::Values, why) => (CommitError::Full(why), Shortage::Values),
+            Failure::Limit(SpaceClass::Marks | SpaceClass::Entries | SpaceClass::Snapshot, why) => {
+                (CommitError::Full(why), Shortage::Other)
+            }
+            Failure::Disk(error, bytes) => (error, self.disk_shortage(bytes)),
+            Failure::Other(error) => (error, Shortage::Other),
+        };
+        let is_full = matches!(error, CommitError::Full(_));
+        if is_full && matches!(shortage, Shortage::Disk { .. }) {
+            self.renew_descriptors();
+        }
+        let has_freed = is_full && self.budget.ran_out(shortage);
+        self.measure_disk();
+        (error, has_freed)
+    }
+
+    /// Notes that the disk had no room for a commit of `bytes` bytes to the journal.
+    pub(super) fn ran_out_of_disk(&mut self, bytes: u64) {
+        let shortage = self.disk_shortage(bytes);
+        self.budget.ran_out(shortage);
+    }
+
+    fn disk_shortage(&self, bytes: u64) -> Shortage {
+        Shortage::Disk { free_in_file: self.free_in_file(), needed: 2 * bytes + SMALL_COMMIT_BYTES as u64 }
+    }
+
+    /// Closes and reopens the environment to get new file descriptors. Does nothing if the
+    /// environment is unusable: that case needs [`Self::reopen`].
+    ///
+    /// When a sync fails because the volume under the file system is full, the kernel reports the
+    /// error once on every open descriptor of the file. LMDB has a second descriptor for meta
+    /// pages, on which the error is still pending. That pending error would fail the next commit
+    /// even if space were free by then.
+    fn renew_descriptors(&mut self) {
+        if !self.is_unusable() {
+            self.environment = None;
+            let env = environment(&self.path, Some(self.budget.configured_limit() as usize));
+            self.environment = env.and_then(|env| Ok(Environment::of(&self.path, env, &self.writer)?.0)).ok();
+        }
+    }
+
+    fn transaction(
+        &mut self,
+        class: SpaceClass,
+        value: &StoredOf<M>,
+        journal: JournalAfter,
+    ) -> Result<Transaction<M>, Failure> {
+        assert!(self.checkpoint.is_none(), "LMDB has one writer");
+        self.measure_disk();
+        let Environment { env, tables } =
+            self.environment.as_ref().ok_or_else(|| Failure::of(&self.path, MdbError::Panic.into(), 0))?;
+        let before = self.committed.clone().unwrap_or_default();
+        let format = self.format_with(value);
+        let mut limit = self.budget.limit(class, value.snapshot.machine.history_bytes());
+        if value.arriving.is_some() && changes_arriving(&before, value) {
+            limit = limit.min(self.budget.limit_for_peers());
+        }
+        let raised = (format > self.identity.format).then(|| Identity { format, ..self.identity.clone() });
+        Ok(Transaction {
+            path: self.path.clone(),
+            env: env.clone(),
+            tables: *tables,
+            before,
+            in_second: self.snapshot_in_second,
+            value: value.clone(),
+            format,
+            raised,
+            journal,
+            class,
+            limit,
+            used: self.budget.usage().used,
+            writer: self.writer.clone(),
+        })
+    }
+
+    /// Finds out how much room the disk has.
+    pub(super) fn measure_disk(&mut self) {
+        if let Some(file) = self.file_bytes() {
+            self.budget.measure_disk(file);
+        }
+    }
+
+    /// The length of the data file. None while it is closed.
+    fn file_bytes(&self) -> Option<u64> {
+        self.environment.as_ref().and_then(|Environment { env, .. }| env.real_disk_size().ok())
+    }
+
+    /// The number of bytes in the data file that hold no record.
+    fn free_in_file(&self) -> u64 {
+        self.file_bytes().unwrap_or(0).saturating_sub(self.budget.usage().used)
+    }
+}
+
+impl Environment {
+    /// Opens the tables of `env`. Returns the environment, the start of the journal, and
+    /// the bytes that its tables use.
+    fn of(path: &Path, env: Env<WithoutTls>, writer: &Writer) -> Result<(Environment, Start, Used), OpenError> {
+        let unreadable = |error| OpenError::from_lmdb(path, error);
+        let txn = env.read_txn().map_err(unreadable)?;
+        let tables = Tables::open(&env, &txn, FORMAT).map_err(|why| OpenError::Damaged(path.into(), why))?;
+        let used = tables.used(&txn).map_err(unreadable)?;
+        let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(path.into(), why))?;
+        *writer.lock() = Some(txn.id() as u64);
+        // LMDB closes the handles of the tables if the transaction that opened them is dropped.
+        txn.commit().map_err(unreadable)?;
+        Ok((Environment { env, tables }, journal_start, used))
+    }
+}
+
+/// Verifies the store in `path`, which belongs to node `node` of `cluster`, and opens it. Upgrades
+/// it if it has an earlier format.
+fn open_verified<M: Hosted>(
+    path: &Path,
+    cluster: &str,
+    node: u64,
+    bytes_max: usize,
+) -> Result<(Identity, Env<WithoutTls>), OpenError> {
+    let unusable = |error| OpenError::from_io(path, &error);
+    with_reserve(path, || sync_before_use(path).map_err(unusable))?;
+    let (mut identity, newest) = verify_or_complete(path, cluster, node)?;
+    identity.check(path, cluster, node)?;
+    identity.check_format::<M>(path)?;
+    allocate_reader_table(path).map_err(unusable)?;
+    let env = environment(path, Some(bytes_max))?;
+    check_transaction_number(path, &env, newest)?;
+    if identity.format < FORMAT_AT_LEVEL_0 {
+        let from = std::mem::replace(&mut identity.format, FORMAT_AT_LEVEL_0);
+        with_reserve(path, || upgrade::<M>(path, &env, &identity, from, newest))?;
+    }
+    Ok((identity, env))
+}
+
+/// Verifies the store in `path`. Returns its identity, and the number of its last transaction.
+///
+/// A failed write of a meta page can leave the last commit complete except for its transaction
+/// number. This function then writes the number, provided that the store belongs to node `node` of
+/// `cluster`.
+fn verify_or_complete(path: &Path, cluster: &str, node: u64) -> Result<(Identity, u64), OpenError> {
+    verify(path).or_else(|error| {
+        let (commit, owner) = find_unnumbered(path).ok_or(error)?;
+        owner.check(path, cluster, node)?;
+        complete(path, &commit).map_err(|error| OpenError::from_io(path, &error))?;
+        verify(path)
+    })
+}
+
+/// Checks that LMDB will number its next transaction `newest + 1`. `newest` is the number of the
+/// last transaction in the data file.
+///
+/// LMDB keeps the number of the last transaction in its table of readers, which stays in memory
+/// while any process reads the store. This number is too low if a writer was killed during its
+/// commit. LMDB corrects it when the next write transaction begins, so this function begins one and
+/// aborts it.
+fn check_transaction_number(path: &Path, env: &Env<WithoutTls>, newest: u64) -> Result<(), OpenError> {
+    let txn = env.write_txn().map_err(|error| OpenError::Directory(path.into(), error.to_string()))?;
+    let last = txn.id() as u64 - 1;
+    txn.abort();
+    match last.cmp(&newest) {
+        // `verify_or_complete` has just written the last commit's missing transaction number to the
+        // file. LMDB still has the old number in memory, and cannot update it while another process
+        // reads the store. The next commit would overwrite the repaired one, so report the store as
+        // in use.
+        Ordering::Less => Err(OpenError::InUse(path.into())),
+        Ordering::Equal => Ok(()),
+        Ordering::Greater => Err(OpenError::Damaged(
+            path.into(),
+            format!("the last commit in its file is {newest}, and LMDB found {last}"),
+        )),
+    }
+}

@@ -1,0 +1,172 @@
+//! Checks a store before LMDB opens its file: whose store it is, and whether its last commit is
+//! whole.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::codec::decode;
+use super::file_names::FILE;
+use super::layout::{self, Checked, Source};
+use super::schema::{self, IDENTITY, JOURNAL, MARKS, SETTINGS, STAMP};
+use super::verify::{self, CommitSummary, UnnumberedCommit};
+use crate::machine::Hosted;
+use crate::storage::OpenError;
+use crate::storage::identity::{FORMAT_UNRELEASED, Identity, format_at, is_known};
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+/// Verifies every page of the store in `path`. Returns its identity, and the number of its last
+/// transaction. The file is only read, and is not memory-mapped.
+pub(crate) fn verify(path: &Path) -> Result<(Identity, u64), OpenError> {
+    let file = fs::File::open(path.join(FILE)).map_err(|error| OpenError::Directory(path.into(), error.to_string()))?;
+    verify_file(path, &file)
+}
+
+/// [`verify`] for a data file that is open.
+pub(crate) fn verify_file(path: &Path, file: &dyn Source) -> Result<(Identity, u64), OpenError> {
+    check_commits(path, verify::verify(file)).map(|(identity, newest)| (identity, newest.transaction))
+}
+
+/// Verifies only the few pages that describe the last two commits. Returns the newest.
+pub(crate) fn verify_heads(path: &Path, file: &dyn Source) -> Result<(Identity, CommitSummary), OpenError> {
+    check_commits(path, verify::heads(file))
+}
+
+fn check_commits(path: &Path, commits: Checked<[CommitSummary; 2]>) -> Result<(Identity, CommitSummary), OpenError> {
+    let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
+    let [newest, before] = commits.map_err(damaged)?;
+    for summary in [&newest, &before] {
+        checked_identity(path, summary)?;
+    }
+    let identity = checked_identity(path, &newest)?;
+    let known = |key: &[u8]| [IDENTITY, JOURNAL, MARKS, SETTINGS, STAMP].contains(&key);
+    if is_known(identity.format) && !newest.meta.keys().all(|key| known(key)) {
+        return Err(damaged("a record of meta has an unknown name".into()));
+    }
+    Ok((identity, newest))
+}
+
+/// Like [`verify`], for a store that another process may be writing. Returns `None` if the file
+/// seemed damaged but its meta pages changed during the check: the writer may have reused pages
+/// while they were being read. The writer itself verified the store when it opened it.
+///
+/// If the meta pages did not change, the damage is real, because LMDB never overwrites the pages of
+/// the two commits that they point to.
+pub(crate) fn verify_beside_writer(path: &Path) -> Result<Option<(Identity, u64)>, OpenError> {
+    let metas = || metas(&fs::File::open(path.join(FILE)).ok()?).ok();
+    let before = metas();
+    match verify(path) {
+        Err(OpenError::Damaged(..)) if metas() != before => Ok(None),
+        verified => verified.map(Some),
+    }
+}
+
+/// Returns the store identity that is recorded in a commit. Fails if the transaction number stored
+/// inside the commit (its *stamp*) differs from the one in its meta page, or if the commit's tables
+/// do not match its format version.
+fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, OpenError> {
+    let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
+    let record = summary.meta.get(STAMP).ok_or_else(|| damaged("a commit lacks its commit record".into()))?;
+    let stamp: u64 = decode(STAMP, record).map_err(|why| damaged(format!("a commit record: {why}")))?;
+    if stamp != summary.transaction {
+        return Err(damaged(format!(
+            "a meta page has the number of transaction {}, and its commit that of {stamp}",
+            summary.transaction
+        )));
+    }
+    let identity = decode_identity(path, summary.meta.get(IDENTITY).map(Vec::as_slice))?;
+    if is_known(identity.format) && summary.trees != schema::table_names(identity.format) {
+        let names = schema::table_names(identity.format);
+        return Err(damaged(format!("it has the tables {:?}, and should have {names:?}", summary.trees)));
+    }
+    Ok(identity)
+}
+
+/// Checks whether the last commit is complete except for its transaction number, as happens when
+/// LMDB fails to write a meta page. If so, returns that commit and the store's identity.
+pub(crate) fn find_unnumbered(path: &Path) -> Option<(UnnumberedCommit, Identity)> {
+    let commit = verify::find_unnumbered(&fs::File::open(path.join(FILE)).ok()?).ok()?;
+    let [after, before] = &commit.summaries;
+    checked_identity(path, after).ok()?;
+    let owner = checked_identity(path, before).ok()?;
+    Some((commit, owner))
+}
+
+/// Repairs a store whose last commit failed while LMDB was writing the meta page. All data of that
+/// commit is in the file, and only its transaction number is missing. This function writes the
+/// number, so the commit takes effect.
+///
+/// That is safe although the writer saw the commit fail. The writer made no further commits, so
+/// nothing depends on the failure. The result is the same as a successful commit whose
+/// acknowledgement was lost.
+pub(crate) fn complete(path: &Path, commit: &UnnumberedCommit) -> std::io::Result<()> {
+    let [after, _] = &commit.summaries;
+    tracing::warn!(commit = after.transaction, "a commit whose meta page could not be written is completed");
+    let file = fs::File::options().write(true).open(path.join(FILE))?;
+    file.write_all_at(&commit.bytes, commit.at)?;
+    file.sync_all()
+}
+
+/// Syncs the data file before it is used: the last process may have died, or failed, before its own
+/// sync.
+///
+/// LMDB syncs all other pages of a commit before it writes a meta page, so only the two meta pages
+/// can be missing from the disk. Syncing alone is not enough: after a failed sync the kernel may
+/// consider them clean and skip them. So this function first rewrites both with their current
+/// content.
+pub(crate) fn sync_before_use(path: &Path) -> std::io::Result<()> {
+    let file = fs::File::options().read(true).write(true).open(path.join(FILE))?;
+    for (place, meta) in metas(&file)? {
+        file.write_all_at(&meta, place)?;
+    }
+    file.sync_all()
+}
+
+/// The two meta pages in `file`, each with its file offset. Empty if they cannot be located;
+/// [`verify`] then refuses the file.
+fn metas(file: &fs::File) -> std::io::Result<Vec<(u64, Vec<u8>)>> {
+    let Ok((places, bytes)) = layout::meta_page_places(file) else { return Ok(Vec::new()) };
+    let read = |place| {
+        let mut meta = vec![0; bytes];
+        let read = file.read_at(&mut meta, place)?;
+        meta.truncate(read);
+        Ok((place, meta))
+    };
+    places.into_iter().map(read).collect()
+}
+
+pub(crate) fn decode_identity(path: &Path, record: Option<&[u8]>) -> Result<Identity, OpenError> {
+    let damaged = |why: &str| OpenError::Damaged(path.into(), format!("its identity: {why}"));
+    decode(IDENTITY, record.ok_or_else(|| damaged("it has none"))?).map_err(|why| damaged(&why))
+}
+
+impl Identity {
+    /// Fails if the store may hold something of a feature level that `M` lacks.
+    pub(crate) fn check_format<M: Hosted>(&self, path: &Path) -> Result<(), OpenError> {
+        match self.format {
+            found if found > format_at(M::highest_level()) => Err(OpenError::Newer { path: path.into(), found }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails unless node `node` of `cluster` may open the store with this identity. `path` is the
+    /// directory of the store, for the error.
+    pub fn check(&self, path: &Path, cluster: &str, node: u64) -> Result<(), OpenError> {
+        if !is_known(self.format) {
+            return Err(OpenError::Newer { path: path.into(), found: self.format });
+        }
+        if self.format == FORMAT_UNRELEASED {
+            let why = "a version between two releases wrote it, and no other version reads it".into();
+            return Err(OpenError::Foreign { path: path.into(), why });
+        }
+        if self.cluster != cluster {
+            let why = format!("it belongs to cluster {:?}, and this node to {cluster:?}", self.cluster);
+            return Err(OpenError::Foreign { path: path.into(), why });
+        }
+        if self.node != node {
+            let why = format!("it belongs to node {}, and this is node {node}", self.node);
+            return Err(OpenError::Foreign { path: path.into(), why });
+        }
+        Ok(())
+    }
+}

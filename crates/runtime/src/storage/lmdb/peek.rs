@@ -1,0 +1,76 @@
+//! Reads a store that another process may be writing.
+
+use super::file_names::FILE;
+use super::map::{allocate_reader_table, map_beside_writer};
+use super::open_check::{decode_identity, find_unnumbered, verify_beside_writer};
+use super::schema::{self, Tables};
+use crate::StoredOf;
+use crate::machine::Hosted;
+use crate::storage::OpenError;
+use crate::storage::directory::is_in_use;
+use crate::storage::identity::Identity;
+use paxos_model::storage::Start;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The identity of a store, the value in LMDB, and what was read of the journal.
+type Seen<M, T> = (Identity, Option<StoredOf<M>>, T);
+
+/// Reads the store in `path`, even while a node is using it. Returns the store's identity, the
+/// durable state as of the last LMDB transaction, and the result of `read_journal`.
+///
+/// Commits after that transaction are in the journal, and `read_journal` must read them. Its
+/// arguments are the identity, the start of the records, and whether another process has the store
+/// open for writing. Such a writer may overwrite the journal during the read. So if `read_journal`
+/// fails while there is a writer, this function starts over with the latest transaction.
+pub(crate) fn peek<M: Hosted, T>(
+    path: &Path,
+    mut read_journal: impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
+) -> Result<Seen<M, T>, OpenError> {
+    const TRIES: u32 = 100;
+    if !path.join(FILE).is_file() {
+        return Err(OpenError::Directory(path.into(), "there is no store in it".into()));
+    }
+    match verify_beside_writer(path) {
+        Ok(verified) => verified.map_or(Ok(()), |(identity, _)| identity.check_format::<M>(path))?,
+        // LMDB shows the value before a commit that has no number.
+        Err(error) => find_unnumbered(path).ok_or(error)?.1.check_format::<M>(path)?,
+    }
+    match allocate_reader_table(path) {
+        // LMDB does without the table on a read-only file system.
+        Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => {}
+        allocated => allocated.map_err(|error| OpenError::from_io(path, &error))?,
+    }
+    for _ in 0..TRIES {
+        if let Some(read) = read_once(path, &mut read_journal)? {
+            return Ok(read);
+        }
+    }
+    Err(OpenError::InUse(path.into()))
+}
+
+/// Makes one attempt to read the store in `path`. Returns none if reading the journal failed while
+/// another process had the store open for writing. That process may have overwritten the records,
+/// so the caller tries again.
+fn read_once<M: Hosted, T>(
+    path: &Path,
+    read_journal: &mut impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
+) -> Result<Option<Seen<M, T>>, OpenError> {
+    let damaged = |why| OpenError::Damaged(path.into(), why);
+    let env = map_beside_writer(path)?;
+    let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(path, error))?;
+    // A node may start during this read and upgrade the store's format. The identity names the
+    // format, so read it in the same transaction as the durable state.
+    let identity = decode_identity(path, schema::identity_record(&env, &txn).map_err(damaged)?)?;
+    identity.check_format::<M>(path)?;
+    let tables = Tables::open(&env, &txn, identity.format).map_err(damaged)?;
+    let has_writer = is_in_use(path);
+    let records = match read_journal(&identity, tables.journal_start(&txn).map_err(damaged)?, has_writer) {
+        Ok(records) => records,
+        Err(error) if !has_writer && !is_in_use(path) => return Err(error),
+        Err(_) => return Ok(None),
+    };
+    let stored = tables.read(&txn).map_err(damaged)?.map(|(value, _)| Arc::new(value));
+    Ok(Some((identity, stored, records)))
+}

@@ -1,0 +1,447 @@
+//! The tables of a store in LMDB, and how they hold the *durable value*: the state that a replica
+//! keeps on disk.
+//!
+//! | table | key | value |
+//! |---|---|---|
+//! | `meta` | `identity` | the [`Identity`] of the store |
+//! | `meta` | `marks` | the [`Marks`]: all fields of the durable value that are not maps |
+//! | `meta` | `stamp` | the number of the transaction |
+//! | `meta` | `settings` | from feature level 1 on, the settings of each snapshot below |
+//! | `meta` | `journal` | from format 7 on, the [`Start`] of the journal's records |
+//! | `log` | slot, big-endian for the order | the entry that was voted for or decided |
+//! | `votes` | slot, big-endian | the ballot of the vote |
+//! | `items0`, `sessions0` | see [`super::state_tables`] | a snapshot |
+//! | `items1`, `sessions1` | see [`super::state_tables`] | another snapshot |
+//! | `log-rests` | as in `log` | the ends of its long records: see [`super::split_table`] |
+//! | `items0-rests`, `items1-rests` | as in `items0` and `items1` | the same for these tables |
+//!
+//! Each snapshot has a pair of tables. One pair holds this replica's snapshot, and the `marks`
+//! record says which. The other pair collects the chunks of a snapshot that is arriving from a
+//! peer. When that snapshot is complete, the pairs swap roles, so it need not be written a second
+//! time. The tables of the old snapshot are then cleared.
+//!
+//! Format 1 has no snapshots. Formats before 4 do not split long records, and those up to 4 have no
+//! settings.
+
+use super::codec::{decode, encode};
+use super::split_table::{SplitTable, Table, write_changes};
+use super::state_tables::{StateHeader, StateTables};
+use crate::machine::Hosted;
+use crate::storage::identity::Identity;
+use crate::storage::journal;
+use heed::{Env, RoTxn, RwTxn, WithoutTls};
+use imbl::OrdMap;
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::operation::{Entry, entry_level};
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::snapshot::Arriving;
+use paxos_model::replica::snapshot_items::SnapshotKeyOf;
+use paxos_model::storage::Start;
+use paxos_model::storage::delta::changes;
+use paxos_model::storage::recovery::check_value;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+pub(crate) const IDENTITY: &[u8] = b"identity";
+pub(crate) const JOURNAL: &[u8] = b"journal";
+pub(crate) const MARKS: &[u8] = b"marks";
+pub(crate) const STAMP: &[u8] = b"stamp";
+pub(crate) const SETTINGS: &[u8] = b"settings";
+
+pub(crate) const META: &str = "meta";
+const LOG: &str = "log";
+const VOTES: &str = "votes";
+const STATE_TABLES: [[&str; 2]; 2] = [["items0", "sessions0"], ["items1", "sessions1"]];
+/// The tables with long records, and the tables for the ends of these records.
+const RESTS: [(&str, &str); 3] =
+    [(LOG, "log-rests"), (STATE_TABLES[0][0], "items0-rests"), (STATE_TABLES[1][0], "items1-rests")];
+/// The first format that splits long records.
+const RESTS_SINCE: u32 = 4;
+
+/// The table for the ends of the long records in table `name`, if `format` has one.
+pub(crate) fn rests_of(name: &str, format: u32) -> Option<&'static str> {
+    let (_, rests) = RESTS.into_iter().find(|(of, _)| *of == name)?;
+    (format >= RESTS_SINCE).then_some(rests)
+}
+
+/// Whether the table `name` has the ends of another table's records.
+pub(crate) fn is_rests(name: &str) -> bool {
+    RESTS.iter().any(|(_, rests)| *rests == name)
+}
+
+/// A [`Start`] as it is stored: base, record, sector, and the size of the ring.
+type StartRecord = (u64, u32, usize, Option<usize>);
+
+/// Where the journal goes on after `transaction`, whose `journal` record this is.
+pub(crate) fn journal_start(record: Option<&[u8]>, transaction: u64) -> Result<Start, String> {
+    let Some(record) = record else { return Ok(Start::after(transaction, journal::SECTORS)) };
+    let (base, record, sector, ring): StartRecord =
+        decode(JOURNAL, record).map_err(|why| format!("the start of its journal: {why}"))?;
+    Ok(Start { base, record, sector, sectors: ring.unwrap_or(journal::SECTORS) })
+}
+
+/// The names of all tables in `format`, in the order of their bytes.
+pub(crate) fn table_names(format: u32) -> Vec<&'static str> {
+    let mut names = vec![LOG, META, VOTES];
+    if format > 1 {
+        names.extend(STATE_TABLES.as_flattened());
+    }
+    let rests: Vec<_> = names.iter().filter_map(|name| rests_of(name, format)).collect();
+    names.extend(rests);
+    names.sort_unstable();
+    names
+}
+
+/// Reads the record with the identity of the store, in any format.
+pub(crate) fn identity_record<'t>(
+    env: &Env<WithoutTls>,
+    txn: &'t RoTxn<'_, WithoutTls>,
+) -> Result<Option<&'t [u8]>, String> {
+    let meta: Option<Table> = env.open_database(txn, Some(META)).map_err(text)?;
+    meta.map_or(Ok(None), |meta| meta.get(txn, IDENTITY).map_err(text))
+}
+
+/// All fields of the durable value that are not maps, and the content of the state tables.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(bound = "")]
+struct Marks<M: Hosted> {
+    promised: Ballot,
+    promised_at: Slot,
+    decided: Slot,
+    incarnation: u64,
+    states: StateMarks<M>,
+}
+
+/// The content of the two pairs of state tables.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(bound = "")]
+struct StateMarks<M: Hosted> {
+    /// Whether the snapshot lies in the second pair.
+    in_second: bool,
+    snapshot: StateHeader,
+    /// The snapshot that is being received from a peer into the other pair of tables: its header,
+    /// and the key of the last item received.
+    arriving: Option<(StateHeader, Option<SnapshotKeyOf<M>>)>,
+}
+
+/// The marks in format 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MarksOfFormat1 {
+    pub(crate) promised: Ballot,
+    pub(crate) promised_at: Slot,
+    pub(crate) decided: Slot,
+    pub(crate) incarnation: u64,
+}
+
+impl<M: Hosted> From<MarksOfFormat1> for Marks<M> {
+    fn from(MarksOfFormat1 { promised, promised_at, decided, incarnation }: MarksOfFormat1) -> Marks<M> {
+        Marks { promised, promised_at, decided, incarnation, states: StateMarks::default() }
+    }
+}
+
+/// A value that was read, and whether its snapshot lies in the second pair of state tables.
+pub(crate) type Loaded<M> = (Durable<M>, bool);
+
+#[derive(Clone, Copy)]
+pub(crate) struct Tables {
+    meta: Table,
+    log: SplitTable,
+    votes: SplitTable,
+    /// None in format 1, which is only read.
+    states: Option<[StateTables; 2]>,
+}
+
+/// The bytes that the pages of the tables take.
+#[derive(Clone, Copy)]
+pub(crate) struct Used {
+    pub(crate) all: u64,
+    pub(crate) log: u64,
+}
+
+impl Tables {
+    /// Opens the tables of a store in `format`.
+    pub(crate) fn open(env: &Env<WithoutTls>, txn: &RoTxn<'_, WithoutTls>, format: u32) -> Result<Tables, String> {
+        Tables::find(format, |name| match env.open_database(txn, Some(name)).map_err(text)? {
+            Some(records) => Ok(records),
+            None => Err(format!("it lacks the table {name}")),
+        })
+    }
+
+    /// Opens the tables of a store in `format`, and creates the missing ones.
+    pub(crate) fn create(env: &Env<WithoutTls>, txn: &mut RwTxn<'_>, format: u32) -> heed::Result<Tables> {
+        Tables::find(format, |name| env.create_database(txn, Some(name)))
+    }
+
+    fn find<E>(format: u32, mut find: impl FnMut(&'static str) -> Result<Table, E>) -> Result<Tables, E> {
+        let mut table = |name| {
+            let rests = rests_of(name, format).map(&mut find).transpose()?;
+            Ok(SplitTable { records: find(name)?, rests })
+        };
+        let mut state =
+            |[items, sessions]: [&'static str; 2]| Ok(StateTables { items: table(items)?, sessions: table(sessions)? });
+        let states = if format > 1 { Some([state(STATE_TABLES[0])?, state(STATE_TABLES[1])?]) } else { None };
+        Ok(Tables { log: table(LOG)?, votes: table(VOTES)?, states, meta: find(META)? })
+    }
+
+    /// Changes a store of format `from` to the format in `identity`.
+    pub(crate) fn upgrade<M: Hosted>(
+        env: &Env<WithoutTls>,
+        txn: &mut RwTxn<'_>,
+        identity: &Identity,
+        from: u32,
+    ) -> Result<(), String> {
+        let tables = Tables::create(env, txn, identity.format).map_err(text)?;
+        if from == 1
+            && let Some(record) = tables.meta.get(txn, MARKS).map_err(text)?
+        {
+            let marks: MarksOfFormat1 = decode(MARKS, record).map_err(|why| format!("its marks: {why}"))?;
+            tables.meta.put(txn, MARKS, &encode(MARKS, &Marks::<M>::from(marks))).map_err(text)?;
+        }
+        tables.write_identity(txn, identity).map_err(text)
+    }
+
+    /// Writes the identity of the store.
+    pub(crate) fn write_identity(&self, txn: &mut RwTxn<'_>, identity: &Identity) -> heed::Result<()> {
+        self.meta.put(txn, IDENTITY, &encode(IDENTITY, identity))?;
+        self.write_stamp(txn)
+    }
+
+    /// Writes the transaction's number into the `stamp` record. When the file is verified, this
+    /// number is compared with the one in LMDB's meta page to detect corruption.
+    pub(crate) fn write_stamp(&self, txn: &mut RwTxn<'_>) -> heed::Result<()> {
+        let number = txn.id() as u64;
+        self.meta.put(txn, STAMP, &encode(STAMP, &number))
+    }
+
+    pub(crate) fn write_journal_start(&self, txn: &mut RwTxn<'_>, start: Start) -> heed::Result<()> {
+        let start: StartRecord = (start.base, start.record, start.sector, Some(start.sectors));
+        self.meta.put(txn, JOURNAL, &encode(JOURNAL, &start))
+    }
+
+    /// Where the journal has the commits that follow the transaction which `txn` reads.
+    pub(crate) fn journal_start(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Start, String> {
+        journal_start(self.meta.get(txn, JOURNAL).map_err(text)?, txn.id() as u64)
+    }
+
+    /// How many bytes of the data file all tables take.
+    pub(crate) fn used(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<Used> {
+        let add = |bytes: u64, table: Table| {
+            let stat = table.stat(txn)?;
+            // A damaged count may be any number.
+            let pages = stat.branch_pages.saturating_add(stat.leaf_pages).saturating_add(stat.overflow_pages);
+            heed::Result::Ok(bytes.saturating_add((pages as u64).saturating_mul(stat.page_size.into())))
+        };
+        let log = self.log.parts().try_fold(0, add)?;
+        let states = self.states.iter().flatten().flat_map(|state| [state.items, state.sessions]);
+        let others = [self.votes].into_iter().chain(states).flat_map(|table| table.parts()).chain([self.meta]);
+        Ok(Used { all: others.into_iter().try_fold(log, add)?, log })
+    }
+
+    /// Whether anything was ever committed. Every commit writes the marks.
+    pub(crate) fn has_marks(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
+        Ok(self.meta.get(txn, MARKS)?.is_some())
+    }
+
+    fn read_marks<M: Hosted>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Option<Marks<M>>, String> {
+        let Some(record) = self.meta.get(txn, MARKS).map_err(text)? else { return Ok(None) };
+        let marks = match self.states {
+            Some(_) => decode(MARKS, record),
+            None => decode(MARKS, record).map(|marks: MarksOfFormat1| marks.into()),
+        };
+        marks.map(Some).map_err(|why| format!("its marks: {why}"))
+    }
+
+    /// The first undecided slot.
+    pub(crate) fn decided<M: Hosted>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Slot, String> {
+        Ok(self.read_marks::<M>(txn)?.map_or(0, |marks| marks.decided))
+    }
+
+    /// The settings in the snapshot, and in the one that is arriving.
+    fn read_settings(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<SettingsRecord, String> {
+        let Some(record) = self.meta.get(txn, SETTINGS).map_err(text)? else { return Ok(SettingsRecord::default()) };
+        decode(SETTINGS, record).map_err(|why| format!("its settings: {why}"))
+    }
+
+    /// Whether the snapshot has settings, which name the members of the cluster.
+    pub(crate) fn names_members(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<bool, String> {
+        self.read_settings(txn).map(|[settings, _]| settings.is_some())
+    }
+
+    fn write_settings<M: Hosted>(&self, txn: &mut RwTxn<'_>, value: &Durable<M>) -> heed::Result<()> {
+        let settings = settings_of(value);
+        if settings == SettingsRecord::default() {
+            return self.meta.delete(txn, SETTINGS).map(drop);
+        }
+        self.meta.put(txn, SETTINGS, &encode(SETTINGS, &settings))
+    }
+
+    fn is_empty(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
+        let mut empty = self.log.is_empty(txn)? && self.votes.is_empty(txn)?;
+        for state in self.states.iter().flatten() {
+            empty &= state.is_empty(txn)?;
+        }
+        Ok(empty)
+    }
+
+    /// Reads the committed value. An error says what is wrong with it.
+    pub(crate) fn read<M: Hosted>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Option<Loaded<M>>, String> {
+        let Some(marks) = self.read_marks::<M>(txn)? else {
+            let empty = self.is_empty(txn).unwrap_or(false);
+            return if empty { Ok(None) } else { Err("there are records and no marks".into()) };
+        };
+        let Marks { promised, promised_at, decided, incarnation, states: StateMarks { in_second, snapshot, arriving } } =
+            marks;
+        let [settings, arriving_settings] = self.read_settings(txn)?;
+        let log = read_slots(txn, LOG, self.log)?;
+        let accepted = read_slots(txn, VOTES, self.votes)?;
+        let (snapshot, arriving) = match &self.states {
+            None => (Executor::default(), None),
+            Some(states) => {
+                let [active, other] = snapshot_first(states, in_second);
+                let read = |state: &StateTables, head| state.read(txn, head);
+                let snapshot = read(active, snapshot).map_err(|why| format!("its snapshot: {why}"))?;
+                let snapshot = Executor { settings, ..snapshot };
+                let arriving = match arriving {
+                    Some((head, after)) => {
+                        let executor = read(other, head).map_err(|why| format!("its arriving snapshot: {why}"))?;
+                        Some(Arriving { executor: Executor { settings: arriving_settings, ..executor }, after })
+                    }
+                    None if other.is_empty(txn).map_err(text)? => None,
+                    None => return Err("it has records of an arriving snapshot, and its marks have none".into()),
+                };
+                (snapshot, arriving)
+            }
+        };
+        let value = Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving };
+        check_value(&value)?;
+        Ok(Some((value, in_second)))
+    }
+
+    /// Updates the tables from the durable state `before` to `value`, writing only the differences.
+    ///
+    /// There are two pairs of snapshot tables, and this write may change which pair holds the
+    /// replica's snapshot. `in_second` is true if the second pair holds it before the write.
+    /// Returns whether the second pair holds it afterwards, and the number of bytes written.
+    pub(crate) fn write<M: Hosted>(
+        &self,
+        txn: &mut RwTxn<'_>,
+        (before, in_second): (&Durable<M>, bool),
+        value: &Durable<M>,
+    ) -> heed::Result<(bool, u64)> {
+        let switches = arrived_becomes_snapshot(before, value);
+        let Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving } = value;
+        let states = StateMarks::<M> {
+            in_second: in_second != switches,
+            snapshot: StateHeader::of(snapshot),
+            arriving: arriving.as_ref().map(|arriving| (StateHeader::of(&arriving.executor), arriving.after.clone())),
+        };
+        let (promised, promised_at, decided, incarnation) = (*promised, *promised_at, *decided, *incarnation);
+        let marks = Marks { promised, promised_at, decided, incarnation, states };
+        self.meta.put(txn, MARKS, &encode(MARKS, &marks))?;
+        self.write_settings(txn, value)?;
+        self.write_stamp(txn)?;
+        let key = |slot: &Slot| slot.to_be_bytes();
+        let mut bytes = write_changes(txn, self.log, &before.log, log, key, encode)?;
+        bytes += write_changes(txn, self.votes, &before.accepted, accepted, key, encode)?;
+        let states = self.states.as_ref().expect("a store is upgraded before it is written");
+        let [active, other] = snapshot_first(states, marks.states.in_second);
+        let arrived = before.arriving.as_ref().map(|arriving| &arriving.executor);
+        let (held, left) = match arrived {
+            Some(arrived) if switches => (arrived, Some(&before.snapshot)),
+            arrived => (&before.snapshot, arrived),
+        };
+        bytes += active.write(txn, held, snapshot)?;
+        let arriving = arriving.as_ref().map(|arriving| &arriving.executor);
+        match (left, arriving) {
+            (Some(left), Some(arriving)) if left.applied == arriving.applied => {
+                bytes += other.write(txn, left, arriving)?;
+            }
+            (left, arriving) => {
+                if left.is_some() {
+                    other.clear(txn)?;
+                }
+                if let Some(arriving) = arriving {
+                    bytes += other.write(txn, &Executor::default(), arriving)?;
+                }
+            }
+        }
+        Ok((marks.states.in_second, bytes))
+    }
+}
+
+/// The settings in a snapshot, and in one that is arriving.
+type SettingsRecord = [Option<Arc<Settings>>; 2];
+
+fn settings_of<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
+    let arriving = value.arriving.as_ref().and_then(|arriving| arriving.executor.settings.clone());
+    [value.snapshot.settings.clone(), arriving]
+}
+
+/// The highest feature level of what a change from `before` to `value` stores: of the new log
+/// entries, and of both snapshots. An arriving one has the items of its level before its settings.
+pub(crate) fn level_of_change<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> u32 {
+    let snapshots = [&value.snapshot].into_iter().chain(value.arriving.as_ref().map(|arriving| &arriving.executor));
+    let levels = snapshots.map(|snapshot| snapshot.level().max(snapshot.machine.level()));
+    let of_log = level_of::<M>(changes(&before.log, &value.log).iter().filter_map(|(_, entry)| entry.as_ref()));
+    levels.fold(of_log, u32::max).min(M::highest_level())
+}
+
+/// The highest feature level of `entries`.
+pub(crate) fn level_of<'a, M: Hosted>(entries: impl Iterator<Item = &'a Entry<M::Command>>) -> u32 {
+    entries.map(entry_level::<M>).max().unwrap_or(0).min(M::highest_level())
+}
+
+/// The two pairs of state tables, the one with the snapshot first.
+fn snapshot_first(states: &[StateTables; 2], in_second: bool) -> [&StateTables; 2] {
+    let [first, last] = states;
+    if in_second { [last, first] } else { [first, last] }
+}
+
+/// Chooses the cheaper place to write the new snapshot, that of `value`. One pair of tables holds
+/// the replica's old snapshot. The other may hold part of a snapshot received from a peer. Returns
+/// true to build on the received one, in which case the two pairs swap roles.
+///
+/// `value` does not say whether its snapshot came from the peer or was taken locally. So this
+/// function compares the contents. It builds on the received snapshot if both of these hold:
+///
+/// - The new snapshot is at least as recent as the received one.
+/// - Fewer items must be changed in the received snapshot than in the old one.
+fn arrived_becomes_snapshot<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> bool {
+    let Some(arrived) = before.arriving.as_ref().map(|arriving| &arriving.executor) else { return false };
+    if value.snapshot.applied < arrived.applied {
+        return false;
+    }
+    let mut own = value.snapshot.machine.changes(&before.snapshot.machine);
+    let mut others = value.snapshot.machine.changes(&arrived.machine);
+    loop {
+        if own.next().is_none() {
+            return false;
+        }
+        if others.next().is_none() {
+            return true;
+        }
+    }
+}
+
+fn text(error: heed::Error) -> String {
+    error.to_string()
+}
+
+fn read_slots<T: DeserializeOwned + Clone>(
+    txn: &RoTxn<'_, WithoutTls>,
+    name: &str,
+    from: SplitTable,
+) -> Result<OrdMap<Slot, T>, String> {
+    let mut values = OrdMap::new();
+    for record in from.iter(txn).map_err(text)? {
+        let (key, record) = record.map_err(text)?;
+        let slot: [u8; 8] = key.try_into().map_err(|_| format!("table {name} has a key that is no slot"))?;
+        let slot = Slot::from_be_bytes(slot);
+        let value = decode(key, &record).map_err(|why| format!("slot {slot} in {name}: {why}"))?;
+        values.insert(slot, value);
+    }
+    Ok(values)
+}

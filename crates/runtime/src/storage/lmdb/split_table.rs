@@ -1,0 +1,119 @@
+//! An LMDB table that splits long records in two, to avoid writing nearly empty pages.
+//!
+//! LMDB gives a long record pages of its own, which no other record shares. For example, the record
+//! for a 4 KiB value is a few bytes longer than one page, so it would take two.
+//!
+//! If a long record would fill at most a quarter of its last page, the bytes on that page are cut
+//! off. This *rest* is stored under the same key in a second table, where many rests share a page.
+//!
+//! The checksum of a record covers both parts. So it detects a rest that is missing or that belongs
+//! to another record.
+
+use heed::types::Bytes;
+use heed::{Database, RoTxn, RwTxn, WithoutTls};
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use std::borrow::Cow;
+
+pub(crate) type Table = Database<Bytes, Bytes>;
+/// A key and its record.
+type Record<'t> = (&'t [u8], Cow<'t, [u8]>);
+
+const PAGE: usize = 4096;
+/// The bytes of LMDB's header on the first page of a long record.
+const PAGE_HEADER: usize = 16;
+
+#[derive(Clone, Copy)]
+pub(crate) struct SplitTable {
+    pub(crate) records: Table,
+    /// The ends of long records. None if this table does not split any.
+    pub(crate) rests: Option<Table>,
+}
+
+/// Returns how many bytes a record of length `bytes` occupies on its last page, or 0 if it fills
+/// that page exactly. Returns `None` if the record is too short to get its own page.
+fn bytes_on_last_page(bytes: usize) -> Option<usize> {
+    (bytes + PAGE_HEADER >= PAGE).then_some((bytes + PAGE_HEADER) % PAGE)
+}
+
+/// Whether a stored record fills its last page exactly, as one does whose rest was cut off.
+pub(crate) fn may_have_rest(record: &[u8]) -> bool {
+    bytes_on_last_page(record.len()) == Some(0)
+}
+
+/// Splits a record into the part that stays, and the rest.
+fn split(record: &[u8]) -> (&[u8], &[u8]) {
+    let rest = bytes_on_last_page(record.len()).filter(|bytes| *bytes <= PAGE / 4);
+    record.split_at(record.len() - rest.unwrap_or(0))
+}
+
+impl SplitTable {
+    /// The tables of LMDB that hold the records and their rests.
+    pub(crate) fn parts(self) -> impl Iterator<Item = Table> {
+        [Some(self.records), self.rests].into_iter().flatten()
+    }
+
+    pub(crate) fn is_empty(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
+        self.records.is_empty(txn)
+    }
+
+    pub(crate) fn clear(&self, txn: &mut RwTxn<'_>) -> heed::Result<()> {
+        self.parts().try_for_each(|part| part.clear(txn))
+    }
+
+    /// Writes a record. Returns how many bytes the key and the record have.
+    pub(crate) fn put(&self, txn: &mut RwTxn<'_>, key: &[u8], record: &[u8]) -> heed::Result<u64> {
+        let (stays, rest) = if self.rests.is_some() { split(record) } else { (record, &[][..]) };
+        self.records.put(txn, key, stays)?;
+        match self.rests {
+            Some(rests) if rest.is_empty() => drop(rests.delete(txn, key)?),
+            Some(rests) => rests.put(txn, key, rest)?,
+            None => {}
+        }
+        Ok((key.len() + record.len()) as u64)
+    }
+
+    pub(crate) fn delete(&self, txn: &mut RwTxn<'_>, key: &[u8]) -> heed::Result<()> {
+        self.parts().try_for_each(|part| part.delete(txn, key).map(drop))
+    }
+
+    /// All keys in order, each with its whole record.
+    pub(crate) fn iter<'t>(
+        &self,
+        txn: &'t RoTxn<'_, WithoutTls>,
+    ) -> heed::Result<impl Iterator<Item = heed::Result<Record<'t>>>> {
+        let rests = self.rests;
+        let whole = move |(key, record): (&'t [u8], &'t [u8])| {
+            let rest = match rests {
+                Some(rests) if may_have_rest(record) => rests.get(txn, key)?,
+                _ => None,
+            };
+            Ok((key, rest.map_or(Cow::Borrowed(record), |rest| [record, rest].concat().into())))
+        };
+        Ok(self.records.iter(txn)?.map(move |found| found.and_then(whole)))
+    }
+}
+
+/// Writes the differences between `before` and `after`. Returns the number of bytes written.
+pub(crate) fn write_changes<K: Ord + Clone, V: Clone + PartialEq, B: AsRef<[u8]>>(
+    txn: &mut RwTxn<'_>,
+    to: SplitTable,
+    before: &OrdMap<K, V>,
+    after: &OrdMap<K, V>,
+    key: impl Fn(&K) -> B,
+    encode: impl Fn(&[u8], &V) -> Vec<u8>,
+) -> heed::Result<u64> {
+    let mut bytes = 0;
+    for change in before.diff(after) {
+        match change {
+            DiffItem::Add(name, value) | DiffItem::Update { new: (name, value), .. } => {
+                let key = key(name);
+                bytes += to.put(txn, key.as_ref(), &encode(key.as_ref(), value))?;
+            }
+            DiffItem::Remove(name, _) => {
+                to.delete(txn, key(name).as_ref())?;
+            }
+        }
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,185 @@
+//! Stores a snapshot in two LMDB tables: the state machine's items and the client sessions. The
+//! snapshot is either this replica's own, or one that it is receiving from another replica.
+//!
+//! | table | key | value |
+//! |---|---|---|
+//! | items | the item's key, from [`Hosted::key`] | the item, from [`Hosted::write_item`] |
+//! | sessions | slot and position of a session, big-endian | the session |
+//! | sessions | slot, position and sequence number, big-endian | the result of one operation |
+//!
+//! In the key-value store, an item is a value with its version. Its key is stored unchanged, except
+//! that the empty key is replaced by a placeholder that begins with the byte 0xff.
+//!
+//! A session is identified by the operation that opened it: its slot, and its position in that
+//! slot's entry. With the keys above, the results of a session sort directly after the session.
+//!
+//! Two numbers are stored elsewhere, in the `marks` record of the `meta` table: the snapshot's
+//! slot, and the version that is reported for keys that do not exist. See [`StateHeader`].
+
+use super::codec::{decode, encode, encode_by, value_in};
+use super::split_table::{SplitTable, write_changes};
+use crate::machine::Hosted;
+use heed::{RoTxn, RwTxn, WithoutTls};
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::executor::{Executor, Session};
+use paxos_model::replica::message::{Done, OperationId, SessionId};
+use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
+use serde::{Deserialize, Serialize};
+
+/// The two numbers of a snapshot that are stored in the `marks` record of the `meta` table: its
+/// slot, and the version reported for absent keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StateHeader {
+    pub(crate) applied: Slot,
+    floor: u64,
+}
+
+impl StateHeader {
+    pub(crate) fn of<M: Hosted>(state: &Executor<M>) -> StateHeader {
+        StateHeader { applied: state.applied, floor: state.machine.floor() }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct StateTables {
+    pub(crate) items: SplitTable,
+    pub(crate) sessions: SplitTable,
+}
+
+impl StateTables {
+    pub(crate) fn is_empty(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
+        Ok(self.items.is_empty(txn)? && self.sessions.is_empty(txn)?)
+    }
+
+    pub(crate) fn clear(&self, txn: &mut RwTxn<'_>) -> heed::Result<()> {
+        self.items.clear(txn)?;
+        self.sessions.clear(txn)
+    }
+
+    /// Reads the applied state with this `header`. An error says what is wrong with it.
+    pub(crate) fn read<M: Hosted>(
+        &self,
+        txn: &RoTxn<'_, WithoutTls>,
+        header: StateHeader,
+    ) -> Result<Executor<M>, String> {
+        let mut state = Executor::<M> { applied: header.applied, ..Executor::default() };
+        if header.floor > 0 {
+            state.machine.set_floor(header.floor);
+        }
+        for record in self.items.iter(txn).map_err(|error| error.to_string())? {
+            let (key, record) = record.map_err(|error| error.to_string())?;
+            let item = value_in(key, &record).and_then(|value| M::read_item(key, value));
+            let (place, item) = item.map_err(|why| format!("the item {:?}: {why}", String::from_utf8_lossy(key)))?;
+            state.machine.put(place, item);
+        }
+        for record in self.sessions.iter(txn).map_err(|error| error.to_string())? {
+            let (key, record) = record.map_err(|error| error.to_string())?;
+            let place = snapshot_key::<M>(key).ok_or("the key of a session has a wrong length")?;
+            let item = decode(key, &record).map_err(|why| format!("{place:?}: {why}"))?;
+            match (&place, &item) {
+                (SnapshotKey::Session(_), SnapshotItem::Session { .. }) => {}
+                (SnapshotKey::Done(id), SnapshotItem::Done(_)) if state.sessions.contains_key(&id.session) => {}
+                (SnapshotKey::Done(_), SnapshotItem::Done(_)) => {
+                    return Err(format!("{place:?}: it belongs to no session"));
+                }
+                (SnapshotKey::Item(_) | SnapshotKey::Session(_) | SnapshotKey::Done(_) | SnapshotKey::Settings, _) => {
+                    return Err(format!("{place:?}: its record is of another kind"));
+                }
+            }
+            state.put(place, item);
+        }
+        Ok(state)
+    }
+
+    /// Writes the differences between `before`, which the tables hold, and `after`. Returns the
+    /// number of bytes written.
+    pub(crate) fn write<M: Hosted>(
+        &self,
+        txn: &mut RwTxn<'_>,
+        before: &Executor<M>,
+        after: &Executor<M>,
+    ) -> heed::Result<u64> {
+        let mut bytes = 0;
+        for (place, item) in after.machine.changes(&before.machine) {
+            let Some(key) = M::key(&place) else { continue };
+            match item {
+                Some(item) => {
+                    let record = encode_by(&key, |record| M::write_item(&place, &item, record));
+                    bytes += self.items.put(txn, &key, &record)?;
+                }
+                None => self.items.delete(txn, &key)?,
+            }
+        }
+        for change in before.sessions.diff(&after.sessions) {
+            bytes += match change {
+                DiffItem::Add(id, after) => self.write_session(txn, *id, None, Some(after))?,
+                DiffItem::Update { old: (_, before), new: (id, after) } => {
+                    self.write_session(txn, *id, Some(before), Some(after))?
+                }
+                DiffItem::Remove(id, before) => self.write_session(txn, *id, Some(before), None)?,
+            };
+        }
+        Ok(bytes)
+    }
+
+    fn write_session<M: Hosted>(
+        &self,
+        txn: &mut RwTxn<'_>,
+        id: SessionId,
+        before: Option<&Session<M>>,
+        after: Option<&Session<M>>,
+    ) -> heed::Result<u64> {
+        let key = session_key(id);
+        let bytes = match (before.map(session_item), after.map(session_item)) {
+            (before, after) if before == after => 0,
+            (_, Some(item)) => self.sessions.put(txn, &key, &encode(&key, &item))?,
+            (_, None) => {
+                self.sessions.delete(txn, &key)?;
+                0
+            }
+        };
+        let nothing = OrdMap::new();
+        let done = |session: Option<&Session<M>>| session.map_or(nothing.clone(), |session| session.done.clone());
+        let key = |sequence: &u64| done_key(OperationId { session: id, sequence: *sequence });
+        let done = write_changes(txn, self.sessions, &done(before), &done(after), key, |key, done: &Done<_>| {
+            encode(key, &SnapshotItemOf::<M>::Done(done.clone()))
+        })?;
+        Ok(bytes + done)
+    }
+}
+
+/// A session without the results of its operations.
+fn session_item<M: Hosted>(session: &Session<M>) -> SnapshotItemOf<M> {
+    let Session { owner, used, acknowledged_below, done: _ } = session;
+    SnapshotItem::Session { owner: *owner, used: *used, acknowledged_below: *acknowledged_below }
+}
+
+const SESSION_BYTES: usize = 12;
+const DONE_BYTES: usize = 20;
+
+fn session_key(SessionId { slot, position }: SessionId) -> [u8; SESSION_BYTES] {
+    let mut key = [0; SESSION_BYTES];
+    key[..8].copy_from_slice(&slot.to_be_bytes());
+    key[8..].copy_from_slice(&position.to_be_bytes());
+    key
+}
+
+fn done_key(OperationId { session, sequence }: OperationId) -> [u8; DONE_BYTES] {
+    let mut key = [0; DONE_BYTES];
+    key[..SESSION_BYTES].copy_from_slice(&session_key(session));
+    key[SESSION_BYTES..].copy_from_slice(&sequence.to_be_bytes());
+    key
+}
+
+fn snapshot_key<M: Hosted>(key: &[u8]) -> Option<SnapshotKeyOf<M>> {
+    let (slot, rest) = key.split_first_chunk()?;
+    let (position, rest) = rest.split_first_chunk()?;
+    let session = SessionId { slot: Slot::from_be_bytes(*slot), position: u32::from_be_bytes(*position) };
+    if rest.is_empty() {
+        return Some(SnapshotKey::Session(session));
+    }
+    let sequence = u64::from_be_bytes(rest.try_into().ok()?);
+    Some(SnapshotKey::Done(OperationId { session, sequence }))
+}

@@ -1,0 +1,63 @@
+//! Upgrades a store of an earlier format, in one transaction, when a node opens it.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::schema::Tables;
+use crate::machine::Hosted;
+use crate::storage::directory::sync;
+use crate::storage::identity::Identity;
+use crate::storage::{CommitError, OpenError, journal};
+use heed::{Env, WithoutTls};
+use paxos_model::storage::Start;
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Changes a store of format `from` to the format in `identity`. `newest` is the number of its last
+/// transaction.
+pub(crate) fn upgrade<M: Hosted>(
+    path: &Path,
+    env: &Env<WithoutTls>,
+    identity: &Identity,
+    from: u32,
+    newest: u64,
+) -> Result<(), OpenError> {
+    if from < journal::SINCE_FORMAT {
+        create_journal(path)?;
+    }
+    let failed = |error| match CommitError::from_lmdb(path, error, 0) {
+        CommitError::Full(why) => OpenError::NoRoom(path.into(), format!("{why}: free some space")),
+        CommitError::Failed(why) => OpenError::Directory(path.into(), why),
+    };
+    let damaged = |why| OpenError::Damaged(path.into(), why);
+    let mut txn = env.write_txn().map_err(failed)?;
+    if from >= journal::SINCE_FORMAT {
+        // The journal's records continue transaction `newest`, and will be ignored once the upgrade
+        // has committed a newer transaction. So write their changes into LMDB as part of the
+        // upgrade.
+        let tables = Tables::open(env, &txn, from).map_err(damaged)?;
+        let (stored, in_second) = tables.read::<M>(&txn).map_err(damaged)?.unzip();
+        let before = stored.map(Arc::new);
+        let records = journal::records(path, identity, Start::after(newest, journal::SECTORS), false)?;
+        if let Some(value) = journal::replay(path, before.clone(), &records)? {
+            let before = before.unwrap_or_default();
+            tables.write(&mut txn, (&before, in_second.unwrap_or_default()), &value).map_err(failed)?;
+        }
+    }
+    Tables::upgrade::<M>(env, &mut txn, identity, from).map_err(damaged)?;
+    txn.commit().map_err(failed)
+}
+
+/// Creates the journal of a store that had none. The store gets its new format only afterwards.
+fn create_journal(path: &Path) -> Result<(), OpenError> {
+    // An upgrade that was interrupted leaves a journal without records.
+    if !journal::is_unused(path).map_err(|error| OpenError::from_io(path, &error))? {
+        let why = format!("it has a {}, which belongs to a later store", journal::FILE);
+        return Err(OpenError::Damaged(path.into(), why));
+    }
+    journal::create(path).and_then(|()| sync(path)).map_err(|error| {
+        // The unused journal would take the room that is lacking.
+        let _ = fs::remove_file(path.join(journal::FILE));
+        OpenError::from_io(path, &error)
+    })
+}

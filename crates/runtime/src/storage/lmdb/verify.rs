@@ -1,0 +1,368 @@
+//! Verifies every page of LMDB's data file before LMDB opens it.
+//!
+//! LMDB trusts its file. It follows page numbers wherever they lead, and a truncated file ends the
+//! process with SIGBUS. The file has two meta pages, which describe the last two commits, and LMDB
+//! uses the one with the higher transaction number. So a flipped bit in that number can roll the
+//! store back by one commit and lose votes.
+//!
+//! This module reads the file without a memory map, so that damage causes an error instead of a
+//! crash. It checks three rules:
+//!
+//! - Every tree is sound from the newest meta page down: page numbers, flags, offsets, sizes,
+//!   depth, the order of keys, and all counts.
+//! - No page is in two trees, or both in a tree and in the list of free pages. Otherwise a commit
+//!   could write over a page in use. A page that is in neither merely wastes space.
+//! - Each commit holds a *stamp*, a record with its transaction number and a checksum.
+//!   [`super::open_check`] compares the stamps with the numbers in both meta pages. This works
+//!   after any crash, because LMDB never writes over the pages of the last two commits.
+//!
+//! The third rule has one exception: LMDB itself leaves a wrong number when it cannot write a meta
+//! page, see [`find_unnumbered`].
+//!
+//! The checksums of all other records are verified later, when the replica's state is loaded.
+
+use super::layout::{
+    Checked, LAST_PAGE, MetaPage, NO_PAGE, NODE_IS_TREE, NODE_ON_OVERFLOW, PAGE_HEADER, PAGE_IS_BRANCH, PAGE_IS_LEAF,
+    PAGE_IS_OVERFLOW, Page, Source, TreeInfo, meta_pages, read, u16_at, u32_at, u64_at,
+};
+use super::schema::META;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+/// No tree with 64-bit page numbers can be deeper.
+const DEPTH_MAX: u16 = 32;
+
+/// The facts about one commit that the data file tells.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct CommitSummary {
+    /// The number of its transaction.
+    pub(crate) transaction: u64,
+    /// The names of its tables, in order. LMDB keeps each table as a tree.
+    pub(crate) trees: Vec<String>,
+    /// The records of its `meta` table.
+    pub(crate) meta: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+/// Verifies all pages of the newest commit. Returns this commit and the one before it.
+pub(crate) fn verify(file: &dyn Source) -> Checked<[CommitSummary; 2]> {
+    let [newest, older] = meta_pages(file)?;
+    let mut walk = Walk::new(file, &newest)?;
+    let whole = walk.summary(&newest, true)?;
+    walk.check_disjoint(&newest)?;
+    let before = Walk::new(file, &older)?.summary(&older, false)?;
+    Ok([whole, before])
+}
+
+/// Like [`verify`], but reads only the list of tables and the table `meta` of both commits.
+pub(crate) fn heads(file: &dyn Source) -> Checked<[CommitSummary; 2]> {
+    let [newest, older] = meta_pages(file)?.map(|meta| Walk::new(file, &meta)?.summary(&meta, false));
+    Ok([newest?, older?])
+}
+
+/// Verifies the lists of free pages of the newest commit. They take eight bytes for each free page.
+pub(crate) fn free_lists(file: &dyn Source) -> Checked<()> {
+    let [newest, _] = meta_pages(file)?;
+    Walk::new(file, &newest)?.check_disjoint(&newest)
+}
+
+/// Gets a key and its record, and returns whether to go on.
+type Reader<'r> = &'r mut dyn FnMut(&[u8], Vec<u8>) -> Checked<bool>;
+
+/// Gives `reader` the records of `table` in the newest commit, from the key `from` on. Verifies the
+/// pages on the way.
+pub(crate) fn records_from(file: &dyn Source, table: &str, from: &[u8], reader: Reader<'_>) -> Checked<()> {
+    let [newest, _] = meta_pages(file)?;
+    let (mut walk, mut has_ended) = (Walk::new(file, &newest)?, false);
+    let tree = walk.tables(&newest)?.remove(table).ok_or_else(|| format!("it lacks the table {table}"))?;
+    walk.from = from;
+    let walked = walk.tree(table, &tree, Ord::cmp, &mut |key, value| {
+        has_ended = !reader(key, value.bytes(file, newest.page_size)?)?;
+        if has_ended { Err(String::new()) } else { Ok(()) }
+    });
+    if has_ended { Ok(()) } else { walked }
+}
+
+/// A commit that is complete except for its transaction number.
+#[derive(Debug)]
+pub(crate) struct UnnumberedCommit {
+    /// This commit as it will be with its number, and the commit before it.
+    pub(crate) summaries: [CommitSummary; 2],
+    /// The file offset at which to write `bytes` to repair the meta page. `bytes` holds two fields
+    /// of that page: the number of the data file's last used page, then the transaction number.
+    pub(crate) at: u64,
+    pub(crate) bytes: [u8; 16],
+}
+
+/// Finds a last commit that lacks only its transaction number.
+///
+/// LMDB leaves such a commit when it fails to write a meta page, after it wrote and synced all
+/// other pages. It then writes the meta page once more, with the new trees but with the old
+/// transaction number and the old last page. This keeps readers from using the commit, in case the
+/// first write reached the disk after all.
+///
+/// On disk, this looks the same as a successful commit whose number was corrupted later. Discarding
+/// it could therefore lose acknowledged votes, so it is treated as the newest commit. Its number
+/// must be repaired, or LMDB would use the previous commit and overwrite this one.
+///
+/// The caller must check that the commit's stamp record holds the repaired transaction number. That
+/// shows that the trees were written by this transaction and not by an older one.
+pub(crate) fn find_unnumbered(file: &dyn Source) -> Checked<UnnumberedCommit> {
+    let [newest, older] = meta_pages(file)?;
+    if older.last_page > newest.last_page {
+        return Err("its older commit has more pages than the one after it".into());
+    }
+    // The last page of the commit is unknown, but no page lies beyond the end of the map.
+    let mut meant = MetaPage {
+        transaction: newest.transaction + 1,
+        last_page: older.map_bytes / older.page_size as u64 - 1,
+        ..older
+    };
+    let mut walk = Walk::new(file, &meant)?;
+    let whole = walk.summary(&meant, true)?;
+    walk.check_disjoint(&meant)?;
+    let end = walk.taken.last().map_or(0, |(first, count)| first + count);
+    meant.last_page = newest.last_page.max(end.saturating_sub(1));
+    let before = Walk::new(file, &newest)?.summary(&newest, false)?;
+    let mut bytes = [0; 16];
+    bytes[..8].copy_from_slice(&meant.last_page.to_ne_bytes());
+    bytes[8..].copy_from_slice(&meant.transaction.to_ne_bytes());
+    let page = meant.transaction % 2 * meant.page_size as u64;
+    Ok(UnnumberedCommit { summaries: [whole, before], at: page + (PAGE_HEADER + LAST_PAGE) as u64, bytes })
+}
+
+/// The value of a key in a leaf page.
+enum Value<'a> {
+    Inline(&'a [u8]),
+    Tree(TreeInfo),
+    Overflow { page: u64, length: usize },
+}
+
+impl Value<'_> {
+    /// The bytes of a record. LMDB may put any record on overflow pages, in any table.
+    fn bytes(self, file: &dyn Source, page_size: usize) -> Checked<Vec<u8>> {
+        match self {
+            Value::Inline(bytes) => Ok(bytes.to_vec()),
+            Value::Overflow { page, length } => {
+                let mut bytes = vec![0; length];
+                read(file, &mut bytes, page, page * page_size as u64 + PAGE_HEADER as u64)?;
+                Ok(bytes)
+            }
+            Value::Tree(_) => Err("a tree lies among the records".into()),
+        }
+    }
+}
+
+type Visit<'v> = &'v mut dyn FnMut(&[u8], Value<'_>) -> Checked<()>;
+
+struct Walk<'f> {
+    file: &'f dyn Source,
+    page_size: usize,
+    pages_in_file: u64,
+    last_page: u64,
+    /// Runs of pages that are in use or free, each as its first page and the number of pages.
+    taken: Vec<(u64, u64)>,
+    /// Lower keys are skipped.
+    from: &'f [u8],
+}
+
+impl<'f> Walk<'f> {
+    fn new(file: &'f dyn Source, meta: &MetaPage) -> Checked<Walk<'f>> {
+        let length = file.length().map_err(|error| format!("its length cannot be read: {error}"))?;
+        let (page_size, last_page) = (meta.page_size, meta.last_page);
+        Ok(Walk { file, page_size, pages_in_file: length / page_size as u64, last_page, taken: Vec::new(), from: &[] })
+    }
+
+    fn tables(&mut self, from: &MetaPage) -> Checked<BTreeMap<String, TreeInfo>> {
+        let mut trees = BTreeMap::new();
+        self.tree("main", &from.tables, Ord::cmp, &mut |key, value| match value {
+            Value::Tree(tree) => {
+                trees.insert(String::from_utf8_lossy(key).into_owned(), tree);
+                Ok(())
+            }
+            Value::Inline(_) | Value::Overflow { .. } => Err("a record lies among the tables".into()),
+        })?;
+        Ok(trees)
+    }
+
+    /// Walks the trees of the commit in meta page `from`. Unless `whole` is set, it walks only the
+    /// list of tables and the table named `meta`.
+    fn summary(&mut self, from: &MetaPage, whole: bool) -> Checked<CommitSummary> {
+        let trees = self.tables(from)?;
+        let (mut meta, file, page_size) = (BTreeMap::new(), self.file, self.page_size);
+        for (name, tree) in &trees {
+            if tree.pad != 0 || tree.flags != 0 {
+                return Err(format!("table {name} has unknown flags"));
+            }
+            if name == META {
+                self.tree(name, tree, Ord::cmp, &mut |key, value| {
+                    meta.insert(key.to_vec(), value.bytes(file, page_size)?);
+                    Ok(())
+                })?;
+            } else if whole {
+                self.tree(name, tree, Ord::cmp, &mut |_, value| match value {
+                    Value::Inline(_) | Value::Overflow { .. } => Ok(()),
+                    Value::Tree(_) => Err("a tree lies among the records".into()),
+                })?;
+            }
+        }
+        Ok(CommitSummary { transaction: from.transaction, trees: trees.into_keys().collect(), meta })
+    }
+
+    /// Fails if a page is used twice, or is both used and free.
+    fn check_disjoint(&mut self, meta: &MetaPage) -> Checked<()> {
+        let (mut lists, file, page_size) = (Vec::new(), self.file, self.page_size);
+        self.tree("free", &meta.free, by_number, &mut |key, value| {
+            if key.len() != 8 || !(1..=meta.transaction).contains(&u64_at(key, 0)) {
+                return Err("a list of free pages belongs to no transaction".into());
+            }
+            lists.push(value.bytes(file, page_size)?);
+            Ok(())
+        })?;
+        for list in lists {
+            let numbers: Vec<u64> = list.chunks_exact(8).map(|bytes| u64_at(bytes, 0)).collect();
+            let free = match numbers.split_first() {
+                Some((count, rest)) => rest.get(..usize::try_from(*count).unwrap_or(usize::MAX)),
+                None => None,
+            };
+            let free = free.ok_or("a list of free pages is too short")?;
+            if !free.is_sorted_by(|a, b| a > b) || free.first().is_some_and(|page| *page > self.last_page) {
+                return Err("a list of free pages is not in order".into());
+            }
+            self.taken.extend(free.iter().map(|page| (*page, 1)));
+        }
+        self.taken.sort_unstable();
+        let mut next = 2;
+        for (first, count) in &self.taken {
+            if *first < next {
+                return Err(format!("page {first} is used twice, or used and free"));
+            }
+            next = first + count;
+        }
+        Ok(())
+    }
+
+    fn tree(&mut self, name: &str, tree: &TreeInfo, order: Order, visit: Visit<'_>) -> Checked<()> {
+        let mut counted = TreeInfo { branches: 0, leaves: 0, overflows: 0, entries: 0, ..*tree };
+        let walked = match (tree.root, tree.depth) {
+            (NO_PAGE, 0) => Ok(()),
+            (NO_PAGE, _) | (_, 0) => Err("its root and its depth do not agree".into()),
+            (root, depth) if depth <= DEPTH_MAX => self
+                .page(root, depth, (None, None), order, &mut counted, visit)
+                .map_err(|why| format!("{why}, below page {root}")),
+            (_, depth) => Err(format!("a depth of {depth} is impossible")),
+        };
+        walked.map_err(|why| format!("tree {name}: {why}"))?;
+        if counted == *tree || !self.from.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("tree {name}: its counts of pages or records are wrong"))
+        }
+    }
+
+    fn take(&mut self, page: u64, count: u64) -> Checked<()> {
+        let end = page.checked_add(count).ok_or("a page number is too large")?;
+        if page < 2 || end > self.last_page + 1 {
+            return Err(format!("page {page} is not between page 2 and the last page, {}", self.last_page));
+        }
+        if end > self.pages_in_file {
+            return Err(format!(
+                "the file is truncated: it has {} pages, and page {} is in use",
+                self.pages_in_file,
+                end - 1
+            ));
+        }
+        self.taken.push((page, count));
+        // Without this limit a page that points back to its parent would be walked for ever.
+        if self.taken.len() as u64 > self.last_page.min(self.pages_in_file) {
+            return Err(format!("page {page} is used twice"));
+        }
+        Ok(())
+    }
+
+    /// Takes the overflow pages of a record of `length` bytes in the page `leaf`. They begin at
+    /// page `first`. Returns their number.
+    ///
+    /// They may be more than the record needs: LMDB keeps them all if a transaction writes a record
+    /// and then a shorter one under the same key, as it does itself with lists of free pages. The
+    /// tree's count of overflow pages confirms the number in the header.
+    fn overflow_pages(&mut self, first: u64, length: usize, leaf: u64) -> Checked<u64> {
+        let needed = (PAGE_HEADER + length).div_ceil(self.page_size) as u64;
+        self.take(first, needed)?;
+        let mut header = [0; PAGE_HEADER];
+        read(self.file, &mut header, first, first * self.page_size as u64)?;
+        let count = u64::from(u32_at(&header, 12));
+        if u64_at(&header, 0) != first || u16_at(&header, 10) != PAGE_IS_OVERFLOW || count < needed {
+            return Err(format!("page {first} does not hold the long record to which page {leaf} refers"));
+        }
+        if count > needed {
+            self.take(first + needed, count - needed)?;
+        }
+        Ok(count)
+    }
+
+    /// Walks one page and all pages below it. Each key must be at least `bounds.0` and less than
+    /// `bounds.1`.
+    fn page(
+        &mut self,
+        number: u64,
+        depth: u16,
+        bounds: (Option<&[u8]>, Option<&[u8]>),
+        order: Order,
+        counted: &mut TreeInfo,
+        visit: Visit<'_>,
+    ) -> Checked<()> {
+        self.take(number, 1)?;
+        let mut bytes = vec![0; self.page_size];
+        read(self.file, &mut bytes, number, number * self.page_size as u64)?;
+        let page = Page::parse(&bytes, number, if depth == 1 { PAGE_IS_LEAF } else { PAGE_IS_BRANCH })?;
+        let bad = |why: &str| Err(format!("page {number}: {why}"));
+        for (at, node) in page.nodes.iter().enumerate() {
+            // LMDB ignores the first key of a branch page, because the first child has the same
+            // lower bound as the page itself.
+            if at > 0 || depth == 1 {
+                let below = if at > usize::from(depth > 1) { Some(page.nodes[at - 1].key) } else { None };
+                let out_of_order = below.is_some_and(|below| order(below, node.key) != Ordering::Less);
+                let too_low = bounds.0.is_some_and(|low| order(node.key, low) == Ordering::Less);
+                let too_high = bounds.1.is_some_and(|high| order(node.key, high) != Ordering::Less);
+                if out_of_order || too_low || too_high {
+                    return bad("its keys are not in order");
+                }
+            }
+        }
+        if depth > 1 {
+            counted.branches += 1;
+            for (at, node) in page.nodes.iter().enumerate() {
+                let low = if at == 0 { bounds.0 } else { Some(node.key) };
+                let high = page.nodes.get(at + 1).map(|next| next.key).or(bounds.1);
+                if high.is_none_or(|high| high >= self.from) {
+                    self.page(node.child(), depth - 1, (low, high), order, counted, visit)?;
+                }
+            }
+            return Ok(());
+        }
+        counted.leaves += 1;
+        counted.entries += page.nodes.len() as u64;
+        let from = self.from;
+        for node in page.nodes.iter().filter(|node| node.key >= from) {
+            let value = match node.flags {
+                0 => Value::Inline(node.data),
+                NODE_IS_TREE => Value::Tree(TreeInfo::read(node.data)?),
+                NODE_ON_OVERFLOW => {
+                    let (page, length) = (u64_at(node.data, 0), node.length);
+                    counted.overflows += self.overflow_pages(page, length, number)?;
+                    Value::Overflow { page, length }
+                }
+                _ => return bad("a record has unknown flags"),
+            };
+            visit(node.key, value)?;
+        }
+        Ok(())
+    }
+}
+
+type Order = fn(&[u8], &[u8]) -> Ordering;
+
+fn by_number(a: &[u8], b: &[u8]) -> Ordering {
+    let number = |key: &[u8]| <[u8; 8]>::try_from(key).map(u64::from_ne_bytes).unwrap_or(u64::MAX);
+    number(a).cmp(&number(b))
+}

@@ -1,0 +1,116 @@
+//! Classifies commits by how much space they need.
+//!
+//! While a store is full, [`super::budget`] and the node still accept the less demanding
+//! classes, and refuse the others.
+
+use crate::machine::Hosted;
+use imbl::ordmap::DiffItem;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::{Act, Entry, Operation};
+use paxos_model::replica::room::Credit;
+use paxos_model::storage::SpaceClass;
+use paxos_model::storage::delta::changes_arriving;
+
+/// The class of a commit of `value` to a store that holds `before`. Values for which the node has
+/// granted the credit `owed` count as mere entries, since deletes may wait behind them.
+///
+/// After compaction, `value` may have log entries that the store has
+/// already dropped, and an older snapshot than the stored one. The store writes neither, so
+/// these differences do not affect the class.
+pub(crate) fn space_class<M: Hosted>(before: &Durable<M>, value: &Durable<M>, owed: Credit) -> SpaceClass {
+    let first = before.first();
+    let entries = || {
+        before.log.diff(&value.log).filter_map(move |change| match change {
+            DiffItem::Add(slot, entry) | DiffItem::Update { new: (slot, entry), .. } => {
+                (*slot >= first).then_some(Some((*slot, entry)))
+            }
+            DiffItem::Remove(..) => Some(None),
+        })
+    };
+    let last_value = entries().flatten().filter(|(_, entry)| has_values::<M>(entry)).last();
+    if last_value.is_some_and(|(slot, _)| !owed.covers(value, slot)) {
+        SpaceClass::Values
+    } else if value.snapshot.applied > before.snapshot.applied || changes_arriving(before, value) {
+        SpaceClass::Snapshot
+    } else if entries().next().is_some() {
+        SpaceClass::Entries
+    } else {
+        SpaceClass::Marks
+    }
+}
+
+/// Whether an operation writes values.
+fn brings_values<M: Hosted>(act: &Act<M::Command>) -> bool {
+    match act {
+        Act::Apply(command) => M::brings_values(command),
+        Act::OpenSession
+        | Act::ExpireSession(_)
+        | Act::ExpireUnused(_)
+        | Act::RaiseLevel(_)
+        | Act::ChangeSettings(_)
+        | Act::ChangeMembers { .. }
+        | Act::Register { .. } => false,
+    }
+}
+
+fn has_values<M: Hosted>(entry: &Entry<M::Command>) -> bool {
+    entry.operations().iter().any(|operation| match operation {
+        Operation::InSession { act, .. } => brings_values::<M>(act),
+        Operation::Open { .. } => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Command;
+    use paxos_model::kv::{Kv, Put};
+    use paxos_model::replica::executor::Executor;
+    use paxos_model::replica::message::{OperationId, SessionId};
+    use paxos_model::replica::snapshot::Arriving;
+
+    #[test]
+    fn what_a_compacted_store_has_dropped_does_not_count() {
+        let mut value = Durable::<Kv> { decided: 9, ..Durable::default() };
+        value.log.extend((0..9u64).map(|slot| (slot, Entry::Noop)));
+        let mut compacted = Durable { log: value.log.clone().skip(5), ..value.clone() };
+        compacted.snapshot.applied = 5;
+        assert_eq!(space_class(&compacted, &value, Credit::default()), SpaceClass::Marks);
+        value.log.insert(9, Entry::Noop);
+        assert_eq!(space_class(&compacted, &value, Credit::default()), SpaceClass::Entries);
+    }
+
+    #[test]
+    fn a_commit_has_the_class_of_its_most_demanding_change() {
+        let mut before = Durable::default();
+        before.log.insert(0, Entry::Noop);
+        let with_value = |val: &str| {
+            let put = Put { key: "k".into(), val: val.into(), ver: None };
+            let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 };
+            let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
+            Entry::Batch(vec![Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into())
+        };
+        let mut value = before.clone();
+        let mut expect = |needs, change: &dyn Fn(&mut Durable<Kv>)| {
+            change(&mut value);
+            assert_eq!(space_class(&before, &value, Credit::default()), needs);
+            assert_eq!(space_class(&value, &value, Credit::default()), SpaceClass::Marks);
+        };
+        expect(SpaceClass::Marks, &|value| value.incarnation += 1);
+        // Entries that were read again from the disk lie elsewhere in memory, and are equal.
+        expect(SpaceClass::Marks, &|value| {
+            value.log = value.log.iter().map(|(slot, entry)| (*slot, entry.clone())).collect()
+        });
+        expect(SpaceClass::Entries, &|value| drop(value.log.insert(1, with_value(""))));
+        expect(SpaceClass::Snapshot, &|value| {
+            value.arriving = Some(Arriving { executor: Executor::default(), after: None })
+        });
+        expect(SpaceClass::Snapshot, &|value| {
+            value.arriving = None;
+            value.snapshot.applied = 1;
+        });
+        expect(SpaceClass::Values, &|value| drop(value.log.insert(2, with_value("v"))));
+        assert_eq!(space_class(&before, &value, Credit { from: 1, bytes: 1000 }), SpaceClass::Snapshot);
+        assert_eq!(space_class(&before, &value, Credit { from: 1, bytes: 100 }), SpaceClass::Values);
+    }
+}

@@ -1,0 +1,6 @@
+//! Disk space: how much a store may take, what it holds back, and how a full disk is detected.
+
+pub(crate) mod budget;
+pub(crate) mod class;
+pub(crate) mod full_disk;
+pub(crate) mod reserve;

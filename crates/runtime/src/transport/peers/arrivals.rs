@@ -1,0 +1,21 @@
+//! Tells the task that connects to a peer when that peer has connected to this node.
+//!
+//! An incoming connection shows that the peer is up, so the task ends its backoff and reconnects.
+//! This matters because a node sends only on connections that it opened. Until it has reconnected,
+//! a restarted peer gets no messages from it, not even the promise that the peer may need to become
+//! leader.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::Notify;
+
+/// For each peer, a signal that it was let in.
+#[derive(Debug, Default)]
+pub(crate) struct Arrivals(Mutex<BTreeMap<u64, Arc<Notify>>>);
+
+impl Arrivals {
+    /// The signal of `peer`. It lasts until somebody waits for it.
+    pub(crate) fn of(&self, peer: u64) -> Arc<Notify> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(peer).or_default().clone()
+    }
+}

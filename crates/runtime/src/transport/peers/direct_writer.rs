@@ -1,0 +1,124 @@
+//! Lets the thread that sends a message write it to the connection itself.
+//!
+//! On this node, a *queue task* for each peer writes the messages that are queued for the peer.
+//! Waking it for each message would cost time. So while nothing is queued, the queue task lends the
+//! connection to the *senders*, the threads that send messages. A sender that cannot write
+//! everything at once gives the connection back, and messages are queued again.
+
+use crate::tls::WritingHalf;
+use crate::transport::wire::codec::{self, Encoded, Seal};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Longer messages are left to the queue task, so that they do not hold up the sender.
+const DIRECT_MAX: usize = 64 << 10;
+
+/// The present owner of the connection, which alone may write to it.
+#[derive(Debug, Default)]
+pub(crate) enum StreamOwner {
+    /// The queue task, if there is a connection at all.
+    #[default]
+    Task,
+    /// The senders: any of them may write while it holds the lock.
+    Senders(WritingHalf, Seal),
+    /// A sender has returned the connection, and the queue task has yet to pick it up. The task
+    /// must first write these leftover bytes.
+    Returned(WritingHalf, Vec<u8>),
+}
+
+/// A connection that the queue task and the senders write to in turn.
+#[derive(Debug, Default)]
+pub(crate) struct DirectWriter(Mutex<StreamOwner>);
+
+/// How much of some messages a sender has written.
+pub(crate) enum Written {
+    /// All messages are written.
+    All,
+    /// Some bytes are written, and the queue task must write the rest.
+    Part,
+    /// Nothing is written, so the messages must be queued.
+    Nothing,
+}
+
+impl DirectWriter {
+    /// Locks the connection: nobody else writes or takes it while the guard is held.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, StreamOwner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl StreamOwner {
+    /// Takes the connection back for the queue task. Returns it with any bytes that a sending
+    /// thread left unwritten, which must be sent first. Returns `None` if the task already has the
+    /// connection.
+    pub(crate) fn take_back(&mut self) -> Option<(WritingHalf, Vec<u8>)> {
+        match std::mem::take(self) {
+            StreamOwner::Task => None,
+            StreamOwner::Senders(stream, _) => Some((stream, Vec::new())),
+            StreamOwner::Returned(stream, rest) => Some((stream, rest)),
+        }
+    }
+
+    /// Writes `messages` directly to the connection, if it is currently lent to the sending
+    /// threads. If the messages cannot all be written at once, gives the connection back to the
+    /// queue task.
+    pub(crate) fn write(&mut self, messages: &[Encoded]) -> Written {
+        let (mut stream, seal) = match std::mem::take(self) {
+            StreamOwner::Senders(stream, seal) => (stream, seal),
+            other => {
+                *self = other;
+                return Written::Nothing;
+            }
+        };
+        let length: usize = messages.iter().map(|message| message.len()).sum();
+        if length > DIRECT_MAX {
+            *self = StreamOwner::Returned(stream, Vec::new());
+            return Written::Nothing;
+        }
+        let mut bytes = Vec::with_capacity(length + messages.len() * codec::HEADER);
+        messages.iter().for_each(|message| codec::frame(&mut bytes, seal, message));
+        // If this fails, the queue task will see the same error, and connect again.
+        let (count, has_left) = stream.try_write(&bytes);
+        metrics::counter!("paxos_peer_sent_bytes_total").increment(count as u64);
+        if has_left && count == bytes.len() {
+            *self = StreamOwner::Senders(stream, seal);
+            return Written::All;
+        }
+        *self = StreamOwner::Returned(stream, bytes.split_off(count));
+        Written::Part
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::slice::from_ref;
+    use tokio::io::AsyncReadExt;
+    use tokio::net::{TcpListener, TcpStream};
+
+    #[tokio::test]
+    async fn bytes_that_a_sender_could_not_write_go_before_queued_messages() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut peer, _) = listener.accept().await.unwrap();
+        let (_from_peer, to_peer) = stream.into_split();
+        to_peer.writable().await.unwrap();
+        let writer = DirectWriter::default();
+        let message: Encoded = vec![7; 10_000].into();
+        assert!(matches!(writer.lock().write(from_ref(&message)), Written::Nothing), "there is no connection");
+        *writer.lock() = StreamOwner::Senders(to_peer.into(), Seal::NONE);
+        let mut count = 1;
+        while let Written::All = writer.lock().write(from_ref(&message)) {
+            count += 1;
+        }
+        assert!(matches!(writer.lock().write(from_ref(&message)), Written::Nothing), "it is the task's turn");
+        let (mut to_peer, rest) = writer.lock().take_back().expect("it was lent");
+        assert!(writer.lock().take_back().is_none());
+        let writing = async move { to_peer.write_all(&rest).await };
+        let mut arrived = Vec::new();
+        let (written, read) = tokio::join!(writing, peer.read_to_end(&mut arrived));
+        written.and(read).unwrap();
+        let mut frame = Vec::new();
+        codec::frame(&mut frame, Seal::NONE, &message);
+        assert!(arrived == frame.repeat(count));
+    }
+}

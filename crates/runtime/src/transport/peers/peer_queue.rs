@@ -1,0 +1,207 @@
+//! The queues of messages to each peer.
+//!
+//! A queue has two ends. The node loop pushes messages at one end and never waits: if the queue is
+//! full, the message is dropped. At the other end, the peer's queue task takes the messages out and
+//! sends them. While the queue is empty, the node loop may write to the connection itself
+//! (`direct_writer.rs`).
+
+use super::address_book::AddressBook;
+use super::direct_writer::{DirectWriter, StreamOwner, Written};
+use super::queued_messages::{Added, QUEUED_BYTES, QueuedMessages};
+use crate::telemetry::log_throttle::{count_dropped, dropped};
+use crate::tls::WritingHalf;
+use crate::transport::wire::codec::{Encoded, Seal};
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use tokio::sync::mpsc::{self, error::TrySendError};
+
+/// The sending end of the queue to one peer.
+struct PeerQueue {
+    sender: mpsc::Sender<Encoded>,
+    queued: QueuedMessages,
+    writer: Arc<DirectWriter>,
+    reached: ReachedAddress,
+}
+
+/// The address at which the peer is connected over TCP. UDP datagrams go to the same address,
+/// because UDP itself does not reveal which of the peer's addresses works.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReachedAddress(Arc<Mutex<Option<SocketAddr>>>);
+
+impl ReachedAddress {
+    pub(crate) fn get(&self) -> Option<SocketAddr> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set(&self, address: Option<SocketAddr>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = address;
+    }
+}
+
+/// Connects to the peer with this number and address, and sends what is queued for it.
+type Begin = dyn Fn(u64, String, PeerQueueEnd) + Send + Sync;
+
+/// The queues to all peers, for one transport. Its clones are the same queues.
+#[derive(Clone)]
+pub struct PeerQueues {
+    /// The number of this node.
+    node: u64,
+    /// For each peer its queue, and the address to which it leads.
+    queues: Arc<RwLock<BTreeMap<Id, (String, PeerQueue)>>>,
+    begin: Arc<Begin>,
+}
+
+impl PeerQueues {
+    /// Makes a queue for each peer in `book`. For each new queue, `begin` is called with the peer's
+    /// number, its address and the queue's receiving end, to start the task that sends.
+    pub(crate) fn new(
+        book: &AddressBook,
+        begin: impl Fn(u64, String, PeerQueueEnd) + Send + Sync + 'static,
+    ) -> PeerQueues {
+        let queues = PeerQueues { node: book.me.from, queues: Arc::default(), begin: Arc::new(begin) };
+        queues.follow(&book.addresses);
+        queues
+    }
+
+    fn queues(&self) -> RwLockReadGuard<'_, BTreeMap<Id, (String, PeerQueue)>> {
+        self.queues.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps a queue for each of these peers, at these addresses, and for no other.
+    pub(crate) fn follow(&self, addresses: &BTreeMap<u64, String>) {
+        let number = |id: &Id| usize::from(*id) as u64;
+        let mut queues = self.queues.write().unwrap_or_else(PoisonError::into_inner);
+        // The task of a queue ends when the queue is dropped.
+        queues.retain(|id, (address, _)| addresses.get(&number(id)) == Some(address));
+        for (node, address) in addresses {
+            queues.entry(Id::from(*node as usize)).or_insert_with(|| {
+                let (queue, end) = PeerQueue::new(self.node, *node);
+                (self.begin)(*node, address.clone(), end);
+                (address.clone(), queue)
+            });
+        }
+    }
+
+    pub(crate) fn push(&self, dst: Id, encoded: &[Encoded]) {
+        match self.queues().get(&dst) {
+            Some((_, queue)) => queue.push(dst, encoded),
+            None => {
+                let node = usize::from(dst);
+                dropped("unknown_peer", format_args!("messages to node {node}, which is no peer of this one"));
+            }
+        }
+    }
+
+    /// The address at which `dst` is connected.
+    pub(crate) fn reached(&self, dst: Id) -> Option<SocketAddr> {
+        self.queues().get(&dst)?.1.reached.get()
+    }
+
+    /// Sets the address at which `dst` is reached, for queues that can't find out.
+    pub(crate) fn set_reached(&self, dst: Id, address: Option<SocketAddr>) {
+        if let Some((_, queue)) = self.queues().get(&dst) {
+            queue.reached.set(address);
+        }
+    }
+}
+
+/// The receiving end of a queue, which belongs to the queue task.
+pub(crate) struct PeerQueueEnd {
+    pub(crate) receiver: mpsc::Receiver<Encoded>,
+    writer: Arc<DirectWriter>,
+    queued: QueuedMessages,
+    pub(crate) reached: ReachedAddress,
+}
+
+/// At most this many messages wait for one peer.
+const MESSAGES_MAX: usize = 16 * 1024;
+
+impl PeerQueue {
+    fn new(node: u64, peer: u64) -> (PeerQueue, PeerQueueEnd) {
+        let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
+        let queued = QueuedMessages::new(crate::telemetry::metrics::peer_queue_bytes(node, peer));
+        let writer = Arc::new(DirectWriter::default());
+        let reached = ReachedAddress::default();
+        (
+            PeerQueue { sender, queued: queued.clone(), writer: writer.clone(), reached: reached.clone() },
+            PeerQueueEnd { receiver, writer, queued, reached },
+        )
+    }
+
+    /// Writes encoded messages directly to the connection if possible, and queues them otherwise.
+    /// Drops those that do not fit in the queue.
+    fn push(&self, dst: Id, encoded: &[Encoded]) {
+        // Locked until all messages are written or queued, so that messages of several threads keep
+        // their order.
+        let mut owner = self.writer.lock();
+        match owner.write(encoded) {
+            Written::All => {}
+            // An empty message only wakes the queue task, which then writes the rest.
+            Written::Part => self.queue(dst, Arc::default()),
+            Written::Nothing => encoded.iter().for_each(|message| self.queue(dst, message.clone())),
+        }
+    }
+
+    fn queue(&self, dst: Id, encoded: Encoded) {
+        match self.queued.add(&encoded) {
+            Added::Queued => {
+                if let Err(refused) = self.sender.try_send(encoded) {
+                    let (TrySendError::Full(message) | TrySendError::Closed(message)) = refused;
+                    self.queued.take(&message);
+                    queue_full(dst);
+                }
+            }
+            Added::Duplicate => {}
+            Added::TooMuch => queue_full(dst),
+        }
+    }
+}
+
+fn queue_full(dst: Id) {
+    dropped(
+        "queue_full",
+        format_args!(
+            "the queue to node {dst:?} is full: it holds {MESSAGES_MAX} messages or about {} bytes at most",
+            crate::memory::part(16, QUEUED_BYTES)
+        ),
+    );
+}
+
+impl PeerQueueEnd {
+    /// Lends `stream` to the senders, if nothing is queued.
+    pub(crate) fn lend(&self, stream: &mut Option<WritingHalf>, seal: Seal) {
+        // While this is locked, no sender can queue a message.
+        let mut owner = self.writer.lock();
+        if self.receiver.is_empty()
+            && let Some(stream) = stream.take()
+        {
+            *owner = StreamOwner::Senders(stream, seal);
+        }
+    }
+
+    /// Ends direct writes by other threads, and gives the connection back to the queue task.
+    /// Returns the connection with any bytes that those threads left unwritten, which must be sent
+    /// first. Returns `None` if the connection was not lent to them.
+    pub(crate) fn take_back(&self) -> Option<(WritingHalf, Vec<u8>)> {
+        self.writer.lock().take_back()
+    }
+
+    /// Records that `message` has left the queue.
+    pub(crate) fn taken(&self, message: &Encoded) {
+        self.queued.take(message);
+    }
+
+    /// Drops all queued messages, since the peer could not be reached. They are old by now, and the
+    /// replica sends again what still matters.
+    pub(crate) fn discard(&mut self) {
+        while let Ok(message) = self.receiver.try_recv() {
+            self.taken(&message);
+            // An empty message was only there to wake the queue task.
+            if !message.is_empty() {
+                count_dropped("not_connected");
+            }
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! Finds an address at which a peer answers, and introduces this node there.
+
+use super::address_book::AddressBook;
+use crate::addresses::Name;
+use crate::config::cluster_name::descends_from;
+use crate::config::{TlsMode, split};
+use crate::identity::explanation;
+use crate::identity::introduction::Refused;
+use crate::identity::pins::{Pins, id};
+use crate::telemetry::log_throttle;
+use crate::tls::{Secured, of_io};
+use crate::transport::wire::codec::Seal;
+use crate::transport::wire::handshake::Handshake;
+use crate::transport::wire::rejection::Rejection;
+use crate::transport::wire::tcp_frames::{HELLO_MAX, read, write};
+use paxos_client::tls_errors::REVOKED;
+use paxos_model::identity::repair::Request;
+use paxos_model::identity::{Contact, Greeting, Refusal};
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
+
+/// The connect timeout for each of several addresses. It allows for one lost SYN.
+const CONNECT_TIME: Duration = Duration::from_millis(1500);
+/// A connection is given up if sent data stays unacknowledged, or the peer's receive window stays
+/// full, for this many milliseconds. TCP by itself would retry for a quarter of an hour, with
+/// longer and longer pauses, and so notice the end of an outage much too late.
+#[cfg(target_os = "linux")]
+const UNACKNOWLEDGED_MS: u32 = 3000;
+
+/// Whom this node calls, and why.
+#[derive(Clone, Copy)]
+pub(crate) struct Call<'a> {
+    pub(crate) node: u64,
+    /// As `host:port`.
+    pub(crate) address: &'a str,
+    /// Whether it only asks who answers, so that neither side remembers the other.
+    pub(crate) is_probe: bool,
+}
+
+/// A new connection to a peer.
+pub(crate) struct Reached {
+    pub(crate) stream: Secured<TcpStream>,
+    pub(crate) peer: Handshake,
+    pub(crate) at: SocketAddr,
+    /// The addresses that were tried before, each with the reason why it does not work.
+    pub(crate) failed: Vec<String>,
+}
+
+/// Why no address of a peer works.
+pub(crate) struct NotReached {
+    pub(crate) why: String,
+    /// Whether an address did not answer in time, but may answer if it gets more time.
+    pub(crate) late: bool,
+}
+
+/// Tries a peer's addresses in turn, starting with the last that worked. Each has its own timeout,
+/// so a silent address cannot block the rest.
+pub(crate) async fn reach(
+    call: Call<'_>,
+    name: &mut Name,
+    before: Option<SocketAddr>,
+    patience: Duration,
+    book: &AddressBook,
+    pins: &Pins,
+) -> Result<Reached, NotReached> {
+    let found = name.addresses(patience).await.map_err(|why| NotReached { why, late: false })?;
+    let mut addresses = found.to_vec();
+    addresses.sort_by_key(|address| Some(*address) != before);
+    let connect_time = if addresses.len() > 1 { patience.min(CONNECT_TIME) } else { patience };
+    let (mut failed, mut late) = (Vec::new(), false);
+    for at in addresses {
+        let introduced = async |encrypts| {
+            let connected = timeout(connect_time, TcpStream::connect(at)).await?;
+            Ok::<_, Elapsed>(match connected {
+                Ok(stream) => timeout(patience, introduce(stream, encrypts, call, book, pins)).await?,
+                Err(error) => Err(error.to_string()),
+            })
+        };
+        let mode = pins.tls.as_ref().map_or(TlsMode::Off, |tls| tls.peers());
+        let mut ended = introduced(mode != TlsMode::Off).await;
+        // A revoked node must not get in plain text what it is denied with TLS.
+        let is_revoked = matches!(&ended, Ok(Err(why)) if why.contains(REVOKED));
+        if mode == TlsMode::Optional && !is_revoked && !matches!(ended, Ok(Ok(_))) {
+            let encrypted = std::mem::replace(&mut ended, introduced(false).await);
+            match (&mut ended, encrypted) {
+                (Ok(Ok(_)), Ok(Err(why))) => {
+                    let why = format_args!("node {}: {why}", call.node);
+                    log_throttle::warn("a connection to a peer does not use TLS", "certificate", why);
+                }
+                (Ok(Err(plain)), Ok(Err(why))) if *plain != why => *plain = format!("{plain}; with TLS: {why}"),
+                _ => {}
+            }
+        }
+        let why = match ended {
+            Ok(Ok((stream, peer))) => return Ok(Reached { stream, peer, at, failed }),
+            Ok(Err(why)) => why,
+            Err(_) => {
+                late = true;
+                "no answer in time".into()
+            }
+        };
+        failed.push(format!("{at}: {why}"));
+    }
+    Err(NotReached { why: failed.join("; "), late })
+}
+
+/// Introduces this node, and checks the answer.
+async fn introduce(
+    stream: TcpStream,
+    encrypts: bool,
+    Call { node, address, is_probe }: Call<'_>,
+    book: &AddressBook,
+    pins: &Pins,
+) -> Result<(Secured<TcpStream>, Handshake), String> {
+    stream.set_nodelay(true).map_err(|error| error.to_string())?;
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(&stream, UNACKNOWLEDGED_MS) {
+        tracing::warn!(node, %error, "cannot set a time limit for acknowledgements: the end of an outage will be noticed late");
+    }
+    let mut stream = match pins.tls.as_ref().filter(|_| encrypts) {
+        Some(tls) => {
+            let mut names = tls.names_of(node, pins.roster.host(node, book).as_deref());
+            if is_probe {
+                // An operator may ask for a node at its new host.
+                names.extend(tls.names_of(node, split(address).map(|(host, _)| host)));
+            }
+            tls.connect(stream, &names).await?
+        }
+        None => Secured::plain(stream),
+    };
+    let contact = Contact::new(pins.roster.is_address_of(node, address, book), false);
+    let mut own = book.handshake(node, contact, pins);
+    own.addendum.iter_mut().for_each(|addendum| addendum.is_probe = is_probe);
+    write(&mut stream, &own.write(Vec::new())).await.map_err(|error| of_io(&error))?;
+    let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await.map_err(|error| of_io(&error))?;
+    let no_handshake = || "the answer is no handshake".to_owned();
+    let (verdict, peer) = Handshake::read_answer(&answer).ok_or_else(no_handshake)?;
+    if node == book.me.from && verdict == Err(Rejection::Sender(node)) {
+        // This node itself answers there: it is no peer of its own.
+        return Ok((stream, own));
+    }
+    if let Some(peer) = peer.as_ref().filter(|_| verdict.is_err() && !is_probe) {
+        pins.apply(|identity, view| identity.heed_successor((id(node), address), &peer.predecessors, view));
+        // A recovered cluster never calls the members that it gave up, so one that returns empty
+        // has only this answer. It must not count against a disk with data: a drill gives it, too.
+        if descends_from(&peer.hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster) {
+            pins.apply_in(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
+        }
+    }
+    // After a refusal for its names, a handshake is only that evidence.
+    let peer = peer.filter(|peer| verdict.is_ok() || peer.addendum.as_ref().is_some_and(|it| it.refusal.is_some()));
+    if let Some(from) = peer.as_ref().map(|peer| peer.hello.from).filter(|from| *from != node) {
+        return Err(format!("node {from} answers at this address"));
+    }
+    let refusal = peer.as_ref().and_then(|peer| peer.addendum.as_ref()?.refusal);
+    let checked = match &peer {
+        Some(peer) if is_probe => book.would_admit(&peer.greeting(), pins),
+        Some(peer) => book.check_all(peer, Some(refusal.map_or(Ok(()), Err)), contact, pins),
+        None => Ok(()),
+    };
+    if let Some(peer) = peer.as_ref().filter(|peer| peer.successor.is_some() && !is_probe) {
+        let request = Request {
+            peer: peer.greeting(),
+            is_at_its_address: contact.is_at_its_address,
+            original_answers: pins.versions.is_connected(node),
+            dialed_at: own.told.since,
+        };
+        pins.repair_requests.send_modify(|requests| drop(requests.insert(node, request)));
+    }
+    if !is_probe {
+        let distrusts = |peer: &Handshake| pins.apply(|identity, view| identity.distrusts(&peer.greeting(), view));
+        if matches!(verdict, Err(Rejection::Removed(_))) && !peer.as_ref().is_some_and(distrusts) {
+            pins.refused.note_removed();
+        }
+        note_verdict(node, &verdict, &checked, peer.is_some(), pins);
+        pins.until_saved().await;
+    }
+    verdict.map_err(|rejection| {
+        let why = refusal.and_then(|refusal| explanation::of_refusal(refusal, (node, book.me.from)));
+        format!("this node was rejected: {}", why.unwrap_or_else(|| rejection.to_string()))
+    })?;
+    let peer = peer.ok_or_else(no_handshake)?;
+    checked.map_err(|refused| book.explain(&refused, &peer.hello, pins))?;
+    Ok((stream, peer))
+}
+
+/// Notes whether `node` has accepted this node (`verdict`). `own` is whether this node accepts
+/// `node`. An earlier release sends no handshake with a rejection.
+fn note_verdict(
+    node: u64,
+    verdict: &Result<(), Rejection>,
+    own: &Result<(), Refused>,
+    has_handshake: bool,
+    pins: &Pins,
+) {
+    let refuses_store = matches!(verdict, Err(Rejection::Store(_)));
+    // A wrong disk may refuse every healthy node, and a load balancer would then drop them all.
+    pins.refused.answered(node, refuses_store && !own.as_ref().is_err_and(Refused::is_for_wrong_disk));
+    if refuses_store && !has_handshake {
+        let greeting = Greeting::new(id(node), 0, None, None);
+        pins.apply(|identity, view| identity.heed_verdict(&greeting, Err(Refusal::OtherStore), view));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::identity::StoreId;
+    use crate::transport::wire::codec::{Hello, PROTOCOL};
+    use std::collections::BTreeMap;
+    use tokio::net::TcpListener;
+
+    #[tokio::test]
+    async fn a_silent_address_keeps_nobody_from_the_next_one() {
+        let hello = |from, to| Hello {
+            protocol: PROTOCOL,
+            cluster: "c".into(),
+            nodes: 3,
+            from,
+            to,
+            store: StoreId(from.into()),
+        };
+        let book = AddressBook { me: hello(0, 0), addresses: BTreeMap::from([(1, "test".into())]) };
+        let pins = Pins::open(None, 3, false).unwrap();
+        let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (closed, silent, peer) = (listen().await, listen().await, listen().await);
+        let addresses = [&closed, &silent, &peer].map(|listener| listener.local_addr().unwrap());
+        drop(closed);
+        let answering = tokio::spawn(async move {
+            for _ in 0..2 {
+                let (mut stream, _) = peer.accept().await.unwrap();
+                read(&mut stream, Seal::NONE, HELLO_MAX).await.unwrap();
+                let answer: Result<Hello, Rejection> = Ok(hello(1, 0));
+                write(&mut stream, &postcard::to_stdvec(&answer).unwrap()).await.unwrap();
+            }
+        });
+        let patience = Duration::from_millis(300);
+        let (call, mut before) = (Call { node: 1, address: "test", is_probe: false }, None);
+        for failed in [2, 0] {
+            let mut name = Name::with(addresses.to_vec());
+            let reached = reach(call, &mut name, before, patience, &book, &pins).await;
+            let reached = reached.unwrap_or_else(|not| panic!("{}", not.why));
+            assert_eq!((reached.at, reached.failed.len()), (addresses[2], failed), "{:?}", reached.failed);
+            before = Some(reached.at);
+        }
+        answering.await.unwrap();
+        let none = reach(call, &mut Name::with(addresses[..2].to_vec()), before, patience, &book, &pins).await;
+        let Err(NotReached { why, late: true }) = none else { panic!("nobody answers there") };
+        assert!(why.contains(&format!("{}: ", addresses[0])) && why.contains("no answer in time"), "{why}");
+    }
+}

@@ -1,0 +1,74 @@
+//! Checks that a message from another node holds only what a client could have written.
+//!
+//! Keys and values forwarded by a peer are untrusted. If an entry with an unstorable key entered
+//! the log, every node would stop when applying it, and again after each restart.
+//!
+//! A [`Payload`] for which there is no check here is refused. Commands are checked by the state
+//! machine: see [`Hosted::is_allowed`].
+
+use crate::machine::Hosted;
+use paxos_model::replica::message::{Act, MessageOf, Operation, Payload, Properties};
+use paxos_model::replica::registration::Registration;
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
+
+/// Whether `message` may come from another node: nodes exchange messages of its kind, and each key
+/// and value in it is within the limits for clients.
+pub(crate) fn lets_in<M: Hosted>(message: &MessageOf<M>) -> bool {
+    let Properties { between_nodes, payload, .. } = message.properties();
+    between_nodes
+        && match payload {
+            Payload::Numbers => true,
+            Payload::Operations(operations) => operations.iter().all(operation::<M>),
+            Payload::Entries(entries) => entries.iter().flat_map(|entry| entry.operations()).all(operation::<M>),
+            Payload::Votes(votes) => votes.iter().flat_map(|vote| vote.entry.operations()).all(operation::<M>),
+            Payload::Key(key) => key.is_none_or(snapshot_key::<M>),
+            Payload::Chunk(after, pieces) => {
+                after.is_none_or(snapshot_key::<M>)
+                    && pieces.iter().all(|(key, item)| snapshot_key::<M>(key) && snapshot_item::<M>(key, item))
+            }
+            _ => false,
+        }
+}
+
+/// The most members of a cluster, and the most settings that one operation changes.
+const MEMBERS_MAX: usize = 64;
+const CHANGES_MAX: usize = 16;
+
+fn members_fit(settings: &Settings) -> bool {
+    let is_short = |(_, registration): &(_, Registration)| registration.is_short();
+    settings.configurations.iter().all(|(_, configuration)| configuration.members.len() <= MEMBERS_MAX)
+        && settings.registered.len() <= 2 * MEMBERS_MAX
+        && settings.registered.iter().all(is_short)
+}
+
+fn operation<M: Hosted>(operation: &Operation<M::Command>) -> bool {
+    match operation {
+        Operation::Open { .. } => true,
+        Operation::InSession { act, .. } => match act {
+            Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) => true,
+            // A replica judges these when it applies them.
+            Act::RaiseLevel(settings) => members_fit(settings),
+            Act::ChangeSettings(changes) => changes.len() <= CHANGES_MAX,
+            Act::ChangeMembers { members, .. } => members.len() <= MEMBERS_MAX,
+            Act::Register { registration, .. } => registration.is_short(),
+            Act::Apply(command) => M::is_allowed(command),
+        },
+    }
+}
+
+fn snapshot_key<M: Hosted>(place: &SnapshotKeyOf<M>) -> bool {
+    match place {
+        SnapshotKey::Item(place) => M::is_allowed_at(place, None),
+        SnapshotKey::Session(_) | SnapshotKey::Done(_) | SnapshotKey::Settings => true,
+    }
+}
+
+fn snapshot_item<M: Hosted>(place: &SnapshotKeyOf<M>, item: &SnapshotItemOf<M>) -> bool {
+    match item {
+        SnapshotItem::Item(item) => matches!(place, SnapshotKey::Item(place) if M::is_allowed_at(place, Some(item))),
+        SnapshotItem::Settings(settings) => members_fit(settings),
+        // A remembered reply is stored under its operation's number, whatever keys it names.
+        SnapshotItem::Session { .. } | SnapshotItem::Done(_) => true,
+    }
+}

@@ -1,0 +1,240 @@
+//! Decoding that stops when a message has too many elements, or is nested too deeply.
+//!
+//! One byte can stand for an element that takes a hundred bytes in memory. So a frame of the
+//! largest size could fill gigabytes of memory before the decoder notices that the frame holds no
+//! message. And each level of a recursive type takes a few bytes of the frame, but stack as well.
+//!
+//! [`Counted`] wraps each deserializer, visitor and accessor of serde, and passes every call on. So
+//! it sees all sequences, however deep they are nested, and counts their elements.
+
+use serde::de::{Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, SeqAccess, VariantAccess, Visitor};
+use std::cell::Cell;
+use std::fmt;
+
+/// An element counts once for each this many bytes that it takes in memory, without its heap data.
+const ELEMENT_BYTES: usize = 80;
+
+/// Decodes a value from `from`. Fails if its sequences have more than `elements_max` elements
+/// together, or if a part lies within more than `nesting_max` others.
+pub(crate) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    from: D,
+    elements_max: usize,
+    nesting_max: usize,
+) -> Result<T, D::Error> {
+    let left = Cell::new(elements_max);
+    T::deserialize(Counted { inner: from, left: &left, nesting_left: nesting_max, counts: false })
+}
+
+/// One of serde's objects, and the number of elements that may still come.
+struct Counted<'a, T> {
+    inner: T,
+    left: &'a Cell<usize>,
+    nesting_left: usize,
+    /// Whether this object reads the elements of a sequence. The fields of structs and tuples are
+    /// read in the same way, but are not counted: their number is fixed.
+    counts: bool,
+}
+
+impl<'a, T> Counted<'a, T> {
+    fn with<U>(&self, inner: U) -> Counted<'a, U> {
+        Counted { inner, left: self.left, nesting_left: self.nesting_left, counts: false }
+    }
+
+    /// Wraps the deserializer of a part: a field, an element, or the content of a variant.
+    fn part<'de, D: Deserializer<'de>>(&self, from: D) -> Result<Counted<'a, D>, D::Error> {
+        let nesting_left = self.nesting_left.checked_sub(1).ok_or_else(|| D::Error::custom("nested too deeply"))?;
+        Ok(Counted { nesting_left, ..self.with(from) })
+    }
+}
+
+/// Methods that pass a call on to the inner deserializer, with the visitor wrapped.
+macro_rules! handed_on {
+    ($($name:ident($($argument:ident: $type:ty),*);)*) => {$(
+        fn $name<V: Visitor<'de>>(self, $($argument: $type,)* visitor: V) -> Result<V::Value, Self::Error> {
+            let visitor = self.with(visitor);
+            self.inner.$name($($argument,)* visitor)
+        }
+    )*};
+}
+
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for Counted<'_, D> {
+    type Error = D::Error;
+
+    handed_on! {
+        deserialize_any();
+        deserialize_bool();
+        deserialize_i8();
+        deserialize_i16();
+        deserialize_i32();
+        deserialize_i64();
+        deserialize_i128();
+        deserialize_u8();
+        deserialize_u16();
+        deserialize_u32();
+        deserialize_u64();
+        deserialize_u128();
+        deserialize_f32();
+        deserialize_f64();
+        deserialize_char();
+        deserialize_str();
+        deserialize_string();
+        deserialize_bytes();
+        deserialize_byte_buf();
+        deserialize_option();
+        deserialize_unit();
+        deserialize_unit_struct(name: &'static str);
+        deserialize_newtype_struct(name: &'static str);
+        deserialize_tuple(length: usize);
+        deserialize_tuple_struct(name: &'static str, length: usize);
+        deserialize_map();
+        deserialize_struct(name: &'static str, fields: &'static [&'static str]);
+        deserialize_enum(name: &'static str, variants: &'static [&'static str]);
+        deserialize_identifier();
+        deserialize_ignored_any();
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
+        let visitor = Counted { counts: true, ..self.with(visitor) };
+        self.inner.deserialize_seq(visitor)
+    }
+
+    fn is_human_readable(&self) -> bool {
+        self.inner.is_human_readable()
+    }
+}
+
+/// Methods that pass a decoded value on to the inner visitor.
+macro_rules! found {
+    ($($name:ident($type:ty);)*) => {$(
+        fn $name<E: Error>(self, value: $type) -> Result<Self::Value, E> {
+            self.inner.$name(value)
+        }
+    )*};
+}
+
+/// There is no `visit_map`, because no message holds a map: decoding one fails, so its elements
+/// need not be counted.
+impl<'de, V: Visitor<'de>> Visitor<'de> for Counted<'_, V> {
+    type Value = V::Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.expecting(f)
+    }
+
+    found! {
+        visit_bool(bool);
+        visit_i8(i8);
+        visit_i16(i16);
+        visit_i32(i32);
+        visit_i64(i64);
+        visit_i128(i128);
+        visit_u8(u8);
+        visit_u16(u16);
+        visit_u32(u32);
+        visit_u64(u64);
+        visit_u128(u128);
+        visit_f32(f32);
+        visit_f64(f64);
+        visit_char(char);
+        visit_str(&str);
+        visit_borrowed_str(&'de str);
+        visit_string(String);
+        visit_bytes(&[u8]);
+        visit_borrowed_bytes(&'de [u8]);
+        visit_byte_buf(Vec<u8>);
+    }
+
+    fn visit_none<E: Error>(self) -> Result<Self::Value, E> {
+        self.inner.visit_none()
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Self::Value, E> {
+        self.inner.visit_unit()
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
+        let from = self.part(from)?;
+        self.inner.visit_some(from)
+    }
+
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
+        let from = self.part(from)?;
+        self.inner.visit_newtype_struct(from)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, elements: A) -> Result<Self::Value, A::Error> {
+        let elements = Counted { counts: self.counts, ..self.with(elements) };
+        self.inner.visit_seq(elements)
+    }
+
+    fn visit_enum<A: EnumAccess<'de>>(self, variant: A) -> Result<Self::Value, A::Error> {
+        let variant = self.with(variant);
+        self.inner.visit_enum(variant)
+    }
+}
+
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Counted<'_, A> {
+    type Error = A::Error;
+
+    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
+        let seed = self.with(seed);
+        let element = self.inner.next_element_seed(seed)?;
+        if self.counts && element.is_some() {
+            let weight = size_of::<T::Value>().div_ceil(ELEMENT_BYTES).max(1);
+            let left = self.left.get().checked_sub(weight).ok_or_else(|| A::Error::custom("too many elements"))?;
+            self.left.set(left);
+        }
+        Ok(element)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        self.inner.size_hint()
+    }
+}
+
+impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Counted<'_, T> {
+    type Value = T::Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<T::Value, D::Error> {
+        let from = self.part(from)?;
+        self.inner.deserialize(from)
+    }
+}
+
+impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Counted<'a, A> {
+    type Error = A::Error;
+    type Variant = Counted<'a, A::Variant>;
+
+    fn variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<(T::Value, Self::Variant), A::Error> {
+        let limits = self.with(());
+        let (value, variant) = self.inner.variant_seed(limits.with(seed))?;
+        Ok((value, limits.with(variant)))
+    }
+}
+
+impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Counted<'_, A> {
+    type Error = A::Error;
+
+    fn unit_variant(self) -> Result<(), A::Error> {
+        self.inner.unit_variant()
+    }
+
+    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, A::Error> {
+        let seed = self.with(seed);
+        self.inner.newtype_variant_seed(seed)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, A::Error> {
+        let visitor = self.with(visitor);
+        self.inner.tuple_variant(length, visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, A::Error> {
+        let visitor = self.with(visitor);
+        self.inner.struct_variant(fields, visitor)
+    }
+}

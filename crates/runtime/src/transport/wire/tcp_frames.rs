@@ -1,0 +1,50 @@
+//! Reads and writes frames on a TCP connection. `codec.rs` defines the frame format.
+//!
+//! The first frame in each direction is the handshake, called the *introduction*. Each later frame
+//! carries one message.
+
+use super::codec::{self, HEADER, Seal};
+use std::io;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+/// The largest introduction, in bytes.
+pub(crate) const HELLO_MAX: usize = 4096;
+/// A header alone reserves at most this many bytes. That is room for a full batch.
+const TRUSTED_BYTES: usize = 2 << 20;
+/// Beyond them, so many times the bytes that have arrived. Each growth may copy them.
+const GROWTH: usize = 7;
+
+/// Writes a frame of an introduction.
+pub(crate) async fn write<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) -> io::Result<()> {
+    let mut bytes = Vec::with_capacity(HEADER + body.len());
+    codec::frame(&mut bytes, Seal::NONE, body);
+    stream.write_all(&bytes).await?;
+    stream.flush().await
+}
+
+/// Reads a frame, and returns its body of at most `length_max` bytes.
+pub(crate) async fn read<R: AsyncRead + Unpin>(stream: &mut R, seal: Seal, length_max: usize) -> io::Result<Vec<u8>> {
+    let mut header = [0; HEADER];
+    stream.read_exact(&mut header).await?;
+    let altered = || io::Error::new(io::ErrorKind::InvalidData, "a header with a wrong checksum");
+    let (length, checksum) = codec::header(seal, header).ok_or_else(altered)?;
+    if length > length_max {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("a frame of {length} bytes, and at most {length_max} are accepted"),
+        ));
+    }
+    let mut body = Vec::with_capacity(length.min(TRUSTED_BYTES));
+    while let left @ 1.. = length - body.len() {
+        if body.len() == body.capacity() {
+            body.reserve_exact(left.min(GROWTH * body.len()));
+        }
+        if stream.take(left as u64).read_buf(&mut body).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    if seal.checksum(&body) != checksum {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame with a wrong checksum"));
+    }
+    Ok(body)
+}

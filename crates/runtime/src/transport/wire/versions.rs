@@ -1,0 +1,282 @@
+//! Negotiates the version of the wire protocol with each peer, so that nodes of different releases
+//! can work together.
+//!
+//! A connection begins with a handshake message from each side, the *introduction*. Its version
+//! field is always [`PROTOCOL`], because nodes of the first release refuse any other value. Newer
+//! nodes append the range of versions that they really speak ([`Versions`]). Nodes of the first
+//! release ignore these extra bytes.
+//!
+//! Two nodes use their highest common version. A new version only adds message types, and a node
+//! sends those only to peers that can read them.
+//!
+//! The extra bytes also give the highest *feature level* that the node supports. The feature level
+//! is a cluster-wide number that enables the features of newer releases. A peer is refused if it
+//! does not support the cluster's current level. While a level is unreleased, its meaning changes
+//! from one *draft* to the next, so a peer with another draft of it is refused, too.
+
+use super::codec::PROTOCOL;
+use super::rejection::Rejection;
+use paxos_model::machine::Value;
+use paxos_model::replica::message::Message;
+use paxos_model::replica::settings::LEVEL;
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+/// The newest protocol version that this program speaks.
+pub const NEWEST: u16 = 4;
+/// The protocol version that added the messages for feature levels, leadership transfer and state
+/// comparison. It stays fixed when [`NEWEST`] is raised.
+const WITH_FEATURE_LEVELS: u16 = 4;
+/// For each feature level of the replica, the first protocol version that has its messages. Higher
+/// levels belong to the state machine, and add no kind of message.
+const OF_LEVEL: [u16; LEVEL as usize + 1] = [PROTOCOL, WITH_FEATURE_LEVELS];
+
+/// What a node says about its versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Versions {
+    /// The oldest version of the protocol that it speaks.
+    pub oldest: u16,
+    /// The newest one.
+    pub newest: u16,
+    /// The highest feature level that it supports.
+    pub level: u32,
+}
+
+impl Versions {
+    /// What this program supports with a state machine that has no feature levels of its own.
+    pub const OWN: Versions = Versions { oldest: PROTOCOL, newest: NEWEST, level: LEVEL };
+    /// What the programs of the first release support. They say nothing about it.
+    pub const RELEASED: Versions = Versions { oldest: PROTOCOL, newest: PROTOCOL, level: 0 };
+
+    /// The version that this program and a peer speak with each other.
+    fn in_common(self) -> Option<u16> {
+        let newest = self.newest.min(Versions::OWN.newest);
+        (newest >= self.oldest.max(Versions::OWN.oldest)).then_some(newest)
+    }
+}
+
+/// What the peers have said about their versions, and the feature level of the cluster.
+#[derive(Debug, Default)]
+pub struct PeerVersions {
+    level: AtomicU32,
+    /// The highest feature level of this node's state machine, and its draft.
+    supported: OnceLock<(u32, u32)>,
+    /// The draft that each peer has announced.
+    drafts: Mutex<BTreeMap<u64, u32>>,
+    /// Whether each peer reads a report after a message.
+    reports: Mutex<BTreeMap<u64, bool>>,
+    told: Mutex<BTreeMap<u64, Versions>>,
+    /// How many connections each peer has to this node.
+    connected: Mutex<BTreeMap<u64, usize>>,
+    /// The most slots between snapshots for which the store of each node has room.
+    snapshot_every_max: Mutex<BTreeMap<u64, u64>>,
+}
+
+/// Counts a peer as connected as long as it lives.
+pub(crate) struct Connected<'a>(&'a PeerVersions, u64);
+
+impl Drop for Connected<'_> {
+    fn drop(&mut self) {
+        if let Some(count) = self.0.connections().get_mut(&self.1) {
+            *count -= 1;
+        }
+    }
+}
+
+impl PeerVersions {
+    fn told(&self) -> MutexGuard<'_, BTreeMap<u64, Versions>> {
+        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes the highest feature level of this node's state machine and its draft, before the node
+    /// starts.
+    pub(crate) fn set_supported(&self, level: u32, draft: u32) {
+        self.supported.get_or_init(|| (level, draft));
+    }
+
+    /// The draft of this node's highest level; 0 if that is released.
+    pub(crate) fn own_draft(&self) -> u32 {
+        self.supported.get().map_or(0, |(_, draft)| *draft)
+    }
+
+    fn drafts(&self) -> MutexGuard<'_, BTreeMap<u64, u32>> {
+        self.drafts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn note_reads_reports(&self, peer: u64, reads: bool) {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, reads);
+    }
+
+    /// Whether `peer` reads a report after a message. The releases close the connection instead.
+    pub(crate) fn reads_reports(&self, peer: Id) -> bool {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner).get(&(usize::from(peer) as u64)) == Some(&true)
+    }
+
+    /// Records the draft that `peer` has announced, for [`Self::admit`].
+    pub(crate) fn note_draft(&self, peer: u64, draft: u32) {
+        self.drafts().insert(peer, draft);
+    }
+
+    /// Refuses a peer that means something else by a level which both nodes support.
+    fn check_draft(&self, peer: u64, level: u32) -> Result<(), Rejection> {
+        let own = (self.own().level, self.own_draft());
+        let theirs = (level, self.drafts().get(&peer).copied().unwrap_or(0));
+        // A release comes after its drafts.
+        let order = |(level, draft): (u32, u32)| (level, draft.wrapping_sub(1));
+        let is_older = order(theirs) < order(own);
+        let (level, draft) = if is_older { theirs } else { own };
+        if theirs == own || draft == 0 {
+            return Ok(());
+        }
+        let which = if is_older { "a later draft than" } else { "draft" };
+        let version = format!("{} (with {which} {draft} of feature level {level})", env!("CARGO_PKG_VERSION"));
+        Err(Rejection::Versions(is_older, version))
+    }
+
+    /// What this node supports.
+    pub fn own(&self) -> Versions {
+        Versions { level: self.supported.get().map_or(LEVEL, |(level, _)| *level), ..Versions::OWN }
+    }
+
+    /// Notes the feature level that this node has applied. Returns whether it has changed.
+    pub(crate) fn set_level(&self, level: u32) -> bool {
+        self.level.swap(level, Ordering::Relaxed) != level
+    }
+
+    /// Records the versions that `peer` has announced. Refuses the peer if the two nodes have no
+    /// version in common, or if the peer does not support the feature level of the cluster.
+    pub(crate) fn admit(&self, peer: u64, versions: Versions) -> Result<(), Rejection> {
+        self.told().insert(peer, versions);
+        if versions.in_common().is_none() {
+            return Err(Rejection::Versions(versions.newest < PROTOCOL, env!("CARGO_PKG_VERSION").into()));
+        }
+        self.check_draft(peer, versions.level)?;
+        self.check_level(versions)
+    }
+
+    /// Refuses a peer with these `versions` if it does not support the feature level of the cluster.
+    pub(crate) fn check_level(&self, versions: Versions) -> Result<(), Rejection> {
+        let level = self.level.load(Ordering::Relaxed);
+        if versions.level < level {
+            return Err(Rejection::Level(level, env!("CARGO_PKG_VERSION").into()));
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::admit`], for a datagram. Datagrams carry no versions, so this uses those from
+    /// the peer's last TCP introduction.
+    pub(crate) fn admit_datagram(&self, peer: u64) -> Result<(), Rejection> {
+        let versions = self.told().get(&peer).copied();
+        self.admit(peer, versions.unwrap_or(Versions::RELEASED))
+    }
+
+    /// Whether `peer` can read `message`.
+    pub(crate) fn can_read<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
+        &self,
+        peer: Id,
+        message: &Message<C, R, Q, A, P, I>,
+    ) -> bool {
+        let needed = OF_LEVEL[message.level() as usize];
+        let spoken = |versions: &Versions| versions.in_common().is_some_and(|version| version >= needed);
+        needed == PROTOCOL || self.told().get(&(usize::from(peer) as u64)).is_some_and(spoken)
+    }
+
+    /// Notes for how many slots between snapshots the store of `node` has room.
+    pub(crate) fn note_snapshot_every_max(&self, node: u64, slots: u64) {
+        self.snapshot_every_max.lock().unwrap_or_else(PoisonError::into_inner).insert(node, slots);
+    }
+
+    /// The most slots between two snapshots for which the stores of all `nodes` have room. Nodes
+    /// that have reported no limit are ignored.
+    #[doc(hidden)]
+    pub fn snapshot_every_max(&self, mut nodes: impl Iterator<Item = u64>) -> u64 {
+        let told = self.snapshot_every_max.lock().unwrap_or_else(PoisonError::into_inner);
+        nodes.by_ref().filter_map(|node| told.get(&node).copied()).min().unwrap_or(u64::MAX)
+    }
+
+    fn connections(&self) -> MutexGuard<'_, BTreeMap<u64, usize>> {
+        self.connected.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that `peer` has one more connection to this node, until the result is dropped.
+    pub(crate) fn connected(&self, peer: u64) -> Connected<'_> {
+        *self.connections().entry(peer).or_default() += 1;
+        Connected(self, peer)
+    }
+
+    /// Whether `peer` has a connection to this node.
+    pub(crate) fn is_connected(&self, peer: u64) -> bool {
+        self.connections().get(&peer).is_some_and(|count| *count > 0)
+    }
+
+    /// The highest feature level that each peer supports which is connected at present.
+    pub fn levels(&self) -> BTreeMap<u64, u32> {
+        let connected = self.connections().clone();
+        let is_here = |peer: &u64| connected.get(peer).is_some_and(|count| *count > 0);
+        self.told().iter().filter(|(peer, _)| is_here(peer)).map(|(peer, versions)| (*peer, versions.level)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use paxos_model::replica::ballot::Ballot;
+    use paxos_model::replica::message::Message;
+
+    #[test]
+    fn a_peer_is_refused_if_it_lacks_the_protocol_or_the_level() {
+        let versions = PeerVersions::default();
+        let peer = |oldest, newest, level| Versions { oldest, newest, level };
+        assert_eq!(versions.admit(1, Versions::RELEASED), Ok(()));
+        assert_eq!(versions.admit(2, peer(4, 9, 7)), Ok(()), "a later version may speak ours");
+        assert_eq!(versions.admit(3, peer(5, 9, 7)), Err(Rejection::Versions(false, env!("CARGO_PKG_VERSION").into())));
+        versions.set_level(1);
+        assert!(matches!(versions.admit(1, Versions::RELEASED), Err(Rejection::Level(1, _))));
+        assert!(matches!(versions.admit_datagram(1), Err(Rejection::Level(1, _))));
+        assert!(versions.admit_datagram(4).is_err(), "nothing is known of it yet");
+        assert_eq!((versions.admit(1, Versions::OWN), versions.admit_datagram(1)), (Ok(()), Ok(())));
+    }
+
+    #[test]
+    fn a_peer_with_another_draft_of_a_common_level_is_refused_by_name() {
+        let versions = PeerVersions::default();
+        versions.set_supported(3, 2);
+        let refusal = |level, draft| {
+            versions.note_draft(1, draft);
+            let verdict = versions.admit(1, Versions { level, ..Versions::OWN });
+            assert_eq!(versions.admit_datagram(1), verdict);
+            verdict.err().map(|rejection| rejection.to_string())
+        };
+        assert_eq!([refusal(2, 0), refusal(3, 2)], [None, None]);
+        assert!(refusal(3, 1).is_some_and(|why| why.contains("a later draft than 1 of feature level 3")));
+        for (level, draft) in [(3, 3), (3, 0), (4, 2)] {
+            assert!(refusal(level, draft).is_some_and(|why| why.contains("with draft 2 of feature level 3")));
+        }
+    }
+
+    #[test]
+    fn only_peers_that_know_a_message_are_sent_it() {
+        let versions = PeerVersions::default();
+        let ballot = Ballot::default();
+        let (old, new): (crate::Msg, crate::Msg) =
+            (Message::Prepare { ballot }, Message::TakeOver { ballot, decided: 0 });
+        let reads = |peer: usize| [&old, &new].map(|message| versions.can_read(peer.into(), message));
+        assert_eq!(reads(1), [true, false], "nothing is known of it yet");
+        versions.admit(1, Versions::RELEASED).expect("it speaks protocol 3");
+        versions.admit(2, Versions::OWN).expect("it is like this one");
+        assert_eq!((reads(1), reads(2)), ([true, false], [true, true]));
+    }
+
+    #[test]
+    fn the_smallest_store_of_a_member_limits_the_snapshots() {
+        let versions = PeerVersions::default();
+        assert_eq!(versions.snapshot_every_max(0..3), u64::MAX, "nobody has told anything");
+        for (node, slots) in [(0, 9000), (1, 1024), (7, 1)] {
+            versions.note_snapshot_every_max(node, slots);
+        }
+        assert_eq!(versions.snapshot_every_max(0..3), 1024, "node 7 is no member");
+    }
+}
