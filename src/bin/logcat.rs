@@ -4,9 +4,6 @@
 //! On a terminal, or with `--words`, operations are printed in plain words. Otherwise they are
 //! printed in Rust's `Debug` format, as in the first release, so that scripts keep working.
 
-#[path = "shared/arguments.rs"]
-mod arguments;
-
 use clap::Parser;
 use paxos::storage::identity::Identity;
 use paxos::storage::{OpenError, disk};
@@ -44,7 +41,7 @@ struct Cli {
 }
 
 pub(crate) fn main() -> ExitCode {
-    let cli: Cli = arguments::parse();
+    let cli: Cli = paxos::arguments::parse();
     let in_words = cli.words || io::stdout().is_terminal();
     let mut out = BufWriter::new(io::stdout().lock());
     for directory in &cli.directories {

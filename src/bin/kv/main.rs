@@ -3,8 +3,6 @@
 //! Each write is sent in a session of its own. So `kv` can send a write again, to another node, and
 //! it is still carried out once.
 
-#[path = "../shared/arguments.rs"]
-mod arguments;
 mod backup;
 mod cli;
 mod cluster;
@@ -41,7 +39,7 @@ use std::process::ExitCode;
 
 pub(crate) fn main() -> ExitCode {
     process::end_on_signals();
-    let Cli { connection, command } = arguments::parse();
+    let Cli { connection, command } = paxos::arguments::parse();
     let client = connection.endpoints().and_then(|endpoints| {
         let credentials = connection.credentials(&endpoints)?;
         Ok(Client::new(&endpoints, connection.timeout_ms, credentials))

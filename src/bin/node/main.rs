@@ -1,47 +1,28 @@
 //! `node`: runs one node of a cluster, or a whole cluster to try out.
 //!
-//! This file has the command line. `serve.rs` runs nodes, `init.rs` makes the store for a new
-//! cluster, `replace.rs` admits a peer with a new store, `recover.rs` makes a new cluster from what
-//! is left of one, `certs.rs` makes certificates, `token.rs` makes the first token, and
-//! `signals.rs` handles signals. `log.rs` selects the messages to log, `output.rs` writes them, and
-//! `service_manager.rs` reports the node's status to systemd. `started_with.rs` records where a
-//! node's options are, `retired.rs` keeps a recovered node's old disk from starting,
-//! `config_file.rs` reads the options, and `allocator.rs` measures and returns memory.
-
-mod allocator;
-#[path = "../shared/arguments.rs"]
-mod arguments;
-mod certs;
-mod config_file;
-mod init;
-mod log;
-mod output;
-mod recover;
-mod recovered_members;
-mod replace;
-mod retired;
-mod serve;
-mod service_manager;
-mod signals;
-mod started_with;
-mod token;
+//! This file has the command line. `src/daemon/` does the work.
 
 use clap::builder::RangedU64ValueParser;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use paxos::arguments;
 use paxos::checked_build;
 use paxos::config::{Config, Listen, NodeConfig, WATCH_PROGRESS};
+use paxos::daemon::commands::{certs, init, recover, recovered_members, replace, token};
+use paxos::daemon::serve::{self, Allowed, Seat, TraceFlags};
+use paxos::daemon::{config_file, log, output};
 use paxos::join_command::certs_command;
 use paxos::model::mvcc::{NEWEST_LEVEL, RequestLimits};
 use paxos::storage::process_limits;
 use paxos::typed::{MILLISECONDS, duration};
 use paxos_runtime::config::{OwnLimits, Serving, TlsRules};
 use paxos_runtime::memory;
-use serve::{Allowed, Seat, TraceFlags};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
+
+paxos::use_jemalloc!();
 
 /// Runs a node of a replicated key-value store.
 ///
@@ -292,7 +273,7 @@ pub(crate) fn main() -> ExitCode {
     {
         refuse(ErrorKind::MissingRequiredArgument, &token::no_directory(config));
     }
-    if let Err(error) = output::start() {
+    if let Err(error) = output::start("node") {
         let _ = writeln!(io::stderr(), "node: cannot start a thread for the log: {error}");
         return ExitCode::FAILURE;
     }

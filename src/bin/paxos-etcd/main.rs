@@ -7,44 +7,26 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-#[path = "../node/allocator.rs"]
-mod allocator;
 mod bootstrap;
-#[path = "../node/config_file.rs"]
-mod config_file;
 mod flags;
-#[path = "../node/log.rs"]
-mod log;
 mod options;
-#[path = "../node/output.rs"]
-mod output;
 mod restored;
-#[allow(dead_code, reason = "`node` uses the rest")]
-#[path = "../node/retired.rs"]
-mod retired;
 mod security;
-#[allow(dead_code, reason = "`node` uses the rest")]
-#[path = "../node/serve.rs"]
-mod serve;
-#[path = "../node/service_manager.rs"]
-mod service_manager;
-#[path = "../node/signals.rs"]
-mod signals;
-#[allow(dead_code, reason = "`node` uses the rest")]
-#[path = "../node/started_with.rs"]
-mod started_with;
 mod table;
 mod urls;
 mod yaml;
 
 use flags::{Flags, Parsed};
 use paxos::checked_build;
+use paxos::daemon::serve::{self, Allowed, Start, TraceFlags};
+use paxos::daemon::signals::Signals;
+use paxos::daemon::{log, output};
 use paxos::storage::process_limits;
 use paxos_runtime::memory;
-use serve::{Allowed, Start, TraceFlags};
-use signals::Signals;
 use std::io::{self, Write};
 use std::process::ExitCode;
+
+paxos::use_jemalloc!();
 
 fn main() -> ExitCode {
     let print = |text: String| {
@@ -63,7 +45,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    if let Err(error) = output::start() {
+    if let Err(error) = output::start("paxos-etcd") {
         let _ = writeln!(io::stderr(), "paxos-etcd: cannot start a thread for the log: {error}");
         return ExitCode::FAILURE;
     }

@@ -3,9 +3,9 @@
 use super::bootstrap::{Bootstrap, Directory};
 use super::flags::Flags;
 use super::security;
-use super::serve::Seat;
 use super::urls::{self, Url};
 use paxos::config::{Config, Listen, NodeConfig, OwnLimits, Serving};
+use paxos::daemon::serve::Seat;
 use paxos::model::mvcc::{Kept, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, RequestLimits};
 use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
 use std::time::Duration;

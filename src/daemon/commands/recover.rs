@@ -3,16 +3,16 @@
 //! The old data stays as it is. The new cluster has a name of its own, so that no node of the old
 //! one can take part in it, and it fences those that call it.
 
-use super::output::print_line;
 use super::recovered_members::{self, Addresses, host};
-use super::retired::Origin;
-use super::started_with::{StartedWith, absolute};
-use paxos::config::{Config, Listen, cluster_name, split};
-use paxos::join_command::{is_loopback, join_command, option, word};
-use paxos::storage::disk::DiskStore;
-use paxos::storage::{Store, identity_in};
-use paxos::tls::names;
-use paxos::transport::pins::{Pins, has_joined_in, last_address_in};
+use crate::config::{Config, Listen, cluster_name, split};
+use crate::daemon::output::print_line;
+use crate::daemon::retired::Origin;
+use crate::daemon::started_with::{StartedWith, absolute};
+use crate::join_command::{is_loopback, join_command, option, word};
+use crate::storage::disk::DiskStore;
+use crate::storage::{Store, identity_in};
+use crate::tls::names;
+use crate::transport::pins::{Pins, has_joined_in, last_address_in};
 use paxos_model::identity::succession::Predecessor;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::Replica;
@@ -26,18 +26,18 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// What the command line says.
-pub(crate) struct Recovery {
+pub struct Recovery {
     /// The configuration file, or the data directory of a node that has none.
-    pub(crate) from: PathBuf,
-    pub(crate) index: Option<usize>,
+    pub from: PathBuf,
+    pub index: Option<usize>,
     /// The data directory of the new cluster's first node.
-    pub(crate) into: PathBuf,
+    pub into: PathBuf,
     /// The file with the options of the node in a data directory.
-    pub(crate) config: Option<PathBuf>,
+    pub config: Option<PathBuf>,
     /// Whether what may be lost is accepted.
-    pub(crate) accept_lost_writes: bool,
+    pub accept_lost_writes: bool,
     /// The addresses of further voters.
-    pub(crate) add: Vec<String>,
+    pub add: Vec<String>,
 }
 
 /// Where the new cluster's first node goes.
@@ -69,7 +69,7 @@ impl Recovery {
                 self.from.display()
             )),
             Some(index) => {
-                let config = super::config_file::read(&self.from).map_err(|error| error.to_string())?;
+                let config = crate::daemon::config_file::read(&self.from).map_err(|error| error.to_string())?;
                 let data = config.node(index).map_err(|error| error.to_string())?.data.clone();
                 let client_cert_auth = StartedWith::read(&data, Some(&self.from))?.client_cert_auth;
                 let started = StartedWith::new(Some(&self.from), config.details(index).listen, client_cert_auth);
@@ -92,7 +92,7 @@ impl Recovery {
     }
 
     /// Shows what the node has, and makes the new cluster from it if that is accepted.
-    pub(crate) fn run(&self) -> Result<(), String> {
+    pub fn run(&self) -> Result<(), String> {
         let (config, data, started) = self.find()?;
         let Target { is_of_etcd, into, new_data } = self.target(&data)?;
         let in_data = |why: String| format!("{}: {why}", data.display());
@@ -122,10 +122,10 @@ impl Recovery {
         let configuration = Configuration::of_voters(config.nodes.len());
         let (id, replica) = (Id::from(node as usize), Replica::<Mvcc>::new(configuration, config.options()));
         let state = replica.on_start(id, &Some(stored.clone()), &mut Out::new());
-        if state.has_left(id) || paxos::transport::pins::fence_in(&data)?.is_some() {
+        if state.has_left(id) || crate::transport::pins::fence_in(&data)?.is_some() {
             print_line(format_args!("This node was removed from the cluster or is fenced, so the others had more"));
         }
-        if super::retired::refuse(&data).is_err() {
+        if crate::daemon::retired::refuse(&data).is_err() {
             print_line(format_args!("A recovered cluster has replaced this node, so the nodes of that one have more"));
         }
         let in_log = |node: Id| {

@@ -1,17 +1,17 @@
 //! Reads a configuration file, with the home directory in place of `~` in its paths.
 
-use paxos::config::{Config, ConfigError};
-use paxos::typed;
+use crate::config::{Config, ConfigError};
+use crate::typed;
 use std::path::{Path, PathBuf};
 
 /// Like [`Config::read`].
 #[allow(dead_code, reason = "`paxos-etcd` shares this file, and has no such configuration")]
-pub(crate) fn read(file: &Path) -> Result<Config, ConfigError> {
+pub fn read(file: &Path) -> Result<Config, ConfigError> {
     Config::read(file).map(with_home)
 }
 
 /// Like [`Config::read_options`].
-pub(crate) fn read_options(file: &Path) -> Result<Config, ConfigError> {
+pub fn read_options(file: &Path) -> Result<Config, ConfigError> {
     Config::read_options(file).map(with_home)
 }
 

@@ -1,23 +1,23 @@
 //! `node init`: makes the store of a node for a new cluster.
 //!
 //! An empty directory may be a first start or a lost disk. With this command the operator says
-//! which it is; see [`paxos::model::identity`].
+//! which it is; see [`crate::model::identity`].
 
-use super::Allowed;
-use super::output::print_line;
-use super::serve::{Seat, open_store};
-use paxos::server::limit_store;
+use crate::daemon::output::print_line;
+use crate::daemon::serve::Allowed;
+use crate::daemon::serve::{Seat, open_store};
+use crate::server::limit_store;
 use paxos_runtime::storage::{STORE_FILE, data_directory, identity_in};
 use paxos_runtime::transport::pins::unfence_in;
 use std::path::Path;
 
 /// Makes the store of node `index` of the configuration in `file`. `force` overrules the evidence
 /// of another cluster.
-pub(crate) fn init(file: &Path, index: usize, force: bool, allowed: Allowed) -> Result<(), String> {
+pub fn init(file: &Path, index: usize, force: bool, allowed: Allowed) -> Result<(), String> {
     if file.is_dir() {
         return Err(super::token::no_file(file));
     }
-    let mut config = super::config_file::read(file).map_err(|error| error.to_string())?;
+    let mut config = crate::daemon::config_file::read(file).map_err(|error| error.to_string())?;
     config.node(index).map_err(|error| error.to_string())?;
     limit_store(&mut config, 1)?;
     let (_store, pins) = open_store(&config, Seat::InFile(index), allowed.allow_network_disk)?;
@@ -31,7 +31,7 @@ pub(crate) fn init(file: &Path, index: usize, force: bool, allowed: Allowed) -> 
 
 /// Overrules the evidence of another cluster at the node whose data directory is `from`. A node
 /// that has joined, or a member of `paxos-etcd`, is in no configuration file.
-pub(crate) fn unfence(from: &Path) -> Result<(), String> {
+pub fn unfence(from: &Path) -> Result<(), String> {
     let data = data_directory(from);
     let in_data = |why: String| format!("{}: {why}", data.display());
     if !data.join(STORE_FILE).exists() {

@@ -57,7 +57,7 @@ const MOVED: &[(&str, &str)] = &[
 ];
 
 /// Starts the log. `level` counts unless the environment has a `RUST_LOG`.
-pub(crate) fn start(level: &str, json: bool) -> Result<(), String> {
+pub fn start(level: &str, json: bool) -> Result<(), String> {
     let from_environment = std::env::var("RUST_LOG").ok().filter(|directives| !directives.is_empty());
     let directives = from_environment.unwrap_or_else(|| level.to_owned());
     let failed = |error: &dyn Display| format!("log level {directives:?}: {error}");
@@ -85,9 +85,10 @@ pub(crate) fn start(level: &str, json: bool) -> Result<(), String> {
 
 fn with_present_names(directives: &str) -> String {
     let present = |directive: &str| {
-        // In the binary with the long name, the modules of this program are one level deeper.
-        if let Some(module) = directive.trim_start().strip_prefix("paxos_node::") {
-            return Some(format!("{directive},paxos_node::node::{module}"));
+        // In the releases, the modules of `daemon` are part of each binary.
+        let binaries = ["paxos_node::node", "paxos_node", "paxos_etcd", "node"];
+        if let Some(rest) = binaries.iter().find_map(|binary| directive.trim_start().strip_prefix(binary)) {
+            return Some(format!("{directive},paxos::daemon{}", rest.replace("::token", "::commands::token")));
         }
         let module = directive.trim_start().strip_prefix("paxos::")?;
         let (rest, names) = RENAMED.iter().find_map(|(old, names)| Some((module.strip_prefix(old)?, names)))?;
@@ -123,7 +124,7 @@ mod tests {
             with_present_names("info,paxos::upkeep=debug,paxos::transport::tcp=off,paxos=warn"),
             "info,paxos_runtime::cluster::maintenance=debug,paxos_runtime::transport::tcp=off,paxos=warn"
         );
-        assert_eq!(with_present_names("paxos_node::serve=off"), "paxos_node::serve=off,paxos_node::node::serve=off");
+        assert_eq!(with_present_names("paxos_node::serve=off"), "paxos_node::serve=off,paxos::daemon::serve=off");
         let filter = with_moved_modules("paxos_runtime::transport::pins=debug,paxos_runtime::transport=off");
         assert!(filter.contains("identity::pins=debug") && filter.contains("identity::probe=off"), "{filter}");
         let moved = MOVED.iter().map(|(_, new)| format!("paxos_runtime::{new}"));

@@ -1,10 +1,10 @@
 //! Writes the program's log to the standard error, and its printed lines to the standard output.
-//! The caller does not block if nobody reads them; see [`paxos::line_queue`].
+//! The caller does not block if nobody reads them; see [`crate::line_queue`].
 
 #![allow(clippy::disallowed_types, reason = "the outputs are open files")]
 
-use paxos::join_command::as_installed;
-use paxos::line_queue::LineQueue;
+use crate::join_command::as_installed;
+use crate::line_queue::LineQueue;
 use rustix::event::{PollFd, PollFlags, poll};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Arguments;
@@ -22,6 +22,7 @@ use std::time::Duration;
 const FINISH_TIMES: [Duration; 2] = [Duration::from_secs(1), Duration::from_millis(100)];
 
 struct Outputs {
+    binary: &'static str,
     log: LineQueue,
     printed: LineQueue,
 }
@@ -29,14 +30,14 @@ struct Outputs {
 static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
 
 /// Starts the threads that write. Must be called before any other function here.
-pub(crate) fn start() -> io::Result<()> {
+pub fn start(binary: &'static str) -> io::Result<()> {
     let log = LineQueue::start(AsInstalled(Descriptor::of(io::stderr())?), io::stderr().is_terminal(), |missing| {
         tracing::warn!(missing, "{missing} lines of the log are missing here: nobody read it in time");
     })?;
     let printed = LineQueue::start(AsInstalled(Descriptor::of(io::stdout())?), false, |missing| {
         tracing::warn!(missing, "{missing} lines could not be printed: nobody read the standard output in time");
     })?;
-    OUTPUTS.get_or_init(|| Outputs { log, printed });
+    OUTPUTS.get_or_init(|| Outputs { binary, log, printed });
     // The default hook writes to the standard error itself, and so would wait for its reader.
     panic::set_hook(Box::new(log_panic));
     Ok(())
@@ -46,23 +47,28 @@ fn outputs() -> &'static Outputs {
     OUTPUTS.get().expect("the program begins with `start`")
 }
 
+/// The short name of the running binary.
+pub(super) fn binary() -> &'static str {
+    outputs().binary
+}
+
 /// Where the log goes.
-pub(crate) fn log() -> LineQueue {
+pub fn log() -> LineQueue {
     outputs().log.clone()
 }
 
 /// Prints a line to the standard output.
-pub(crate) fn print_line(line: Arguments<'_>) {
+pub fn print_line(line: Arguments<'_>) {
     outputs().printed.push(&line.to_string());
 }
 
 /// Says as the last line of the log why the process ends.
-pub(crate) fn say_last(why: &str) {
-    outputs().log.push_last(&format!("{}: {why}", env!("CARGO_BIN_NAME").replace("paxos-node", "node")));
+pub fn say_last(why: &str) {
+    outputs().log.push_last(&format!("{}: {why}", binary()));
 }
 
 /// Waits a bounded time until everything is written. Must be called before the process ends.
-pub(crate) fn finish() {
+pub fn finish() {
     outputs().log.finish(FINISH_TIMES[0]);
     outputs().printed.finish(FINISH_TIMES[1]);
 }

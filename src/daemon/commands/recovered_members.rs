@@ -1,10 +1,10 @@
 //! The members that `node recover --add` gives the new cluster: their addresses, their
 //! certificates, and the commands that start them.
 
-use super::output::print_line;
-use paxos::config::{Config, check_advertised, split};
-use paxos::join_command::{as_installed, option, usual_http, word};
-use paxos::tls::authority::{Authority, Wanted};
+use crate::config::{Config, check_advertised, split};
+use crate::daemon::output::print_line;
+use crate::join_command::{as_installed, option, usual_http, word};
+use crate::tls::authority::{Authority, Wanted};
 use paxos_model::replica::registration::TEXT_MAX;
 use std::path::Path;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ const DAYS: u32 = 365;
 const ADDED_MAX: usize = 8;
 
 /// A node's addresses for peers and for clients.
-pub(crate) type Addresses = [Arc<str>; 2];
+pub type Addresses = [Arc<str>; 2];
 
 /// The addresses in the values of `--add`. The recovered node has `own`, and the other members of
 /// the old cluster had those that are `lost`.
-pub(crate) fn addresses(add: &[String], own: &Addresses, lost: &[Addresses]) -> Result<Vec<Addresses>, String> {
+pub fn addresses(add: &[String], own: &Addresses, lost: &[Addresses]) -> Result<Vec<Addresses>, String> {
     let mut all = vec![own.clone()];
     for text in add {
         let (rpc, http) =
@@ -48,13 +48,13 @@ pub(crate) fn addresses(add: &[String], own: &Addresses, lost: &[Addresses]) -> 
     Ok(all.split_off(1))
 }
 
-pub(crate) fn host(address: &str) -> &str {
+pub fn host(address: &str) -> &str {
     split(address).map_or(address, |(host, _)| host)
 }
 
 /// Makes certificates for the `added` nodes of `cluster`, if the key of the CA is beside its
 /// certificate. Otherwise prints the command that does it. `file` has the options `config`.
-pub(crate) fn certify(added: &[(u64, Addresses)], cluster: &str, config: &Config, file: &str) -> Result<(), String> {
+pub fn certify(added: &[(u64, Addresses)], cluster: &str, config: &Config, file: &str) -> Result<(), String> {
     let Some(tls) = config.tls.as_ref().filter(|_| !added.is_empty()) else { return Ok(()) };
     let directory = tls.certificate.parent().unwrap_or(Path::new("."));
     if !tls.certificate.ends_with("node{node}.pem") {
@@ -87,7 +87,7 @@ pub(crate) fn certify(added: &[(u64, Addresses)], cluster: &str, config: &Config
 }
 
 /// A command of this program, under the name by which it is installed.
-pub(crate) fn command(task: &str) -> String {
+pub fn command(task: &str) -> String {
     as_installed(&format!("`node {task}")).trim_start_matches('`').to_owned()
 }
 

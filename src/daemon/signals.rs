@@ -2,7 +2,7 @@
 //! `docs/operate/deploy.md` lists each signal and its effect.
 
 use super::{output, service_manager};
-use paxos::tls;
+use crate::tls;
 use std::process;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,14 +25,14 @@ const IGNORED: [(SignalKind, &str); 3] = [
 ];
 
 /// Takes the signals of this process from its creation on.
-pub(crate) struct Signals {
+pub struct Signals {
     serving: Arc<AtomicBool>,
     asked: oneshot::Receiver<()>,
 }
 
 impl Signals {
     /// Must be called within a tokio runtime, which has a thread beside the calling one.
-    pub(crate) fn listen() -> Result<Signals, String> {
+    pub fn listen() -> Result<Signals, String> {
         let listen = |kind| signal(kind).map_err(|error| format!("cannot take signals: {error}"));
         for (kind, name) in IGNORED {
             let mut ignored = listen(kind)?;
@@ -78,12 +78,12 @@ impl Signals {
     }
 
     /// From now on a first signal makes [`Signals::asked`] return. Before, it ends the process.
-    pub(crate) fn serve(&self) {
+    pub fn serve(&self) {
         self.serving.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the process is asked to stop.
-    pub(crate) async fn asked(&mut self) {
+    pub async fn asked(&mut self) {
         // The task that sends this never ends.
         let _ = (&mut self.asked).await;
     }

@@ -4,9 +4,9 @@
 //! starts at the old one's address, it leaves a file in the old directory. The old node then ends
 //! at its start, before it takes the ports. A drill at another address leaves no such file.
 
-use paxos::config::NodeConfig;
-use paxos::private_files::NewFile;
-use paxos::storage::identity_in;
+use crate::config::NodeConfig;
+use crate::private_files::NewFile;
+use crate::storage::identity_in;
 use paxos_model::identity::succession::retires_survivor;
 use serde::{Deserialize, Serialize};
 use std::fs;

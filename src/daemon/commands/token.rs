@@ -1,28 +1,28 @@
 //! `node token`: makes the first token of a cluster, or one in place of a lost one.
 
-use super::output::print_line;
-use paxos::first_token;
-use paxos::private_files::create_directory;
+use crate::daemon::output::print_line;
+use crate::first_token;
+use crate::private_files::create_directory;
 use paxos_runtime::storage::{data_directory, identity_in};
 use std::path::{Path, PathBuf};
 
 /// What to say of a path that comes with the number of a node, and is a directory.
-pub(super) fn no_file(path: &Path) -> String {
+pub fn no_file(path: &Path) -> String {
     format!("{} is a data directory: name no node", path.display())
 }
 
 /// What to say of a path that comes without the number of a node, and is no directory.
-pub(super) fn no_directory(path: &Path) -> String {
+pub fn no_directory(path: &Path) -> String {
     format!("{} is no data directory. With a configuration file, name the node, too", path.display())
 }
 
 /// Makes a token for `user` at one node. With an `index`, `from` is a configuration file and
 /// `index` selects the node. Without one, `from` is the node's data directory.
-pub(crate) fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Result<(), String> {
+pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Result<(), String> {
     let data: PathBuf = match index {
         Some(_) if from.is_dir() => return Err(no_file(from)),
         Some(index) => {
-            let config = super::config_file::read(from).map_err(|error| error.to_string())?;
+            let config = crate::daemon::config_file::read(from).map_err(|error| error.to_string())?;
             let data = config.node(index).map_err(|error| error.to_string())?.data.clone();
             create_directory(&data).map_err(|error| format!("{}: {error}", data.display()))?;
             data
@@ -30,7 +30,7 @@ pub(crate) fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool
         None if from.is_dir() => data_directory(from),
         None => return Err(no_directory(from)),
     };
-    super::retired::refuse(&data)?;
+    crate::daemon::retired::refuse(&data)?;
     let token = if prepare { first_token::prepare(&data, user) } else { first_token::make(&data, user) }?;
     // The token alone, so that a script can take it.
     print_line(format_args!("{token}"));

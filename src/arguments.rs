@@ -15,7 +15,7 @@ use std::path::PathBuf;
 const HELP: [&str; 4] = ["-h", "-V", "--help", "--version"];
 
 /// Like [`Parser::parse`], but exits with 2 if a word that asks for help may be data.
-pub(super) fn parse<Cli: Parser>() -> Cli {
+pub fn parse<Cli: Parser>() -> Cli {
     command_manual::write_if_asked::<Cli>();
     let words: Vec<OsString> = std::env::args_os().collect();
     let matches = with_home(Cli::command()).try_get_matches_from(&words);
@@ -31,11 +31,11 @@ pub(super) fn parse<Cli: Parser>() -> Cli {
     })
 }
 
-/// Lets [`paxos::typed::path`] read every path of `command` and its subcommands.
+/// Lets [`crate::typed::path`] read every path of `command` and its subcommands.
 fn with_home(command: Command) -> Command {
     command.mut_subcommands(with_home).mut_args(|argument| {
         if argument.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
-            argument.value_parser(PathBufValueParser::new().map(paxos::typed::path))
+            argument.value_parser(PathBufValueParser::new().map(crate::typed::path))
         } else {
             argument
         }

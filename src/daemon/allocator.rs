@@ -5,35 +5,47 @@ use std::ffi::{CStr, c_char, c_int, c_void};
 use std::ptr::null_mut;
 use std::time::Duration;
 
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+pub use tikv_jemallocator::Jemalloc;
+
+/// Makes jemalloc the allocator of a binary. It is a macro because a library must not choose the
+/// allocator of its users.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! use_jemalloc {
+    () => {
+        #[global_allocator]
+        static ALLOCATOR: $crate::daemon::allocator::Jemalloc = $crate::daemon::allocator::Jemalloc;
+
+        #[cfg(target_os = "linux")]
+        #[allow(unsafe_code, reason = "jemalloc reads its options before `main`")]
+        mod jemalloc_options {
+            #[unsafe(export_name = "_rjem_malloc_conf")]
+            static mut OPTIONS: *const std::ffi::c_char = std::ptr::null();
+
+            #[used]
+            #[unsafe(link_section = ".init_array.00000")]
+            static CHOOSE: extern "C" fn() = choose;
+
+            extern "C" fn choose() {
+                // SAFETY: no other thread exists yet.
+                unsafe { OPTIONS = $crate::daemon::allocator::options().as_ptr() };
+            }
+        }
+    };
+}
 
 #[allow(unsafe_code, reason = "jemalloc has no other interface for this")]
 unsafe extern "C" {
     fn _rjem_mallctl(name: *const c_char, old: *mut c_void, size: *mut usize, new: *mut c_void, bytes: usize) -> c_int;
 }
 
+/// jemalloc's options. This runs before `main`, and must not allocate.
+///
 /// jemalloc keeps the addresses of the pages that it returns, and `ulimit -d` counts those. Under
 /// such a limit it must unmap them. Without one it must not: a large heap could then have more
 /// mappings than the kernel allows.
-#[cfg(target_os = "linux")]
-#[allow(unsafe_code, reason = "jemalloc reads its options before `main`")]
-mod options {
-    use std::ffi::c_char;
-
-    #[unsafe(export_name = "_rjem_malloc_conf")]
-    static mut OPTIONS: *const c_char = std::ptr::null();
-
-    #[used]
-    #[unsafe(link_section = ".init_array.00000")]
-    static CHOOSE: extern "C" fn() = choose;
-
-    extern "C" fn choose() {
-        if rlimit::Resource::DATA.get().is_ok_and(|(soft, _)| soft != rlimit::INFINITY) {
-            // SAFETY: no other thread exists yet.
-            unsafe { OPTIONS = c"retain:false".as_ptr() };
-        }
-    }
+pub fn options() -> &'static CStr {
+    if rlimit::Resource::DATA.get().is_ok_and(|(soft, _)| soft != rlimit::INFINITY) { c"retain:false" } else { c"" }
 }
 
 /// Runs a command of jemalloc, and returns its error. The arena 4096 stands for all.

@@ -3,16 +3,16 @@
 //! A node remembers the identity of each peer's store, and refuses a peer whose store has changed.
 //! This command tells the node to expect a new store from the peer. It first queries the other
 //! nodes to check that no acknowledged write would be lost. The node does a check of its own when
-//! the peer connects with the new store; see [`paxos::replacement`].
+//! the peer connects with the new store; see [`crate::replacement`].
 
-use super::output::print_line;
-use super::serve::{Seat, open_store};
-use super::started_with::StartedWith;
-use paxos::config::{Config, Listen, NodeConfig};
-use paxos::join_command::word;
-use paxos::replacement::StoppedNode;
-use paxos::storage::{Store, identity_in};
-use paxos::transport::pins::has_joined_in;
+use crate::config::{Config, Listen, NodeConfig};
+use crate::daemon::output::print_line;
+use crate::daemon::serve::{Seat, open_store};
+use crate::daemon::started_with::StartedWith;
+use crate::join_command::word;
+use crate::replacement::StoppedNode;
+use crate::storage::{Store, identity_in};
+use crate::transport::pins::has_joined_in;
 use std::path::Path;
 
 /// The configuration of node `index`, whose data directory is `data`. `options` is the file that
@@ -37,7 +37,7 @@ fn of_joined(data: &Path, index: usize, options: Option<&Path>) -> Result<Config
 /// directory of a node that has joined; such a node has its `options` in a file of their own. With
 /// `accept_lost_writes`, the node accepts that store even if acknowledged writes may be lost,
 /// unless the cluster has revisions.
-pub(crate) fn replace(
+pub fn replace(
     (from, options): (&Path, Option<&Path>),
     index: usize,
     peer: usize,
@@ -49,7 +49,7 @@ pub(crate) fn replace(
     } else if options.is_some() {
         return Err(format!("--config goes with a data directory, and {} is none", from.display()));
     } else {
-        (super::config_file::read(from).map_err(|error| error.to_string())?, Seat::InFile(index))
+        (crate::daemon::config_file::read(from).map_err(|error| error.to_string())?, Seat::InFile(index))
     };
     let own = config.node(seat.index()).map_err(|error| {
         format!("{error}. If node {index} has joined later, name its data directory in place of the file")

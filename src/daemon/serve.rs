@@ -4,23 +4,23 @@ use super::output::print_line;
 use super::signals::Signals;
 use super::started_with::{StartedWith, absolute};
 use super::{retired, service_manager};
+use crate::addresses::NodeSockets;
+use crate::config::{Config, NodeConfig, TlsMode, TlsOptions};
+use crate::first_token;
+use crate::join_command::word;
+use crate::metrics;
+use crate::model::mvcc::Mvcc;
+use crate::node::Status;
+use crate::private_files::create_directory;
+use crate::server::{self, Server, Sockets, limit_store};
+use crate::storage::Store;
+use crate::storage::disk::DiskStore;
+use crate::storage::process_limits::{SmallerStore, store_mib_max};
+use crate::tls::authority::{Authority, Wanted};
+use crate::trace::Trace;
+use crate::transport::pins::Pins;
 use clap::Args;
 use metrics_exporter_prometheus::PrometheusHandle;
-use paxos::addresses::NodeSockets;
-use paxos::config::{Config, NodeConfig, TlsMode, TlsOptions};
-use paxos::first_token;
-use paxos::join_command::word;
-use paxos::metrics;
-use paxos::model::mvcc::Mvcc;
-use paxos::node::Status;
-use paxos::private_files::create_directory;
-use paxos::server::{self, Server, Sockets, limit_store};
-use paxos::storage::Store;
-use paxos::storage::disk::DiskStore;
-use paxos::storage::process_limits::{SmallerStore, store_mib_max};
-use paxos::tls::authority::{Authority, Wanted};
-use paxos::trace::Trace;
-use paxos::transport::pins::Pins;
 use paxos_runtime::cluster::repair::Repair;
 use paxos_runtime::memory;
 use std::future::pending;
@@ -43,7 +43,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(2);
 const RELEASE_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Args, Default)]
-pub(crate) struct TraceFlags {
+pub struct TraceFlags {
     /// Writes every step of the replica to files in this directory, for `check replay`.
     #[arg(long, global = true, value_name = "DIR")]
     trace: Option<PathBuf>,
@@ -54,21 +54,21 @@ pub(crate) struct TraceFlags {
 
 /// What is risky, and therefore not done unless somebody says so.
 #[derive(Args, Clone, Copy)]
-pub(crate) struct Allowed {
+pub struct Allowed {
     /// Allows serving other hosts without TLS. Then whoever reaches the node can read and write
     /// everything.
     ///
     /// A configuration file that the first release could read needs no such flag: its nodes serve
     /// without TLS, as they always did.
     #[arg(long, global = true)]
-    pub(crate) insecure: bool,
+    pub insecure: bool,
     /// Keeps data on a network file system, on which LMDB does not work reliably.
     #[arg(long, global = true)]
-    pub(crate) allow_network_disk: bool,
+    pub allow_network_disk: bool,
 }
 
 /// Runs `work` to its end on a new tokio runtime.
-pub(crate) fn block_on(work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+pub fn block_on(work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     // Before any thread starts: one that finds no address space aborts the process without a word.
     if let Some(SmallerStore { mib: 0, limit }) = store_mib_max(1) {
         return Err(format!("{limit} of this process is limited, and leaves no room for a store: allow it more"));
@@ -88,7 +88,7 @@ pub(crate) fn block_on(work: impl Future<Output = Result<(), String>>) -> Result
 
 /// Which node of a cluster runs.
 #[derive(Clone, Copy)]
-pub(crate) enum Seat {
+pub enum Seat {
     /// The one with this index in the configuration file.
     InFile(usize),
     /// A joining node, with its node number and the cluster's ID. The configuration lists only this
@@ -98,7 +98,7 @@ pub(crate) enum Seat {
 
 impl Seat {
     /// The index of the node's options in the configuration.
-    pub(crate) fn index(self) -> usize {
+    pub fn index(self) -> usize {
         match self {
             Seat::InFile(index) => index,
             Seat::Joins(..) => 0,
@@ -116,14 +116,14 @@ impl Seat {
 
 /// What a node does about an empty or a damaged data directory.
 #[derive(Clone, Copy)]
-pub(crate) struct Start {
-    pub(crate) requires_init: bool,
-    pub(crate) may_repair: bool,
+pub struct Start {
+    pub requires_init: bool,
+    pub may_repair: bool,
 }
 
 /// Runs one node, whose options come from `file` if there is one. If its store is damaged, the node
 /// runs fenced until its peers grant a repair, and then starts on a new store.
-pub(crate) async fn one_node(
+pub async fn one_node(
     config: (Config, Option<&Path>),
     seat: Seat,
     start: Start,
@@ -134,7 +134,7 @@ pub(crate) async fn one_node(
 }
 
 /// The same for a process that takes its `signals` already.
-pub(crate) async fn one_node_until(
+pub async fn one_node_until(
     mut signals: Signals,
     (mut config, file): (Config, Option<&Path>),
     seat: Seat,
@@ -207,7 +207,7 @@ async fn released<T>(take: impl AsyncFn() -> Result<T, String>) -> Result<T, Str
 
 /// Runs a cluster of `count` nodes on free ports, with their data below `data` or in a temporary
 /// directory.
-pub(crate) async fn dev_cluster(
+pub async fn dev_cluster(
     count: usize,
     data: Option<PathBuf>,
     encrypts: bool,
@@ -357,11 +357,7 @@ fn start(
 }
 
 /// Opens the store of a node, and the file beside it that names the stores of the peers.
-pub(crate) fn open_store(
-    config: &Config,
-    seat: Seat,
-    allow_network_disk: bool,
-) -> Result<(DiskStore<Mvcc>, Pins), String> {
+pub fn open_store(config: &Config, seat: Seat, allow_network_disk: bool) -> Result<(DiskStore<Mvcc>, Pins), String> {
     let joins = matches!(seat, Seat::Joins(..));
     server::open_store(config, seat.index(), (seat.number(), joins), allow_network_disk)
 }
@@ -398,7 +394,7 @@ async fn until_stopped<T>(
     for (number, server) in &*servers {
         let line = format!("node {number} serves {}/kvstore/", server.url());
         // Every line that etcd prints is JSON.
-        let is_etcd = env!("CARGO_BIN_NAME") == "paxos-etcd";
+        let is_etcd = super::output::binary() == "paxos-etcd";
         let line = if is_etcd { serde_json::json!({"level": "info", "msg": line}).to_string() } else { line };
         print_line(format_args!("{line}"));
     }

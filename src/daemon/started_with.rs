@@ -1,8 +1,8 @@
 //! Records in a data directory where the options of its node are. `node recover` and `node replace`
 //! may get nothing but that directory, and must not drop TLS.
 
-use paxos::config::{Config, Listen};
-use paxos::private_files::NewFile;
+use crate::config::{Config, Listen};
+use crate::private_files::NewFile;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};

@@ -1,17 +1,17 @@
 //! `node certs`: makes an authority and certificates, for those who have none.
 
-use super::output::print_line;
+use crate::config::split;
+use crate::daemon::output::print_line;
+use crate::text_file;
+use crate::tls::authority::{Authority, Wanted};
+use crate::typed::{DAYS, duration};
 use clap::Args;
-use paxos::config::split;
-use paxos::text_file;
-use paxos::tls::authority::{Authority, Wanted};
-use paxos::typed::{DAYS, duration};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 #[derive(Args)]
-pub(crate) struct Certs {
+pub struct Certs {
     /// The configuration file.
     config: PathBuf,
     /// The directory for all certificates and keys. Its `ca.key` can make any certificate: keep it
@@ -56,7 +56,7 @@ fn host(address: &str) -> String {
 }
 
 /// Adds the `command` that makes a node's certificate, if that is `why` the node did not start.
-pub(crate) fn with_remedy(why: String, command: &str) -> String {
+pub fn with_remedy(why: String, command: &str) -> String {
     if !["tls.certificate: ", "tls.key: "].iter().any(|option| why.contains(option)) {
         return why;
     }
@@ -67,8 +67,8 @@ pub(crate) fn with_remedy(why: String, command: &str) -> String {
 }
 
 impl Certs {
-    pub(crate) fn run(self) -> Result<(), String> {
-        let config = super::config_file::read(&self.config).map_err(|error| error.to_string())?;
+    pub fn run(self) -> Result<(), String> {
+        let config = crate::daemon::config_file::read(&self.config).map_err(|error| error.to_string())?;
         let is_new = !self.into.join("ca.pem").exists();
         if is_new && (self.renew || self.new_authority || self.forget_old_authority || !self.revoke.is_empty()) {
             return Err(format!("{}: there is no CA. Name its directory with --into", self.into.display()));

@@ -1,0 +1,15 @@
+//! The process around a node, for `node` and `paxos-etcd`: its log, signals and allocator, and the
+//! loop that starts and stops it. The binaries turn their flags into calls of this module.
+//!
+//! This is no part of the library's API.
+
+pub mod allocator;
+pub mod commands;
+pub mod config_file;
+pub mod log;
+pub mod output;
+mod retired;
+pub mod serve;
+mod service_manager;
+pub mod signals;
+mod started_with;
