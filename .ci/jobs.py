@@ -118,7 +118,7 @@ OF_NODE = (
 )
 OF_HARNESS = (*OF_REPLAY, *OF_NODE, "tests/harness")
 OF_CONSOLE_TESTS = ("tests/console", "tests/etcd", "tests/launcher.py", "spec/tests/browser.py")
-NODE_MUTANTS = "tests/fire/mutants"
+NODE_MUTANTS = "tests/faults/mutants"
 
 # ---- Builds of deep jobs
 
@@ -303,7 +303,7 @@ def etcd() -> list[Job]:
     jobs = []
     for name, command in commands.items():
         replay = OF_REPLAY if name.startswith("faults-") else ()
-        used = {"kubeadm": ["packaging/image"], "alerts": ["tests/harness/src/fire/shim.c"]}.get(name, [])
+        used = {"kubeadm": ["packaging/image"], "alerts": ["tests/faults/src/shim.c"]}.get(name, [])
         inputs = (*OF_NODE, *replay, *used, "tests/etcd", "tests/launcher.py")
         jobs.append(rust(f"etcd:{name}", inputs, command, builds=("cargo build --bins",)))
     large_cluster = rust(
@@ -394,8 +394,8 @@ def catalogue() -> list[Job]:
         rust("fire:simulation", OF_HARNESS, f"{BUILT}/simulate --seed 1000 --lives 1000", builds=harness),
         rust(
             "fire:power-cuts",
-            (*OF_NODE, "tests/fire/power_cuts.py", "tests/fire/power_cuts.c", "tests/launcher.py"),
-            *(f"tests/fire/power_cuts.py {run}" for run in ("--seed 1", "--seed 2 --small-journal", "--without-sync")),
+            (*OF_NODE, "tests/faults/power_cuts.py", "tests/faults/power_cuts.c", "tests/launcher.py"),
+            *(f"tests/faults/power_cuts.py {run}" for run in ("--seed 1", "--seed 2 --small-journal", "--without-sync")),
             builds=("cargo build --bins",),
         ),
         rust(
@@ -430,7 +430,7 @@ def catalogue() -> list[Job]:
         *(
             rust(
                 f"console:{name}",
-                (*OF_NODE, CONSOLE, *OF_CONSOLE_TESTS, "tests/harness/src/fire/shim.c"),
+                (*OF_NODE, CONSOLE, *OF_CONSOLE_TESTS, "tests/faults/src/shim.c"),
                 f"tests/console/{name}.py",
                 builds=("cargo build --bins",),
                 installs=apt("command -v chromedriver", "chromium chromium-driver"),

@@ -12,6 +12,7 @@ mod cluster;
 mod credentials;
 mod figures;
 mod http;
+#[allow(unreachable_pub, reason = "the file is part of a library")]
 #[path = "../../tests/harness/src/launcher.rs"]
 #[allow(dead_code, reason = "the tests use the rest")]
 mod launcher;

@@ -2,7 +2,7 @@
 //!
 //! Every scope, property, mutant and Cargo command that the documentation mentions must exist. In
 //! addition, `spec/README.md` must list every property, and `spec/tables/` every scope, mutant and
-//! message. `tests/node/pages.rs` checks the other references in the documentation, such as files,
+//! message. `tests/docs/main.rs` checks the other references in the documentation, such as files,
 //! links and routes.
 //!
 //! `LEDGER=write cargo test -p paxos-spec --test spec ledger` generates the table of scopes.
@@ -353,6 +353,7 @@ fn every_command_in_the_documentation_exists() {
                 }
                 ["cargo", "run", "-p", package, rest @ ..] => {
                     let directory = match *package {
+                        "paxos-faults" => "tests/faults/src".into(),
                         "paxos-harness" => "tests/harness/src".into(),
                         example => format!("examples/{}/src", example.replace('-', "_")),
                     };

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the stores of a release at its newest feature level, for `tests/node/released.rs`.
+"""Makes the stores of a release at its newest feature level, for `tests/node/levels/released.rs`.
 
 Three voters and a learner get users, a changed setting, sessions and writes with idempotency keys,
 and are killed. From feature level 2 on they also get transactions, binary keys, leases, a compaction

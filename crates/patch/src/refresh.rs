@@ -16,7 +16,7 @@ use std::{
 };
 
 /// The directories with the mutants of the replica and of the node.
-const DIRECTORIES: [&str; 2] = ["spec/mutants", "tests/fire/mutants"];
+const DIRECTORIES: [&str; 2] = ["spec/mutants", "tests/faults/mutants"];
 
 /// A patch that is not fresh.
 #[derive(Debug, PartialEq, Eq)]

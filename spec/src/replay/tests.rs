@@ -1,4 +1,4 @@
-//! Tests the rules of a replay with histories that break them. `tests/node/trace.rs` tests the
+//! Tests the rules of a replay with histories that break them. `tests/node/monitoring/trace.rs` tests the
 //! reading of traces, with traces of real nodes.
 
 use super::history::History;

@@ -18,31 +18,31 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::net::TcpSocket;
 
 /// The nodes of one cluster, with their files in one directory. Dropping it kills them.
-pub(crate) struct Launcher {
+pub struct Launcher {
     directory: PathBuf,
     children: BTreeMap<usize, Child>,
     ports: Vec<TcpSocket>,
 }
 
 impl Launcher {
-    pub(crate) fn new(directory: &Path) -> Launcher {
+    pub fn new(directory: &Path) -> Launcher {
         Launcher { directory: directory.into(), children: BTreeMap::new(), ports: Vec::new() }
     }
 
-    pub(crate) fn directory(&self) -> &Path {
+    pub fn directory(&self) -> &Path {
         &self.directory
     }
 
     /// The configuration file.
-    pub(crate) fn config(&self) -> PathBuf {
+    pub fn config(&self) -> PathBuf {
         self.directory.join("config.json")
     }
 
-    pub(crate) fn data(&self, node: usize) -> PathBuf {
+    pub fn data(&self, node: usize) -> PathBuf {
         self.directory.join(format!("data{node}"))
     }
 
-    pub(crate) fn log(&self, node: usize) -> PathBuf {
+    pub fn log(&self, node: usize) -> PathBuf {
         self.directory.join(format!("log{node}"))
     }
 
@@ -53,7 +53,7 @@ impl Launcher {
     /// both sockets have the option `SO_REUSEADDR`. The socket stays bound while the node is down, so
     /// no other test program takes the port before the node restarts. The port lies below those that
     /// the system gives to outgoing connections.
-    pub(crate) fn address(&mut self) -> String {
+    pub fn address(&mut self) -> String {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         // Test programs that run side by side begin at different ports, which saves attempts.
         let first = std::process::id() % 1000 * 16;
@@ -71,19 +71,19 @@ impl Launcher {
     }
 
     /// A node's entry in the configuration, with its addresses for peers and for clients.
-    pub(crate) fn entry(&self, node: usize, rpc: impl Display, http: impl Display) -> Value {
+    pub fn entry(&self, node: usize, rpc: impl Display, http: impl Display) -> Value {
         json!({"data": self.data(node), "rpc": rpc.to_string(), "store": http.to_string()})
     }
 
     /// Writes the configuration file, with the [entries](Launcher::entry) of the nodes.
-    pub(crate) fn configure(&self, entries: Vec<Value>, options: &[(&str, Value)]) -> io::Result<()> {
+    pub fn configure(&self, entries: Vec<Value>, options: &[(&str, Value)]) -> io::Result<()> {
         let mut config = json!({ "nodes": entries });
         options.iter().for_each(|(name, value)| config[*name] = value.clone());
         fs::write(self.config(), config.to_string())
     }
 
     /// Starts a node that does not run. Its log is appended to that of its earlier incarnations.
-    pub(crate) fn start(&mut self, node: usize, command: &mut Command, stdout: Stdio) -> io::Result<&mut Child> {
+    pub fn start(&mut self, node: usize, command: &mut Command, stdout: Stdio) -> io::Result<&mut Child> {
         assert!(self.child(node).is_none(), "node {node} runs already");
         let log = OpenOptions::new().create(true).append(true).open(self.log(node))?;
         let child = command.stdin(Stdio::null()).stdout(stdout).stderr(log).spawn();
@@ -93,30 +93,30 @@ impl Launcher {
     }
 
     /// The process of a node, from its start until it is killed or its end is collected.
-    pub(crate) fn child(&self, node: usize) -> Option<&Child> {
+    pub fn child(&self, node: usize) -> Option<&Child> {
         self.children.get(&node)
     }
 
     /// The nodes that have a [process](Launcher::child), in ascending order.
-    pub(crate) fn running(&self) -> Vec<usize> {
+    pub fn running(&self) -> Vec<usize> {
         self.children.keys().copied().collect()
     }
 
     /// Kills the process of a node, if it has one, and waits until it is gone.
-    pub(crate) fn kill(&mut self, node: usize) -> io::Result<()> {
+    pub fn kill(&mut self, node: usize) -> io::Result<()> {
         let Some(mut child) = self.children.remove(&node) else { return Ok(()) };
         child.kill()?;
         child.wait().map(drop)
     }
 
     /// Returns the exit status of a node whose process has ended, once. It does not wait.
-    pub(crate) fn collect(&mut self, node: usize) -> io::Result<Option<ExitStatus>> {
+    pub fn collect(&mut self, node: usize) -> io::Result<Option<ExitStatus>> {
         let status = self.children.get_mut(&node).map(Child::try_wait).transpose()?.flatten();
         Ok(status.inspect(|_| drop(self.children.remove(&node))))
     }
 
     /// The last 12 lines of a node's log, each after a line break and indented.
-    pub(crate) fn log_tail(&self, node: usize) -> String {
+    pub fn log_tail(&self, node: usize) -> String {
         let log = fs::read_to_string(self.log(node)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().rev().take(12).collect();
         lines.iter().rev().fold(String::new(), |tail, line| tail + "\n    " + line)

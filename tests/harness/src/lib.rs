@@ -1,24 +1,22 @@
 //! The code that the tests of this workspace share.
 //!
 //! - [`Cluster`] runs real nodes as child processes, and sends them requests.
-//! - [`fire`] runs real nodes under load and random faults of processes, links, disks and clocks.
 //! - [`simulation`] runs the nodes' loop with simulated time, network and disks.
 //! - [`replay`] repeats a model checker's counterexample on that loop.
-//! - [`judge`] decides whether clients saw only what the store promises. Both [`fire`] and
-//!   [`simulation`] record histories for it.
+//! - [`judge`] decides whether clients saw only what the store promises. [`simulation`] and the fault
+//!   injection in `tests/faults` record histories for it.
 //!
-//! The programs in `src/bin` run `fire`, `simulation`, `replay` and `judge` for longer than a test
-//! does: `cargo soak`, `cargo moves`, `cargo simulate`, `cargo roundtrip` and `cargo must-fail`.
-//! These are aliases in `.cargo/config.toml`.
+//! The binaries in `src/bin` run `simulation` and `replay` for longer than a test does. Their
+//! aliases in `.cargo/config.toml` are `cargo simulate` and `cargo roundtrip`.
 
 #![allow(missing_docs, reason = "only tests use this crate; comments stand where a name does not say it all")]
 
+pub mod background;
 #[allow(clippy::disallowed_types, reason = "real nodes are asked over sockets")]
 pub mod client;
 pub mod cluster;
-pub mod fire;
 pub mod judge;
-mod launcher;
+pub mod launcher;
 pub mod load;
 pub mod outbox;
 pub mod programs;

@@ -1,10 +1,10 @@
 //! A backup of format 2 is the whole state of a cluster: revisions, leases, settings and users.
 
 use super::{lines, path};
-use crate::background::until_registered;
+use crate::access::security::node;
+use crate::levels::released::send;
 use crate::levels::until_ready;
-use crate::released::send;
-use crate::security::node;
+use paxos_harness::background::until_registered;
 use paxos_harness::{Answer, Cluster, program, text, until};
 use serde_json::{Value, json};
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! A request that reached no node is "not done" in all three clients, and not "unknown".
 
 use super::{finished, python};
-use crate::security::{certify, tls};
+use crate::access::security::{certify, tls};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Credentials};
 use paxos_harness::{Cluster, kv, program, text, until};

@@ -1,7 +1,7 @@
 //! The examples of `docs/reference/kv.md` and `docs/reference/clients.md` do what the pages say.
 
 use super::{finished, python, urls};
-use crate::background::until_registered;
+use paxos_harness::background::until_registered;
 use paxos_harness::{Cluster, kv, program, send_signal, text, until, wait};
 use std::io::{BufRead, BufReader};
 use std::path::Path;

@@ -1,10 +1,10 @@
 //! `kv` and both libraries at feature level 2: lists, transactions, watches, leases and users.
 
 use super::{finished, python, urls};
-use crate::background::until_registered;
+use crate::access::security::node;
 use crate::kv::proxy::{Way, way};
-use crate::security::node;
 use paxos_client::{Compare, Error, HistoryError, Keys, Operation, Options, Relation, Response, Store, Txn};
+use paxos_harness::background::until_registered;
 use paxos_harness::{Cluster, PATIENCE, kv, program, until, wait};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};

@@ -1,10 +1,10 @@
 //! The JSON gateway, and etcd's probes.
 
 use super::one_node;
+use crate::access::users::Client;
+use crate::levels::released::send;
 use crate::levels::until_ready;
-use crate::metrics::{metrics, sample};
-use crate::released::send;
-use crate::users::Client;
+use crate::monitoring::metrics::{metrics, sample};
 use paxos_harness::{Cluster, PATIENCE, until};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};

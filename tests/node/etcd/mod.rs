@@ -9,6 +9,7 @@ mod grpc;
 mod limits;
 mod proxies;
 mod roles;
+pub(crate) mod swap;
 mod users;
 mod watches;
 

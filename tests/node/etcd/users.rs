@@ -2,8 +2,8 @@
 
 use super::grpc::{Client, PUT, RANGE, WATCH, message};
 use super::one_node;
-use crate::security::{node, tls};
-use crate::users;
+use crate::access::security::{node, tls};
+use crate::access::users;
 use paxos_harness::{Cluster, text};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;

@@ -8,6 +8,7 @@ mod connections;
 mod entries;
 mod errors;
 mod leases;
+pub(crate) mod malformed;
 mod ranges;
 mod repeating;
 mod stopping;

@@ -1,7 +1,7 @@
 //! What a node tells its operator, and how it stops.
 
 use super::{ask, one, refused};
-use crate::background::until_registered;
+use paxos_harness::background::until_registered;
 use paxos_harness::{Answer, Cluster, answer, until};
 use serde_json::json;
 use std::io::Write;

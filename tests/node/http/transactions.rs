@@ -1,7 +1,7 @@
 //! Transactions: their branches, their repetition, their limits and their permissions.
 
 use super::{ask, code, done, each, one, put_all, refused, send};
-use crate::security::node;
+use crate::access::security::node;
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
 

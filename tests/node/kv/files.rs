@@ -1,6 +1,6 @@
 //! Values, backups and restores through files, pipes and the standard streams.
 
-use crate::background::until_idle;
+use paxos_harness::background::until_idle;
 use paxos_harness::{Cluster, kv, program, text, until};
 use serde_json::json;
 use std::fs;

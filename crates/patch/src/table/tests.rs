@@ -86,7 +86,7 @@ fn an_error_is_one_line_with_the_table_the_mutant_and_the_cause() {
 fn each_mutant_of_the_workspace_applies() {
     let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     let mut errors = Vec::new();
-    for directory in ["spec/mutants", "tests/fire/mutants"] {
+    for directory in ["spec/mutants", "tests/faults/mutants"] {
         let entries = read_all(root, directory).unwrap();
         assert!(!entries.is_empty(), "{directory} has no mutant");
         errors.extend(entries.iter().filter_map(|entry| entry.changes(root).err()));

@@ -1,0 +1,181 @@
+//! Runs real nodes under load and injected faults for a short time. `cargo soak` does the same
+//! for longer. Three faults that need a certain order of events have tests of their own.
+
+use paxos_faults::Settings;
+use paxos_faults::network::Network;
+use paxos_faults::nodes::Nodes;
+use paxos_faults::request::{Attempt, Sender};
+use paxos_harness::background::until_idle;
+use paxos_harness::{programs, until};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// The timeout of a write that must reach the disk, also on a loaded machine.
+const TIMEOUT_MS: u64 = 10_000;
+
+/// LMDB overwrites its meta pages in place. Even such a write can fail for lack of space, on some
+/// file systems or after a thin-provisioned volume has filled up. LMDB then refuses all further
+/// work until it is reopened. The node must recover from this without a restart.
+#[test]
+fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
+    let directory = tempfile::tempdir().unwrap();
+    let network = Network::new(1, false, 1).unwrap();
+    let node = Path::new(env!("CARGO_BIN_EXE_node"));
+    let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap();
+    let (sender, store) = (Sender::default(), network.stores()[0]);
+    let put = |val: String| {
+        let body = format!("{{\"val\": \"{val}\"}}");
+        sender.send(store, ("PUT", "/kvstore/k", &body), &[], TIMEOUT_MS)
+    };
+    nodes.start(0).unwrap();
+    until_idle(&store.to_string());
+    until("write", || matches!(put("a".into()), Attempt::Answer(200, _)).then_some(()));
+    nodes.shim(0).meta_full().unwrap();
+    // A value larger than the journal goes to LMDB.
+    let unknown = put("b".repeat(1 << 20));
+    assert!(matches!(unknown, Attempt::Answer(504, _)), "nobody can know whether the write is done: {unknown:?}");
+    let read = until("read", || sender.get(store, "/kvstore/k", 500));
+    until("LMDB to write the page again", || nodes.told(0).contains("is completed").then_some(()));
+    let value = read["val"].as_str().expect("a value");
+    assert!(value == "a" || value.len() == 1 << 20, "{value:.9}");
+    nodes.shim(0).full(false).unwrap();
+    until("write", || matches!(put("c".repeat(1 << 20)), Attempt::Answer(200, _)).then_some(()));
+    assert_eq!(nodes.look(), Ok(0), "{}", nodes.told(0));
+    // The disk has what the node says that it has.
+    nodes.kill(0).unwrap();
+    nodes.start(0).unwrap();
+    let read = until("read", || sender.get(store, "/kvstore/k", 500));
+    assert!(read["val"].as_str().expect("a value").starts_with('c'));
+}
+
+/// After a sync fails for lack of room, the content of the disk is unknown. The node must commit
+/// nothing until a sync of the same files succeeds, and must then resume without a restart.
+#[test]
+fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
+    const NO_SPACE: u32 = 28;
+    let directory = tempfile::tempdir().unwrap();
+    let network = Network::new(1, false, 1).unwrap();
+    let node = Path::new(env!("CARGO_BIN_EXE_node"));
+    let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
+    let (sender, store) = (Sender::default(), network.stores()[0]);
+    let put =
+        |val: &str| sender.send(store, ("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS);
+    nodes.start(0).unwrap();
+    until_idle(&store.to_string());
+    until("write", || matches!(put("a"), Attempt::Answer(200, _)).then_some(()));
+    nodes.shim(0).journal_syncs_fail(NO_SPACE).unwrap();
+    for _ in 0..3 {
+        assert!(!matches!(put("b"), Attempt::Answer(200, _)), "nothing can be committed");
+    }
+    nodes.shim(0).syncs_fail(false).unwrap();
+    until("write", || matches!(put("c"), Attempt::Answer(200, _)).then_some(()));
+    assert_eq!(nodes.look(), Ok(0), "{}", nodes.told(0));
+    nodes.kill(0).unwrap();
+    nodes.start(0).unwrap();
+    assert_eq!(until("read", || sender.get(store, "/kvstore/k", 500))["val"], "c");
+}
+
+/// If a sync fails for any reason other than lack of room, the node must stop. It must also refuse
+/// to start while the journal can be read but not synced.
+#[test]
+fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can() {
+    let (error, words, at_start) = (5, "Input/output error", "cannot use the data directory");
+    let directory = tempfile::tempdir().unwrap();
+    let network = Network::new(1, false, 1).unwrap();
+    let node = Path::new(env!("CARGO_BIN_EXE_node"));
+    let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
+    let (sender, store) = (Sender::default(), network.stores()[0]);
+    let put =
+        |val: &str| sender.send(store, ("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS);
+    nodes.start(0).unwrap();
+    until_idle(&store.to_string());
+    until("write", || matches!(put("a"), Attempt::Answer(200, _)).then_some(()));
+    nodes.shim(0).journal_syncs_fail(error).unwrap();
+    nodes.may_end(0, true);
+    // The node is idle, so the first sync that fails is that of this write. Its process may end
+    // before the answer leaves.
+    let unknown = put("b");
+    assert!(
+        matches!(unknown, Attempt::Answer(504, _) | Attempt::Lost),
+        "nobody can know whether the write is done: {unknown:?}"
+    );
+    until("end", || (nodes.look() == Ok(1)).then_some(()));
+    let stopped = nodes.told(0);
+    assert!(["journal", words].iter().all(|word| stopped.contains(word)), "{stopped}");
+    assert_eq!(stopped.matches("start the node again").count(), 1, "{stopped}");
+    nodes.start(0).unwrap();
+    until("end at the start", || (nodes.look() == Ok(1)).then_some(()));
+    // The node refuses before it saves anything.
+    let refused = nodes.told(0);
+    assert!(refused.contains(at_start) && !refused.contains("node replace"), "{refused}");
+    nodes.shim(0).syncs_fail(false).unwrap();
+    nodes.start(0).unwrap();
+    let read = until("read", || sender.get(store, "/kvstore/k", 500));
+    assert!(read["val"] == "a" || read["val"] == "b", "{read}");
+}
+
+/// TCP waits longer and longer between retransmissions, so after a long outage it is slow to notice
+/// that the network is back. The nodes must not wait for that.
+#[test]
+fn a_network_that_was_gone_for_long_is_used_as_soon_as_it_is_back() {
+    /// The length of the outage. TCP retransmits lost data after about 13 s, and next after 26 s.
+    /// So a node that relied on TCP alone would resume long after the network is back.
+    const GONE: Duration = Duration::from_secs(14);
+    let directory = tempfile::tempdir().unwrap();
+    let network = Network::new(3, true, 1);
+    let Ok(Network::Namespaces(spaces)) = &network else {
+        println!("SKIPPED: {}", network.err().unwrap_or_default());
+        return;
+    };
+    let network = network.as_ref().expect("the network was made");
+    let node = Path::new(env!("CARGO_BIN_EXE_node"));
+    let mut nodes = Nodes::new(directory.path(), node, network, &[], &["tcp"; 3], None).unwrap();
+    let (sender, store) = (Sender::default(), network.stores()[0]);
+    let write =
+        || matches!(sender.send(store, ("PUT", "/kvstore/k", "{\"val\": \"v\"}"), &[], 500), Attempt::Answer(200, _));
+    (0..3).for_each(|node| nodes.start(node).unwrap());
+    until("write", || write().then_some(()));
+    spaces.switch(false).unwrap();
+    until("outage", || (!write()).then_some(()));
+    std::thread::park_timeout(GONE);
+    spaces.switch(true).unwrap();
+    #[allow(clippy::disallowed_methods, reason = "real nodes take real time")]
+    let back = Instant::now();
+    until("write", || write().then_some(()));
+    assert!(back.elapsed() < Duration::from_secs(8), "{:?}", back.elapsed());
+    println!("served again after {:?}", back.elapsed());
+}
+
+fn settings(seconds: u64, members: bool) -> Settings {
+    Settings {
+        seed: 1,
+        seconds,
+        nodes: 3,
+        clients: 6,
+        node: env!("CARGO_BIN_EXE_node").into(),
+        logcat: env!("CARGO_BIN_EXE_logcat").into(),
+        check: Some(programs::check()),
+        namespaces: false,
+        members,
+        only: String::new(),
+        tell: false,
+    }
+}
+
+/// Three nodes have faults for twenty seconds.
+#[test]
+fn three_nodes_with_faults_keep_their_promises() {
+    let report = paxos_faults::run(&settings(20, false)).expect("the program runs");
+    println!("{report}");
+    assert!(report.failures().is_empty(), "{report}\nagain: cargo soak --seconds 20 --seed 1 --clients 6");
+    assert!(report.operations() > 1000 && report.kinds() > 5, "{report}");
+}
+
+#[test]
+#[ignore = "a load test: see CONTRIBUTING.md"]
+fn nodes_with_faults_that_stop_and_begin_to_vote_keep_their_promises() {
+    let report = paxos_faults::run(&settings(15, true)).expect("the program runs");
+    println!("{report}");
+    let again = "cargo soak --seconds 15 --seed 1 --clients 6 --members";
+    assert!(report.failures().is_empty(), "{report}\nagain: {again}");
+}

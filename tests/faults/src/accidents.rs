@@ -1,0 +1,272 @@
+//! What a careless operator does to the disks and members of a cluster under load.
+//!
+//! Clients go on asking every node that runs, also one on an empty disk or on a copy. So a second
+//! cluster or a lost write shows in their history. No accident destroys more than one disk, so
+//! every answered write must survive.
+//!
+//! Nodes 0 and 1 keep their numbers: they are a majority of the configuration file, and could found
+//! a second cluster from it. The third member gets a new number whenever it is replaced.
+//!
+//! Random kills pause while an accident could not be detected without the node that they may hit.
+
+use super::moving::{COUNT, Mover, OPERATIONS_MIN, PATIENCE, addresses};
+use super::request::Attempt;
+use paxos_harness::programs::{copy_data, send_signal, suspend, text};
+use paxos_harness::random::Random;
+use serde_json::Value;
+use std::fs;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+/// The verdict on the accidents themselves.
+pub(super) const RECOVERS: &str = "each wrong store is fenced, no other is, and the cluster recovers";
+
+type Accident = fn(&mut Mover<'_>) -> Result<(), String>;
+
+const KINDS: [(&str, Accident); 9] = [
+    ("a wiped node starts again, and gets a new number", |mover| mover.wipe_and_renumber()),
+    ("a wiped node starts again, and keeps its number", |mover| mover.wipe_and_admit()),
+    ("two nodes start without their disks", |mover| mover.unmount_two()),
+    ("a node returns that was removed while it was off", |mover| mover.return_removed()),
+    ("a copy of a stopped node starts beside it", |mover| mover.start_copy(false)),
+    ("a copy of a running node starts beside it", |mover| mover.start_copy(true)),
+    ("a node starts on an old copy of its disk", |mover| mover.restore_old_copy()),
+    ("a node is to be removed while another is silent", |mover| mover.remove_beside_silent()),
+    ("a new node starts while all members are silent", |mover| mover.join_alone()),
+];
+
+fn told(error: std::io::Error) -> String {
+    error.to_string()
+}
+
+impl Mover<'_> {
+    /// Has the accident of `round`, waits until the cluster is whole again, and returns its name.
+    /// Each kind whose name contains `only` comes once before any comes again.
+    pub(super) fn have_accident(&mut self, round: usize, only: &str) -> Result<&'static str, String> {
+        let mut deck: Vec<_> = KINDS.into_iter().filter(|(name, _)| name.contains(only)).collect();
+        let pass = round.checked_div(deck.len()).ok_or(format!("there is no accident {only:?}"))?;
+        let mut random = Random::new(self.settings.seed, 2000 + pass as u64);
+        for last in (1..deck.len()).rev() {
+            deck.swap(last, random.below(last as u64 + 1) as usize);
+        }
+        let (name, accident) = deck[round % deck.len()];
+        self.is_killing = false;
+        self.await_whole()?;
+        // The first accident, too, needs writes that it could lose.
+        self.await_operations(OPERATIONS_MIN)?;
+        self.tell(name);
+        accident(self).map_err(|why| format!("{name}: {why}"))?;
+        self.is_killing = true;
+        self.await_whole().map_err(|why| format!("after {name}: {why}"))?;
+        Ok(name)
+    }
+
+    fn members(&self) -> Vec<usize> {
+        self.launcher.running()
+    }
+
+    fn child(&self, node: usize) -> &Child {
+        self.launcher.child(node).expect("a member runs")
+    }
+
+    fn any_member(&mut self) -> usize {
+        let members = self.members();
+        *self.random.pick(&members)
+    }
+
+    fn third(&self) -> usize {
+        self.members()[COUNT - 1]
+    }
+
+    /// Asks `node` until `holds` likes its answer.
+    fn await_answer(
+        &mut self,
+        (node, request): (usize, (&str, &str)),
+        what: &str,
+        holds: impl Fn(u16, &Value) -> bool,
+    ) -> Result<(u16, Value), String> {
+        let end = Instant::now() + PATIENCE;
+        loop {
+            self.disturb()?;
+            match self.sender.send(self.load.stores[node], (request.0, request.1, ""), &[], 4000) {
+                Attempt::Answer(status, body) if holds(status, &body) => return Ok((status, body)),
+                last if Instant::now() > end => {
+                    return Err(format!("node {node} is not {what} within {PATIENCE:?}; its last answer was {last:?}"));
+                }
+                _ => std::thread::park_timeout(Duration::from_millis(20)),
+            }
+        }
+    }
+
+    /// Waits until every node is ready, and knows that all vote with a registered store.
+    fn await_whole(&mut self) -> Result<(), String> {
+        let votes = |member: &Value| member["role"] == "voter" && member["store"].is_string();
+        for node in self.members() {
+            self.await_answer((node, ("GET", "/readyz")), "ready", |status, _| status == 200)?;
+            self.await_answer((node, ("GET", "/members")), "one of three voters", |_, body| {
+                let members = body["members"].as_array();
+                body["settled"] == true && members.is_some_and(|all| all.len() == COUNT && all.iter().all(votes))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Waits until `node` says that it is fenced or removed, and lets the clients try it.
+    fn await_fence(&mut self, node: usize) -> Result<(), String> {
+        let is_out = |_, status: &Value| status["fenced"].is_string() || status["removed"] == true;
+        self.await_answer((node, ("GET", "/status")), "fenced", is_out)?;
+        self.await_operations(self.load.operations() + OPERATIONS_MIN / 4)
+    }
+
+    /// Starts `node` again on an empty disk, with its unchanged command.
+    fn wipe(&mut self, node: usize) -> Result<(), String> {
+        let arguments = self.kill(node)?;
+        fs::remove_dir_all(self.data(node)).map_err(told)?;
+        self.start(node, arguments)?;
+        self.is_killing = true;
+        self.await_fence(node)
+    }
+
+    fn wipe_and_renumber(&mut self) -> Result<(), String> {
+        let old = self.third();
+        self.wipe(old)?;
+        self.replace(old, old + 1)?;
+        self.leave(&[old])
+    }
+
+    /// In a move, a new node nearly always hears the leader before its own election timeout.
+    fn join_alone(&mut self) -> Result<(), String> {
+        let (members, old) = (self.members(), self.third());
+        let command = self.add(old, old + 1)?;
+        members.iter().for_each(|node| suspend(self.child(*node)));
+        // A read waits for a leader, and for longer than an election takes.
+        let read = (old + 1, ("GET", "/kvstore/alone"));
+        let answer = self.join(old + 1, &command).and_then(|()| self.await_answer(read, "running", |_, _| true));
+        members.iter().for_each(|node| send_signal(self.child(*node), "CONT"));
+        match answer? {
+            (503, _) => self.leave(&[old]),
+            (status, body) => Err(format!("the new node answers a read by itself: {status} {body}")),
+        }
+    }
+
+    fn wipe_and_admit(&mut self) -> Result<(), String> {
+        let wiped = self.any_member();
+        self.wipe(wiped)?;
+        // The command asks the third node.
+        self.is_killing = false;
+        let peer = usize::from(wiped == 0);
+        for other in self.members().into_iter().filter(|node| *node != wiped) {
+            self.await_answer((other, ("GET", "/readyz")), "ready", |status, _| status == 200)?;
+        }
+        let arguments = self.kill(peer)?;
+        let mut command = Command::new(&self.settings.node);
+        command
+            .args(["replace", "config.json", &peer.to_string(), &wiped.to_string()])
+            .current_dir(self.launcher.directory());
+        let output = command.output().map_err(told)?;
+        self.start(peer, arguments)?;
+        if output.status.success() { Ok(()) } else { Err(format!("`node replace` says: {}", text(&output.stderr))) }
+    }
+
+    fn unmount_two(&mut self) -> Result<(), String> {
+        let both = [0, 1];
+        for node in both {
+            let arguments = self.kill(node)?;
+            fs::rename(self.data(node), self.data(node).with_extension("aside")).map_err(told)?;
+            self.start(node, arguments)?;
+        }
+        let is_fenced = |_, status: &Value| status["fenced"].is_string();
+        for node in both {
+            self.await_answer((node, ("GET", "/status")), "fenced", is_fenced)?;
+        }
+        both.into_iter().try_for_each(|node| self.swap_disk(node))
+    }
+
+    /// Starts `node` again on the directory that was put aside, and deletes its present one.
+    fn swap_disk(&mut self, node: usize) -> Result<(), String> {
+        let (arguments, data) = (self.kill(node)?, self.data(node));
+        fs::remove_dir_all(&data).and_then(|()| fs::rename(data.with_extension("aside"), &data)).map_err(told)?;
+        self.start(node, arguments)
+    }
+
+    fn return_removed(&mut self) -> Result<(), String> {
+        let old = self.third();
+        let arguments = self.kill(old)?;
+        self.is_killing = true;
+        self.replace(old, old + 1)?;
+        self.await_removal(&[old])?;
+        self.start(old, arguments)?;
+        self.await_fence(old)?;
+        self.leave(&[old])
+    }
+
+    /// Copies the directory of `node` to `to` while the node is stopped, and waits until both peers
+    /// have met its next run.
+    fn copy_stopped(&mut self, node: usize, to: &std::path::Path) -> Result<(), String> {
+        let arguments = self.kill(node)?;
+        copy_data(&self.data(node), to);
+        self.start(node, arguments)?;
+        // A removal is allowed only if the two voters that would stay shake hands.
+        let others: Vec<usize> = self.members().into_iter().filter(|other| *other != node).collect();
+        for (asked, removed) in [(others[0], others[1]), (others[1], others[0])] {
+            let path = format!("/members/{removed}?dry_run=true");
+            self.await_answer((asked, ("DELETE", &path)), "in contact", |status, _| status == 200)?;
+        }
+        Ok(())
+    }
+
+    fn start_copy(&mut self, is_running: bool) -> Result<(), String> {
+        // The copy has the last addresses, which no member ever gets.
+        let (node, copy) = (self.any_member(), self.load.stores.len() - 1);
+        let data = self.data(copy);
+        if is_running {
+            suspend(self.child(node));
+            copy_data(&self.data(node), &data);
+            send_signal(self.child(node), "CONT");
+        } else {
+            self.copy_stopped(node, &data)?;
+        }
+        let ip = self.load.stores[0].ip();
+        let ((rpc, http), (new_rpc, new_http)) = (addresses(node, ip), addresses(copy, ip));
+        let moved = |text: &str| {
+            let text = text.replace(&format!("data{node}"), &format!("data{copy}"));
+            text.replace(&rpc.to_string(), &new_rpc.to_string()).replace(&http.to_string(), &new_http.to_string())
+        };
+        let config = fs::read_to_string(self.launcher.config()).map_err(told)?;
+        fs::write(self.launcher.directory().join("copy.json"), moved(&config)).map_err(told)?;
+        let arguments = self.arguments[&node].iter().map(|word| moved(word).replace("config.json", "copy.json"));
+        self.start(copy, arguments.collect())?;
+        self.load.serve(|serving| serving.push(copy));
+        let fenced = self.await_fence(copy);
+        self.load.serve(|serving| serving.retain(|node| *node != copy));
+        self.kill(copy)?;
+        fenced.and(fs::remove_dir_all(data).map_err(told))
+    }
+
+    fn restore_old_copy(&mut self) -> Result<(), String> {
+        let node = self.any_member();
+        let (data, old) = (self.data(node), self.data(node).with_extension("old"));
+        self.copy_stopped(node, &old)?;
+        self.await_operations(self.load.operations() + OPERATIONS_MIN / 4)?;
+        let arguments = self.kill(node)?;
+        fs::rename(&data, data.with_extension("aside")).and_then(|()| fs::rename(old, &data)).map_err(told)?;
+        self.start(node, arguments)?;
+        self.is_killing = true;
+        self.await_fence(node)?;
+        self.swap_disk(node)
+    }
+
+    fn remove_beside_silent(&mut self) -> Result<(), String> {
+        let (members, first) = (self.members(), self.random.below(COUNT as u64) as usize);
+        let [silent, asked, healthy] = [0, 1, 2].map(|place| members[(first + place) % COUNT]);
+        suspend(self.child(silent));
+        let path = format!("/members/{healthy}");
+        let is_final = |status, body: &Value| status != 503 || body["code"] == "too_few_voters";
+        let answer = self.await_answer((asked, ("DELETE", &path)), "done with the removal", is_final);
+        send_signal(self.child(silent), "CONT");
+        match answer? {
+            (503, _) => Ok(()),
+            (status, body) => Err(format!("the removal of node {healthy} is not refused: {status} {body}")),
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Looks for a mutant. Each function returns how the mutant was found, or an error if it was not.
+
+use super::Cli;
+use super::mutants::Mutant;
+use mutant_patch::table::Run;
+use paxos_faults::{Settings, moving};
+use paxos_harness::replay;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+/// A mutant with this verdict may be refuted by any verdict.
+const ANY: &str = "any";
+
+/// Moves a cluster with the mutant to other nodes, or lets it have `accidents`, until a verdict
+/// refutes it.
+fn by_moves(cli: &Cli, programs: &Path, mutant: &Mutant, accidents: Option<&str>) -> Result<String, String> {
+    for seed in 1..=cli.runs {
+        let settings = moving::Settings {
+            seed,
+            times: 4,
+            accidents: accidents.map(str::to_owned),
+            clients: 6,
+            node: programs.join("node"),
+            check: None,
+            tell: false,
+        };
+        let found = match moving::run(&settings) {
+            Ok(report) => report.failures(),
+            Err(why) => return Err(format!("NOT CHECKED: {why}")),
+        };
+        if let Some(why) = found.iter().find(|why| mutant.verdict == ANY || why.contains(&mutant.verdict)) {
+            return Ok(format!("found with seed {seed}: {}", why.chars().take(300).collect::<String>()));
+        }
+    }
+    Err(format!("SURVIVED {} runs of 4 rounds", cli.runs))
+}
+
+/// Runs nodes built from the mutant under load and injected faults, one seed after another, until a
+/// run fails with the message that is expected for this mutant (its `verdict`). If the mutant
+/// has the key `run`, runs that stress test instead.
+pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
+    if let Some(run) = mutant.entry.run {
+        return by_moves(cli, programs, mutant, (run == Run::Accidents).then(|| mutant.faults()));
+    }
+    for seed in 1..=cli.runs {
+        let (node, logcat) = (programs.join("node"), programs.join("logcat"));
+        let settings = Settings {
+            seed,
+            seconds: cli.seconds,
+            nodes: 3,
+            clients: 12,
+            node,
+            logcat,
+            check: None,
+            namespaces: false,
+            members: false,
+            only: mutant.faults().to_owned(),
+            tell: false,
+        };
+        let found = match paxos_faults::run(&settings) {
+            Ok(report) => report.failures(),
+            // Nothing was judged, so the mutant was not found.
+            Err(why) => return Err(format!("NOT CHECKED: {why}")),
+        };
+        let told = |why: &String| why.chars().take(300).collect::<String>();
+        let named = found.iter().find(|why| mutant.verdict == ANY || why.contains(&mutant.verdict));
+        if let Some(why) = named {
+            return Ok(format!("found with seed {seed}: {}", told(why)));
+        }
+        if let Some(other) = found.first() {
+            println!("    seed {seed}: found, but not by {:?}: {}", mutant.verdict, told(other));
+        }
+    }
+    Err(format!("SURVIVED {} runs of {} s", cli.runs, cli.seconds))
+}
+
+/// Runs simulated lives with the mutant.
+pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
+    let mut simulate = Command::new(programs.join("simulate"));
+    // The mutant may first break promises other than the one that must refute it.
+    simulate.args(["--seed", "1", "--failures", "20", "--seconds"]).arg(cli.seconds.to_string());
+    let output = simulate.output().map_err(|error| format!("NOT CHECKED: {error}"))?;
+    let told = String::from_utf8_lossy(&output.stdout);
+    let failures: Vec<&str> = told.lines().filter(|line| line.starts_with("seed ")).collect();
+    let lives = told.lines().find(|line| line.contains(" runs in ")).unwrap_or("no runs");
+    let first = |why: &str| why.chars().take(300).collect::<String>();
+    match failures.iter().find(|why| why.contains(&mutant.verdict)) {
+        Some(why) => Ok(format!("found {} times in {lives}: {}", failures.len(), first(why))),
+        None if failures.is_empty() => Err(format!("SURVIVED {lives}")),
+        None => Err(format!("found, but not by {:?}, in {lives}: {}", mutant.verdict, first(failures[0]))),
+    }
+}
+
+/// Runs the model checker, `check`, to find a counterexample for the mutant, and replays the
+/// counterexample twice. Nodes built from the mutant must reproduce it. Nodes without the bug must
+/// differ in some step. Saves the counterexample below `target/faults/`.
+pub(crate) fn by_round_trip(copy: &Path, programs: &Path, mutant: &Mutant) -> Result<String, String> {
+    let scope = mutant.entry.scope.as_ref().ok_or_else(|| mutant.entry.error("it has no `scope`"))?;
+    let file = copy.join(format!("target/check/{scope}-{}.json", mutant.verdict));
+    let _ = fs::remove_file(&file);
+    let mut check = Command::new(programs.join("check"));
+    check.arg(scope).current_dir(copy).output().map_err(|error| format!("the check does not run: {error}"))?;
+    let text =
+        fs::read_to_string(&file).map_err(|_| format!("the check does not refute {scope} by {}", mutant.verdict))?;
+    let directory = paxos_harness::programs::workspace().join("target/faults");
+    let kept = directory.join(format!("{}.json", mutant.entry.name));
+    fs::create_dir_all(directory)
+        .and_then(|()| fs::write(&kept, &text))
+        .map_err(|error| format!("{}: {error}", kept.display()))?;
+    let mut repeat = Command::new(programs.join("roundtrip"));
+    let repeated = repeat.arg(&file).output().map_err(|error| format!("it cannot be repeated: {error}"))?;
+    let told = String::from_utf8_lossy(&repeated.stdout);
+    let told = told.lines().last().unwrap_or("it does not say why");
+    if !repeated.status.success() {
+        return Err(format!("the mutant's loop does not show it: {told:.600}"));
+    }
+    let here = replay::repeat(&replay::file::read(&text)?)?;
+    match &here.differs {
+        Some((number, why)) => {
+            Ok(format!("{scope}, {}: {told}; without the bug step {number} differs: {why:.300}", mutant.verdict))
+        }
+        None => Err("without the bug the loop does the same in all that is compared".into()),
+    }
+}

@@ -1,0 +1,131 @@
+//! Shows that the fault tests can find bugs. This program builds nodes with one known bug each,
+//! called mutants. It runs them in the simulator, or as real processes with injected faults ("under
+//! fire"). Each bug must be detected.
+//!
+//! ```bash
+//! cargo must-fail                        # all mutants, in about half an hour
+//! cargo must-fail reply-before-commit    # one mutant, by its name
+//! cargo must-fail --by simulation        # by simulated lives; takes as long
+//! cargo must-fail --by round-trip        # by replaying counterexamples of `check` in a node
+//! ```
+//!
+//! A mutant is an entry of a table. Those in `tests/faults/mutants/` name the check that must catch
+//! them. Some of `spec/mutants/` are used too. A mutant changes only the copy of the workspace in
+//! `target/mutants/`, which is built with the profile `dev`. Under fire, a mutant is run with
+//! several seeds, until one run detects it. The exit status is 1 if a mutant goes undetected, if
+//! it does not apply, or if it does not build.
+
+#![allow(clippy::disallowed_methods, reason = "how long it takes is printed")]
+
+mod finds;
+mod mutants;
+
+use clap::{Parser, ValueEnum};
+use mutant_patch::Workshop;
+use mutants::Mutant;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Instant;
+
+/// Builds nodes with one known bug each, and requires that each bug is found.
+#[derive(Parser)]
+struct Cli {
+    /// The names of the mutants. By default all are tried that the chosen method must find.
+    names: Vec<String>,
+    /// How long each run of fault injection, or each simulation, takes, in seconds.
+    #[arg(long, default_value_t = 45)]
+    seconds: u64,
+    /// In how many runs of fault injection a mutant can be found.
+    #[arg(long, default_value_t = 8)]
+    runs: u64,
+    /// The method that must find the mutants.
+    #[arg(long, value_enum, default_value_t = By::Fire)]
+    by: By,
+    /// Prints the names of the mutants that the method must find, and tries none.
+    #[arg(long, conflicts_with = "names")]
+    list: bool,
+}
+
+/// A method that finds mutants.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum By {
+    /// Fault injection into real processes, as by `cargo soak`.
+    Fire,
+    /// Simulated runs, as by `cargo simulate`.
+    Simulation,
+    /// A counterexample of `check`, which the loop of the mutant repeats.
+    RoundTrip,
+}
+
+impl By {
+    fn mutants(self, root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
+        match self {
+            By::Fire => mutants::of_fire(root),
+            By::Simulation => mutants::of_simulation(root),
+            By::RoundTrip => mutants::of_round_trip(root, names),
+        }
+    }
+
+    /// The programs that are built with the mutant.
+    fn programs(self) -> &'static [&'static str] {
+        match self {
+            By::Fire => &["node", "logcat"],
+            By::Simulation => &["simulate"],
+            By::RoundTrip => &["roundtrip", "check"],
+        }
+    }
+
+    fn find(self, cli: &Cli, workshop: &Workshop, programs: &Path, mutant: &Mutant) -> Result<String, String> {
+        match self {
+            By::Fire => finds::by_fire(cli, programs, mutant),
+            By::Simulation => finds::by_simulation(cli, programs, mutant),
+            By::RoundTrip => finds::by_round_trip(workshop.copy(), programs, mutant),
+        }
+    }
+}
+
+/// Builds `programs` with the mutant, and returns their directory.
+fn build(workshop: &Workshop, mutant: &Mutant, programs: &[&str]) -> Result<PathBuf, String> {
+    workshop.mutate(&mutant.entry.changes(paxos_harness::programs::workspace())?)?;
+    workshop.build(programs, &[]).map_err(|why| format!("does not build: {why}"))
+}
+
+fn main() -> ExitCode {
+    let cli = Cli::parse();
+    let root = paxos_harness::programs::workspace();
+    let all = match cli.by.mutants(root, &cli.names) {
+        Ok(all) => all,
+        Err(why) => {
+            eprintln!("must_fail: {why}");
+            return ExitCode::FAILURE;
+        }
+    };
+    if cli.list {
+        all.iter().for_each(|mutant| println!("{}", mutant.entry.name));
+        return ExitCode::SUCCESS;
+    }
+    if let Some(stranger) = cli.names.iter().find(|name| !all.iter().any(|mutant| mutant.entry.name == **name)) {
+        eprintln!("must_fail: there is no mutant {stranger}");
+        return ExitCode::from(2);
+    }
+    let workshop = match Workshop::open(root) {
+        Ok(workshop) => workshop,
+        Err(why) => {
+            eprintln!("must_fail: {why}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let (mut found, mut survived) = (0, 0);
+    for mutant in all.iter().filter(|mutant| cli.names.is_empty() || cli.names.contains(&mutant.entry.name)) {
+        let begin = Instant::now();
+        let outcome = build(&workshop, mutant, cli.by.programs()).and_then(|programs| {
+            println!("{}: built in {:.0} s", mutant.entry.name, begin.elapsed().as_secs_f64());
+            cli.by.find(&cli, &workshop, &programs, mutant)
+        });
+        *(if outcome.is_ok() { &mut found } else { &mut survived }) += 1;
+        let outcome = outcome.unwrap_or_else(|why| why);
+        println!("{}: {outcome} ({:.0} s)", mutant.entry.name, begin.elapsed().as_secs_f64());
+    }
+    println!("{found} found, {survived} not");
+    if survived == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}

@@ -1,0 +1,117 @@
+//! The mutants that each method must find, and the verdicts that must refute them.
+
+use mutant_patch::table::{Entry, read_all};
+use paxos_harness::judge::revisions;
+use std::path::Path;
+
+const OWN: &str = "tests/faults/mutants";
+const OF_CHECK: &str = "spec/mutants";
+/// Mutants of `check` that also show under fault injection, with their verdicts.
+const OF_SPEC: [(&str, &str); 3] = [
+    ("read-without-round", LINEARIZABLE),
+    ("local-read-after-restart", "local reads never go back"),
+    ("conflict-answered-as-written", "every answer"),
+];
+/// The mutants that the simulator must detect, each with a part of the expected failure message.
+/// Mutants of HTTP and of sockets are left out, since neither is simulated.
+const BY_SIMULATION: [(&str, &str); 24] = [
+    ("reply-before-commit", DURABLE),
+    ("full-taken-for-done", "what was committed is stored"),
+    ("votes-not-loaded", "what was committed is stored"),
+    ("replies-not-kept", LINEARIZABLE),
+    ("read-without-round", LINEARIZABLE),
+    ("vote-not-saved", DURABLE),
+    ("promise-not-saved", DURABLE),
+    ("local-read-after-restart", "local reads never go back"),
+    ("conflict-answered-as-written", "every answer"),
+    ("accept-ignores-promise", DURABLE),
+    ("duplicate-applied-again", LINEARIZABLE),
+    ("quorum-of-half", AGREEMENT),
+    ("lowest-vote-recovered", AGREEMENT),
+    ("read-served-before-applied", LINEARIZABLE),
+    ("read-lease", LINEARIZABLE),
+    ("snapshot-without-sessions", "equal states"),
+    ("resend-not-rearmed", "progress"),
+    ("delete-drops-version", LINEARIZABLE),
+    ("read-checked-after-write", revisions::SERIAL),
+    ("watch-cuts-a-revision", revisions::WATCHES),
+    ("cursor-lowered-to-applied", revisions::WATCHES),
+    ("progress-overtakes-events", revisions::WATCHES),
+    ("expiry-ignores-renewal", revisions::LEASES),
+    ("watch-outlives-permission", revisions::PERMISSIONS),
+];
+const LINEARIZABLE: &str = "each key is linearizable";
+const DURABLE: &str = "durable before visible";
+const AGREEMENT: &str = "agreement";
+/// The mutants whose counterexamples are replayed by default. Some of these counterexamples begin
+/// with nodes that have no data, some begin with a setup script, and one restarts a node.
+const ROUND_TRIPS: [&str; 5] = [
+    "accept-ignores-promise",
+    "restart-forgets-promise",
+    "read-without-round",
+    "duplicate-applied-again",
+    "deadline-not-cancelled",
+];
+
+/// A known bug.
+pub(crate) struct Mutant {
+    pub(crate) entry: Entry,
+    /// A part of the verdict that must refute the mutant.
+    pub(crate) verdict: String,
+}
+
+impl Mutant {
+    /// Returns a filter for the runs of this mutant on real nodes: only faults whose names contain
+    /// the returned text are injected. Some bugs show only during one kind of fault, which is too
+    /// rare in a schedule with all kinds.
+    pub(crate) fn faults(&self) -> &'static str {
+        match self.entry.name.as_str() {
+            "local-read-after-restart" | "votes-saved-late" => "kill all",
+            "read-without-round" => "deposed leader",
+            "checksums-unchecked" => "corrupted",
+            "joining-node-rules-alone" => "all members are silent",
+            "evidence-ignored" => "without their disks",
+            _ => "",
+        }
+    }
+}
+
+/// The mutants that must be found under fault injection.
+pub(crate) fn of_fire(root: &Path) -> Result<Vec<Mutant>, String> {
+    let mut mutants = with_verdicts(&read_all(root, OF_CHECK)?, &OF_SPEC)?;
+    for entry in read_all(root, OWN)? {
+        let verdict = entry.verdict.clone().ok_or_else(|| entry.error("it has no `verdict`"))?;
+        mutants.push(Mutant { entry, verdict });
+    }
+    mutants.sort_by(|a, b| a.entry.name.cmp(&b.entry.name));
+    Ok(mutants)
+}
+
+/// The mutants that simulated lives must find.
+pub(crate) fn of_simulation(root: &Path) -> Result<Vec<Mutant>, String> {
+    with_verdicts(&[read_all(root, OWN)?, read_all(root, OF_CHECK)?].concat(), &BY_SIMULATION)
+}
+
+/// The mutants whose counterexamples are repeated. All mutants of `check` can be named.
+pub(crate) fn of_round_trip(root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
+    let names = if names.is_empty() { ROUND_TRIPS.map(str::to_owned).to_vec() } else { names.to_vec() };
+    let entries = read_all(root, OF_CHECK)?;
+    let mutant = |name: &String| {
+        let entry = named(&entries, name)?;
+        let verdict = entry.property.clone().ok_or_else(|| entry.error("it has no `property`"))?;
+        Ok(Mutant { entry, verdict })
+    };
+    names.iter().map(mutant).collect()
+}
+
+/// The mutants that `verdicts` names, each with its verdict.
+fn with_verdicts(entries: &[Entry], verdicts: &[(&str, &str)]) -> Result<Vec<Mutant>, String> {
+    verdicts
+        .iter()
+        .map(|&(name, verdict)| Ok(Mutant { entry: named(entries, name)?, verdict: verdict.into() }))
+        .collect()
+}
+
+fn named(entries: &[Entry], name: &str) -> Result<Entry, String> {
+    entries.iter().find(|entry| entry.name == name).cloned().ok_or_else(|| format!("there is no mutant {name}"))
+}

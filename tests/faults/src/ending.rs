@@ -1,0 +1,120 @@
+//! The judgement after all faults have ended: every node must make progress, all nodes must have
+//! the same state and the same log, and `check` must be able to replay their traces.
+
+use super::clients::{Load, backup};
+use super::nodes::Nodes;
+use super::request::Attempt;
+use paxos_harness::judge::history::{Cut, History};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// The timeout for every node to complete a write. The same timeout then applies for all nodes to
+/// reach the same slot.
+const RECOVERY: Duration = Duration::from_secs(30);
+
+/// Calls `attempt` until it returns a value, or fails after the timeout `RECOVERY`. The error
+/// message is then "30s after the last fault", followed by `what`.
+fn until<T>(what: &str, nodes: &mut Nodes<'_>, mut attempt: impl FnMut() -> Option<T>) -> Result<T, String> {
+    let end = Instant::now() + RECOVERY;
+    loop {
+        nodes.look()?;
+        if let Some(value) = attempt() {
+            return Ok(value);
+        }
+        if Instant::now() > end {
+            return Err(format!("{RECOVERY:?} after the last fault {what}"));
+        }
+        std::thread::park_timeout(Duration::from_millis(20));
+    }
+}
+
+/// Sends a write to each node in turn, and fails if a node does not acknowledge one in time.
+/// Returns the total duration in microseconds.
+pub(crate) fn progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String> {
+    let (sender, begin) = (load.sender(), load.now());
+    for node in 0..nodes.count() {
+        let write = ("PUT", "/kvstore/filling-progress", r#"{"val": "x"}"#);
+        until(&format!("node {node} does no write"), nodes, || {
+            matches!(sender.send(load.stores[node], write, &[], 2000), Attempt::Answer(200, _)).then_some(())
+        })?;
+    }
+    Ok(load.now() - begin)
+}
+
+/// Takes a backup from each node, and fails unless all show the same state at the same slot. Must
+/// be called after all clients have stopped writing. The backups are added to the history as the
+/// last reads.
+pub(crate) fn agreement(load: &Load, nodes: &mut Nodes<'_>, history: &mut History) -> Result<(), String> {
+    let sender = load.sender();
+    let count = nodes.count();
+    let cuts = until("the nodes show no common slot", nodes, || {
+        let cuts: Vec<Cut> = (0..count).map(|node| backup(load, &sender, node, 5000)).collect::<Option<_>>()?;
+        cuts.iter().all(|cut| cut.slot == cuts[0].slot).then_some(cuts)
+    })?;
+    let checksums: Vec<&String> = cuts.iter().map(|cut| &cut.checksum).collect();
+    if checksums.iter().any(|checksum| *checksum != checksums[0]) {
+        return Err(format!("the nodes have different states at slot {}: {checksums:?}", cuts[0].slot));
+    }
+    history.cuts.extend(cuts);
+    Ok(())
+}
+
+/// Kills the nodes and runs the program `check` to replay their traces. Fails if the replay finds a
+/// violation or the traces are incomplete. Returns the summary line that `check` prints.
+pub(crate) fn replay(nodes: &mut Nodes<'_>, check: &Path) -> Result<String, String> {
+    for node in 0..nodes.count() {
+        nodes.kill(node).map_err(|error| error.to_string())?;
+    }
+    replay_in(&nodes.traces(), check)
+}
+
+/// The same for the traces in a directory, whose nodes have ended.
+pub(crate) fn replay_in(traces: &Path, check: &Path) -> Result<String, String> {
+    let output = Command::new(check).arg("replay").arg(traces).output();
+    let output = output.map_err(|error| format!("{}: {error}", check.display()))?;
+    let (said, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    if !output.status.success() {
+        return Err(format!("{said}{error}"));
+    }
+    // The output of `check` contains the word "checked" when traces are missing. It has then seen
+    // only a part of the run, and could have overlooked a broken rule.
+    if said.contains("checked") {
+        return Err(format!("the traces are not whole: {said}{error}"));
+    }
+    Ok(said.lines().next().unwrap_or_default().to_owned())
+}
+
+/// Checks that the nodes' logs on disk have the same entry in each decided slot. Returns the number
+/// of comparisons made.
+pub(crate) fn logs(nodes: &Nodes<'_>, logcat: &Path) -> Result<u64, String> {
+    let mut slots: BTreeMap<u64, String> = BTreeMap::new();
+    let mut compared = 0;
+    for node in 0..nodes.count() {
+        let output = Command::new(logcat).arg(nodes.data(node)).output().map_err(|error| error.to_string())?;
+        if !output.status.success() {
+            return Err(format!("logcat of node {node}: {}", String::from_utf8_lossy(&output.stderr)));
+        }
+        let text = String::from_utf8_lossy(&output.stdout);
+        let mark = text.lines().find_map(|line| line.split_once("decided below ")?.1.split(',').next()?.parse().ok());
+        let decided: u64 = mark.ok_or("logcat does not say what is decided")?;
+        for line in text.lines().filter(|line| !line.starts_with('#')) {
+            // A line reads "slot: state: entry".
+            let mut parts = line.splitn(3, ": ");
+            let (slot, entry) = (parts.next().and_then(|slot| slot.parse().ok()), parts.nth(1));
+            let (Some(slot), Some(entry)) = (slot, entry) else { return Err(format!("logcat says {line:.200}")) };
+            if slot >= decided {
+                continue;
+            }
+            match slots.get(&slot) {
+                Some(other) if other != entry => {
+                    return Err(format!("slot {slot} has two entries: {other:.300} and, at node {node}, {entry:.300}"));
+                }
+                Some(_) => compared += 1,
+                None => drop(slots.insert(slot, entry.to_owned())),
+            }
+        }
+    }
+    Ok(compared)
+}

@@ -1,0 +1,397 @@
+//! Carries out a schedule of faults on the nodes and the links between them.
+
+use super::clients::Load;
+use super::network::Network;
+use super::nodes::Nodes;
+use super::proxy::{State, Weather};
+use super::request::{Attempt, Sender};
+use super::schedule::{Fault, Shape, Step, Who};
+use paxos_harness::random::Random;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// How long after the end of a fault every node must serve again.
+const BACK: Duration = Duration::from_secs(20);
+/// How long a node may take to answer a request for its status, in milliseconds.
+const STATUS_MS: u64 = 300;
+/// How long a fault waits for the other nodes to get far enough ahead of a node that it has killed
+/// or suspended. Also how long it waits for the killed node's first answer after the restart.
+const BEHIND: Duration = Duration::from_secs(8);
+/// After all nodes were killed, one of them is started this much later. The others elect a leader
+/// meanwhile.
+const LATE: Duration = Duration::from_millis(1200);
+/// A node that lacks this many slots is sent a snapshot, since the others have truncated their
+/// logs.
+const BEHIND_SLOTS: u64 = super::SNAPSHOT_EVERY + super::TAIL + 16;
+/// A deposed leader sleeps through this many slots, in which the clients write most keys again.
+const MISSED_SLOTS: u64 = 40;
+
+/// The effects of all faults of one kind.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Done {
+    pub(crate) times: u64,
+    /// The longest time in which no client was answered, in microseconds. It is measured from the
+    /// last answer before a fault until an answer after the fault's end.
+    pub(crate) gap: u64,
+    /// The longest time from the end of a fault until every node served again, in microseconds.
+    pub(crate) back: u64,
+}
+
+pub(crate) struct Inflictor<'a> {
+    pub(crate) nodes: Nodes<'a>,
+    network: &'a Network,
+    load: &'a Load,
+    sender: Sender,
+    random: Random,
+    pub(crate) done: BTreeMap<&'static str, Done>,
+    /// How many times the leader was killed while another node was still receiving a snapshot.
+    pub(crate) in_transfer: u64,
+    /// How many times a leader woke up after its successor had decided [`MISSED_SLOTS`] slots.
+    pub(crate) deposed: u64,
+    /// How many nodes stopped by themselves because their disk failed.
+    pub(crate) stopped: usize,
+    pub(crate) disks_were_full: bool,
+}
+
+fn told(error: std::io::Error) -> String {
+    error.to_string()
+}
+
+impl<'a> Inflictor<'a> {
+    pub(crate) fn new(nodes: Nodes<'a>, network: &'a Network, load: &'a Load) -> Inflictor<'a> {
+        let random = Random::new(load.seed, 999);
+        let (done, in_transfer, deposed, stopped, disks_were_full) = Default::default();
+        Inflictor {
+            nodes,
+            network,
+            load,
+            sender: load.sender(),
+            random,
+            done,
+            in_transfer,
+            deposed,
+            stopped,
+            disks_were_full,
+        }
+    }
+
+    /// Carries out one step of the schedule: its pause, its faults, their end, and the recovery of
+    /// all nodes.
+    pub(crate) fn step(&mut self, step: &Step) -> Result<(), String> {
+        std::thread::park_timeout(Duration::from_millis(step.pause_ms));
+        self.load.gaps.take(self.load.now());
+        let leader = self.leader();
+        self.inflict(step.fault, leader)?;
+        let half = Duration::from_millis(step.hold_ms / 2);
+        std::thread::park_timeout(half);
+        if let Some(also) = step.also {
+            self.inflict(also, leader)?;
+        }
+        std::thread::park_timeout(half);
+        let name = step.fault.name();
+        let also = step.also.map(Fault::name);
+        self.mend()?;
+        let end = Instant::now() + Duration::from_secs(20);
+        let begun = self.load.now();
+        while self.load.gaps.latest() < begun {
+            if Instant::now() > end {
+                return Err(format!("nothing is answered for 20 s after {step:?}"));
+            }
+            self.tend()?;
+            std::thread::park_timeout(Duration::from_millis(5));
+        }
+        let gap = self.load.gaps.take(self.load.now());
+        self.all_serve(step)?;
+        let back = self.load.now() - begun;
+        let done = self.done.entry(name).or_default();
+        done.times += 1;
+        done.gap = done.gap.max(gap);
+        done.back = done.back.max(back);
+        if let Some(also) = also {
+            self.done.entry(also).or_default().times += 1;
+        }
+        Ok(())
+    }
+
+    /// Waits until every node serves. Progress of the regular clients does not prove that, because
+    /// they can use any node.
+    fn all_serve(&mut self, step: &Step) -> Result<(), String> {
+        let end = Instant::now() + BACK;
+        for node in 0..self.nodes.count() {
+            while self.sender.get(self.load.stores[node], "/readyz", 500).is_none() {
+                if Instant::now() > end {
+                    return Err(format!("node {node} does not serve for {BACK:?} after {step:?}"));
+                }
+                self.tend()?;
+                std::thread::park_timeout(Duration::from_millis(5));
+            }
+        }
+        (0..self.nodes.count()).for_each(|node| self.nodes.may_end(node, false));
+        let has_demoted = |fault: Fault| matches!(fault, Fault::Demote(_));
+        if has_demoted(step.fault) || step.also.is_some_and(has_demoted) {
+            for node in 0..self.nodes.count() {
+                while !self.set_role(node, node, "voter") {
+                    if Instant::now() > end {
+                        return Err(format!("node {node} may not vote again for {BACK:?} after {step:?}"));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks node `asked` to change the role of `node`. Returns whether the log says so now.
+    fn set_role(&self, asked: usize, node: usize, role: &str) -> bool {
+        let (path, body) = (format!("/members/{node}"), format!("{{\"role\": \"{role}\"}}"));
+        matches!(self.sender.send(self.load.stores[asked], ("PUT", &path, &body), &[], 1000), Attempt::Answer(200, _))
+    }
+
+    /// Restarts nodes that stopped because their disk failed. A node may notice the failure, and
+    /// stop, only after the disk works again.
+    fn tend(&mut self) -> Result<(), String> {
+        let ended = self.nodes.look()?;
+        self.stopped += ended;
+        if ended > 0 {
+            (0..self.nodes.count()).try_for_each(|node| self.nodes.start(node)).map_err(told)?;
+        }
+        Ok(())
+    }
+
+    fn status(&self, node: usize) -> Option<serde_json::Value> {
+        self.sender.get(self.load.stores[node], "/status", STATUS_MS)
+    }
+
+    /// The node that leads, or any node if none says that it leads.
+    fn leader(&mut self) -> usize {
+        for _ in 0..3 {
+            let leads = |node: &usize| self.status(*node).is_some_and(|status| status["role"] == "leader");
+            if let Some(leader) = (0..self.nodes.count()).find(leads) {
+                return leader;
+            }
+            std::thread::park_timeout(Duration::from_millis(200));
+        }
+        self.any()
+    }
+
+    fn any(&mut self) -> usize {
+        self.random.below(self.nodes.count() as u64) as usize
+    }
+
+    fn of(&self, who: Who, leader: usize) -> Vec<usize> {
+        let count = self.nodes.count();
+        match who {
+            Who::Leader => vec![leader],
+            Who::Other(places) => vec![(leader + places) % count],
+            Who::All => (0..count).collect(),
+        }
+    }
+
+    fn inflict(&mut self, fault: Fault, leader: usize) -> Result<(), String> {
+        self.disks_were_full |= matches!(fault, Fault::FullDisk(_) | Fault::KillAllAtFullDisks);
+        match fault {
+            Fault::Kill(who) => {
+                self.of(who, leader).into_iter().try_for_each(|node| self.nodes.kill(node)).map_err(told)
+            }
+            Fault::Stop(who) => {
+                for node in self.of(who, leader) {
+                    if self.nodes.is_running(node) {
+                        self.nodes.terminate(node)?;
+                    }
+                }
+                Ok(())
+            }
+            Fault::Hang(who) => {
+                self.of(who, leader).into_iter().for_each(|node| self.nodes.hang(node, true));
+                Ok(())
+            }
+            Fault::Partition(shape, state) => self.partition(shape, state, leader),
+            Fault::Weather(weather) => self.links(|_, _| weather),
+            Fault::SlowDisk(who, us) => {
+                let nodes = self.of(who, leader);
+                nodes.into_iter().try_for_each(|node| self.nodes.shim(node).delay_us(us)).map_err(told)
+            }
+            Fault::KillAllAtSlowDisks(us) => {
+                for node in self.of(Who::All, leader) {
+                    self.nodes.shim(node).delay_us(us).map_err(told)?;
+                }
+                self.kill_all_soon()
+            }
+            Fault::KillAllAtFullDisks => {
+                for node in self.of(Who::All, leader) {
+                    self.nodes.may_end(node, true);
+                    self.nodes.shim(node).full(true).map_err(told)?;
+                }
+                self.kill_all_soon()
+            }
+            Fault::FailingDisk(who) => {
+                for node in self.of(who, leader) {
+                    self.nodes.may_end(node, true);
+                    self.nodes.shim(node).syncs_fail(true).map_err(told)?;
+                }
+                Ok(())
+            }
+            Fault::FullDisk(who) => {
+                for node in self.of(who, leader) {
+                    self.nodes.may_end(node, true);
+                    self.nodes.shim(node).full(true).map_err(told)?;
+                }
+                Ok(())
+            }
+            Fault::Clocks(ms) => {
+                for node in 0..self.nodes.count() {
+                    let off = if self.random.percent(50) { ms } else { -ms };
+                    self.nodes.shim(node).wall_ms(off).map_err(told)?;
+                }
+                Ok(())
+            }
+            Fault::KillInTransfer(after_ms) => self.kill_in_transfer(leader, after_ms),
+            Fault::DeposedLeader => self.depose_unnoticed(leader),
+            Fault::Demote(who) => {
+                for node in self.of(who, leader) {
+                    // Other faults may keep it from coming about in time.
+                    let asked = self.any();
+                    self.set_role(asked, node, "learner");
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Waits briefly for the disk faults to take effect, then kills all nodes, so that they lose
+    /// their unsynced writes. All nodes are suspended before the first is killed. Otherwise a node
+    /// that is killed later could still sync those writes, which would hide the loss.
+    fn kill_all_soon(&mut self) -> Result<(), String> {
+        std::thread::park_timeout(Duration::from_millis(400));
+        self.stopped += self.nodes.look()?;
+        (0..self.nodes.count()).for_each(|node| self.nodes.hang(node, true));
+        (0..self.nodes.count()).try_for_each(|node| self.nodes.kill(node)).map_err(told)
+    }
+
+    fn links(&self, weather: impl Fn(usize, usize) -> Weather) -> Result<(), String> {
+        let count = self.nodes.count();
+        for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
+            if from != to {
+                self.network.set(from, to, weather(from, to))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn partition(&self, shape: Shape, state: State, leader: usize) -> Result<(), String> {
+        let count = self.nodes.count();
+        let minority = (count - 1) / 2;
+        // The place of a node, counted from the leader.
+        let place = |node: usize| (node + count - leader) % count;
+        let up = |from: usize, to: usize| {
+            let (a, b) = (place(from), place(to));
+            match shape {
+                Shape::LeaderInMinority => (a < minority) == (b < minority),
+                Shape::OthersInMinority => (a < count - minority) == (b < count - minority),
+                Shape::Star => a == count - 1 || b == count - 1,
+                Shape::Chain => a.abs_diff(b) == 1,
+                Shape::DeafLeader => b != 0,
+                Shape::MuteLeader => a != 0,
+                Shape::Nothing => false,
+                Shape::Any(bits) => bits >> (a * count + b) & 1 == 1,
+            }
+        };
+        let down = Weather { state, ..Weather::default() };
+        self.links(|from, to| if up(from, to) { Weather::default() } else { down })
+    }
+
+    fn applied(&self, node: usize) -> Option<u64> {
+        self.status(node)?["applied"].as_u64()
+    }
+
+    /// Cuts the leader off and suspends it until the others have decided writes without it. It then
+    /// wakes up with stale state and believes that it still leads. Without the suspension it would
+    /// step down about when its successor is elected, and so would rarely miss a write while it
+    /// leads.
+    fn depose_unnoticed(&mut self, leader: usize) -> Result<(), String> {
+        // Otherwise all clients would soon wait for the node that hangs, and nobody would write.
+        self.load.serve(|nodes| nodes.retain(|node| *node != leader));
+        self.nodes.hang(leader, true);
+        self.partition(Shape::LeaderInMinority, State::Cut, leader)?;
+        let in_majority = (leader + self.nodes.count() - 1) % self.nodes.count();
+        if self.await_slots(in_majority, MISSED_SLOTS) {
+            self.deposed += 1;
+        }
+        self.load.serve(|nodes| nodes.push(leader));
+        // It steps down soon after it wakes, so reads must be waiting in its sockets by then.
+        self.await_blocked_clients();
+        self.nodes.hang(leader, false);
+        Ok(())
+    }
+
+    /// Waits until clients complete no more operations, but no longer than [`BEHIND`].
+    fn await_blocked_clients(&self) {
+        let (end, mut before) = (Instant::now() + BEHIND, None);
+        while Instant::now() < end && before != Some(self.load.operations()) {
+            before = Some(self.load.operations());
+            std::thread::park_timeout(Duration::from_millis(30));
+        }
+    }
+
+    /// Waits until `node` has applied `slots` more slots, but no longer than [`BEHIND`]. Returns
+    /// true if it has, and false on a timeout. A timeout is no error: it only makes the injected
+    /// fault milder.
+    fn await_slots(&self, node: usize, slots: u64) -> bool {
+        let end = Instant::now() + BEHIND;
+        let mut first_answer = None;
+        while Instant::now() < end {
+            if let Some(applied) = self.applied(node)
+                && applied >= *first_answer.get_or_insert(applied) + slots
+            {
+                return true;
+            }
+            std::thread::park_timeout(Duration::from_millis(30));
+        }
+        false
+    }
+
+    /// Keeps a node down until it needs a snapshot, and then kills the leader while the snapshot is
+    /// on its way over a slow link.
+    fn kill_in_transfer(&mut self, leader: usize, after_ms: u64) -> Result<(), String> {
+        let behind = (leader + 1) % self.nodes.count();
+        self.nodes.kill(behind).map_err(told)?;
+        self.await_slots(leader, BEHIND_SLOTS);
+        let slow = Weather { delay_ms: 40, ..Weather::default() };
+        self.links(|_, to| if to == behind { slow } else { Weather::default() })?;
+        self.nodes.start(behind).map_err(told)?;
+        let end = Instant::now() + BEHIND;
+        while self.applied(behind).is_none() && Instant::now() < end {
+            self.nodes.look()?;
+            std::thread::park_timeout(Duration::from_millis(5));
+        }
+        std::thread::park_timeout(Duration::from_millis(after_ms));
+        let goal = self.applied(leader);
+        self.nodes.kill(leader).map_err(told)?;
+        let reached = self.applied(behind);
+        if reached.zip(goal).is_some_and(|(reached, goal)| reached + super::TAIL < goal) {
+            self.in_transfer += 1;
+        }
+        Ok(())
+    }
+
+    /// Ends all faults and restarts all nodes. Only the wall clocks stay wrong.
+    pub(crate) fn mend(&mut self) -> Result<(), String> {
+        self.links(|_, _| Weather::default())?;
+        for node in 0..self.nodes.count() {
+            let shim = self.nodes.shim(node);
+            shim.delay_us(0).and_then(|()| shim.syncs_fail(false)).and_then(|()| shim.full(false)).map_err(told)?;
+            self.nodes.hang(node, false);
+        }
+        self.stopped += self.nodes.look()?;
+        let count = self.nodes.count();
+        // If all nodes are down, one of them, chosen at random, is restarted late. The others then
+        // form a majority without it, and that majority must know every acknowledged write.
+        let late = if (0..count).any(|node| self.nodes.is_running(node)) { None } else { Some(self.any()) };
+        for node in (0..count).filter(|node| Some(*node) != late).chain(late) {
+            if late == Some(node) {
+                std::thread::park_timeout(LATE);
+            }
+            self.nodes.start(node).map_err(told)?;
+        }
+        Ok(())
+    }
+}

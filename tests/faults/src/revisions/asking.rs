@@ -1,0 +1,147 @@
+//! One client: it sends a request to any node, repeats it where that is safe, and records it.
+
+use super::users::Guest;
+use super::{Workload, wire};
+use crate::request::{Attempt, Sender, longer};
+use paxos_harness::judge::revisions::history::{Act, Op, Outcome, Request, Time, Txn, Val};
+use paxos_harness::random::Random;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How long a client repeats a write before it gives up.
+const AGAIN: Time = 4_000_000;
+
+pub(super) struct Client<'a> {
+    pub(super) workload: &'a Workload<'a>,
+    pub(super) number: u64,
+    pub(super) random: Random,
+    /// Sends as the administrator, if there are users.
+    pub(super) sender: Sender,
+    /// As whom the next requests are sent instead.
+    pub(super) guest: Option<Arc<Guest>>,
+    /// How long it waits for any answer, if not for as long as the node may take.
+    pub(super) timeout: Option<Duration>,
+    count: u64,
+    /// The administrator's session, and its last sequence number.
+    session: Option<(String, u64)>,
+}
+
+fn writes(txn: &Txn) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|op| match op {
+        Op::Get { .. } => false,
+        Op::Put { .. } | Op::Delete(_) => true,
+        Op::Txn(nested) => writes(nested),
+    })
+}
+
+impl<'a> Client<'a> {
+    pub(super) fn new(workload: &'a Workload<'a>, number: u64) -> Client<'a> {
+        let (random, sender) = (Random::new(workload.load.seed, 3000 + number), workload.load.sender());
+        Client { workload, number, random, sender, guest: None, timeout: None, count: 0, session: None }
+    }
+
+    /// A number that no client has had before.
+    pub(super) fn unique(&mut self) -> Val {
+        self.count += 1;
+        (self.number + 1) << 32 | self.count
+    }
+
+    /// Acts as the present guest with a probability of `chance` percent.
+    pub(super) fn choose_user(&mut self, chance: u64) {
+        self.guest = self.workload.guest().clone().filter(|_| self.random.percent(chance));
+    }
+
+    pub(super) fn user_sender(&self) -> &Sender {
+        self.guest.as_ref().map_or(&self.sender, |guest| &guest.sender)
+    }
+
+    /// Whether nobody has begun to remove this client's permission.
+    pub(super) fn is_allowed(&self) -> bool {
+        self.guest.as_ref().is_none_or(|guest| guest.is_allowed.load(Ordering::SeqCst))
+    }
+
+    /// Headers that let a write be repeated: none, an idempotency key, or a session.
+    fn headers(&mut self) -> Vec<(&'static str, String)> {
+        match self.random.below(3) {
+            0 => Vec::new(),
+            1 if self.guest.is_none() => {
+                if self.session.is_none() {
+                    let to = self.workload.load.stores[self.workload.load.any(&mut self.random)];
+                    if let Attempt::Answer(200, body) = self.sender.send(to, ("POST", "/session", ""), &[], 500) {
+                        self.session = body["session"].as_str().map(|session| (session.to_owned(), 0));
+                    }
+                }
+                let Some((session, sequence)) = &mut self.session else { return Vec::new() };
+                *sequence += 1;
+                vec![("paxos-session", session.clone()), ("paxos-sequence", sequence.to_string())]
+            }
+            _ => vec![("idempotency-key", self.unique().to_string())],
+        }
+    }
+
+    /// Sends a request, and records it with its outcome.
+    pub(super) fn ask(&mut self, act: Act) -> Outcome {
+        let load = self.workload.load;
+        let is_write = match &act {
+            Act::Txn(txn) => writes(txn),
+            Act::Local(_) | Act::Lease(_) => false,
+            Act::Compact(_) | Act::Grant { .. } | Act::Renew(_) | Act::Revoke(_) => true,
+        };
+        // Each renewal counts from its own begin.
+        let headers = if is_write && !matches!(act, Act::Renew(_)) { self.headers() } else { Vec::new() };
+        let (method, path, body) = wire::request(&act);
+        let (begin, mut is_in_doubt) = (load.now(), false);
+        // A client that gives up at once leaves writes of unknown outcome also without a fault.
+        let mut is_hasty = is_write && self.random.percent(10);
+        let (node, outcome) = loop {
+            let (node, ms) = (load.any(&mut self.random), self.random.within(200..1500));
+            let haste = Duration::from_micros(self.random.within(500..8000));
+            let wait = if std::mem::take(&mut is_hasty) { haste } else { self.timeout.unwrap_or(longer(ms)) };
+            let sent = self.user_sender().exchange(load.stores[node], (method, &path, &body), &headers, (ms, wait));
+            let outcome = match sent {
+                Ok((status, revision, answer)) => {
+                    if answer["code"] == "session_lost" {
+                        self.session = None;
+                        break (node, Outcome::Unknown);
+                    }
+                    // A node that lags may not know a new user, and a local read does not wait.
+                    let may_be_denied = !self.is_allowed() || matches!(act, Act::Local(_));
+                    let outcome = wire::outcome(&act, status, revision, &answer);
+                    outcome.filter(|outcome| *outcome != Outcome::Denied || may_be_denied).unwrap_or_else(|| {
+                        load.fault(format!("{method} {path} {body} at node {node}: {status} {answer}"));
+                        Outcome::Unknown
+                    })
+                }
+                Err(Attempt::NotSent) => Outcome::Refused,
+                Err(_) => Outcome::Unknown,
+            };
+            is_in_doubt |= outcome == Outcome::Unknown;
+            let is_final = !matches!(outcome, Outcome::Refused | Outcome::Unknown);
+            if is_final || headers.is_empty() || load.now() > begin + AGAIN || self.workload.is_stopped() {
+                break (node, outcome);
+            }
+            self.workload.pause(5);
+        };
+        let outcome = match (&act, outcome) {
+            // An idempotency key does not keep the responses of a large answer.
+            (Act::Txn(txn), Outcome::Done { response: Some(response), .. })
+                if is_in_doubt
+                    && response.responses.is_empty()
+                    && !(if response.succeeded { &txn.success } else { &txn.failure }).is_empty() =>
+            {
+                Outcome::Unknown
+            }
+            (_, done @ Outcome::Done { .. }) => done,
+            // A refusal says nothing of an earlier attempt.
+            _ if is_in_doubt && is_write => Outcome::Unknown,
+            _ if is_in_doubt => Outcome::Refused,
+            (_, outcome) => outcome,
+        };
+        let user = self.guest.as_ref().map(|guest| guest.user);
+        let request = Request { node, user, begin, end: load.now(), act, outcome: outcome.clone() };
+        self.workload.present.fetch_max(request.revision().unwrap_or(0), Ordering::Relaxed);
+        self.workload.history().requests.push(request);
+        outcome
+    }
+}

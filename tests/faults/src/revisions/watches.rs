@@ -1,0 +1,95 @@
+//! Clients that watch. Each stream lasts a short time, and is resumed at any node.
+
+use super::asking::Client;
+use super::transactions::{any_keys, any_revision};
+use super::{ENDING, all_keys, wire};
+use paxos_harness::judge::revisions::history::{Act, Batch, Keys, Op, Outcome, Revision, Txn, Watch};
+use serde_json::Value;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How long a stream lasts at most, in milliseconds. The longer ones get progress notifications,
+/// and meet the faults.
+const STREAM_MS: [u64; 4] = [200, 600, 1500, 3000];
+
+/// Watches all keys without a gap, which gives the serial order.
+pub(super) fn record(mut client: Client<'_>) {
+    let workload = client.workload;
+    let (mut next, mut end) = (1, None);
+    while next <= workload.last.load(Ordering::Relaxed) {
+        let (now, last) = (workload.load.now(), workload.last.load(Ordering::Relaxed));
+        if last != Revision::MAX && now > *end.get_or_insert(now + ENDING) {
+            return workload.load.fault(format!("a watch stays at revision {next}, and does not show {last}"));
+        }
+        let goes_on = |next| {
+            workload.recorded.fetch_max(next, Ordering::Relaxed);
+            next <= workload.last.load(Ordering::Relaxed)
+        };
+        if let Some(resumed) = stream(&mut client, &all_keys(), next, goes_on) {
+            next = resumed;
+        } else if next < workload.recorded.load(Ordering::Relaxed) {
+            // Another watch has shown what this one missed.
+            next = workload.recorded.load(Ordering::Relaxed);
+        } else {
+            let all = Txn::of(vec![Op::Get { keys: all_keys(), revision: 0, limit: 0 }]);
+            if let Outcome::Done { revision, .. } = client.ask(Act::Txn(all)) {
+                next = revision + 1;
+            }
+        }
+    }
+}
+
+/// Follows some keys for a few streams, from the present or from any revision, and then others.
+pub(super) fn follow(mut client: Client<'_>) {
+    let workload = client.workload;
+    while !workload.is_stopped() {
+        client.choose_user(50);
+        let keys = any_keys(&mut client);
+        let mut next = if client.random.percent(30) { 0 } else { any_revision(&mut client) };
+        for _ in 0..client.random.within(1..4) {
+            let Some(resumed) = stream(&mut client, &keys, next, |_| !workload.is_stopped()) else { break };
+            next = resumed;
+            workload.pause(client.random.below(200));
+        }
+    }
+}
+
+/// Records one stream, while `goes_on` with its next revision. Returns the revision from which to
+/// resume, or `None` if that is compacted.
+fn stream(
+    client: &mut Client<'_>,
+    keys: &Keys,
+    start: Revision,
+    goes_on: impl Fn(Revision) -> bool,
+) -> Option<Revision> {
+    let load = client.workload.load;
+    let (node, previous) = (load.any(&mut client.random), client.random.percent(50));
+    let wait = Duration::from_millis(*client.random.pick(&STREAM_MS));
+    let (name, value) = wire::keys(keys);
+    let path = format!("/watch?{name}={value}&revision={start}&previous={previous}");
+    let (user, begin) = (client.guest.as_ref().map(|guest| guest.user), load.now());
+    let mut watch =
+        Watch { node, user, begin, keys: keys.clone(), start, previous, batches: Vec::new(), compacted: None };
+    client.user_sender().stream(load.stores[node], &path, wait, |status, text| {
+        let (line, at) = (serde_json::from_str::<Value>(text).unwrap_or_default(), load.now());
+        let events = line["events"].as_array().into_iter().flatten().map(wire::event).collect();
+        if let (200, Some(next), Some(events)) = (status, line["next"].as_i64(), events) {
+            watch.batches.push(Batch { at, events, next });
+            return goes_on(next);
+        }
+        match line["code"].as_str() {
+            Some("compacted") => watch.compacted = Some((at, line["oldest"].as_i64())),
+            Some("unauthorized" | "forbidden") if !client.is_allowed() => {}
+            Some("no_leader" | "no_answer" | "not_ready" | "removed" | "stopping" | "busy") => {}
+            _ if wire::refusal(status, &line) == Some(Outcome::Refused) => {}
+            _ => load.fault(format!("{path} at node {node}: {status} {text:.300}")),
+        }
+        false
+    });
+    let next = watch.compacted.is_none().then(|| watch.batches.last().map_or(start, |batch| batch.next));
+    if watch.batches.is_empty() {
+        std::thread::park_timeout(Duration::from_millis(20));
+    }
+    client.workload.history().watches.push(watch);
+    next
+}

@@ -1,0 +1,87 @@
+//! The audit trail.
+
+use super::users::Client;
+use crate::monitoring::metrics::sample;
+use paxos_harness::{Cluster, until};
+use serde_json::{Value, json};
+
+fn logged(level: u32) -> Cluster {
+    let mut cluster = Cluster::new(1, &[("initial_feature_level", json!(level))]);
+    cluster.start_as(0, cluster.command(0).arg("--log-json").env("RUST_LOG", "warn,paxos::audit=info"));
+    cluster
+}
+
+/// The fields of its lines, once the log has the text `last`.
+fn trail(cluster: &Cluster, last: &str) -> Vec<Value> {
+    let log = until(last, || {
+        std::fs::read_to_string(cluster.log(0)).ok().filter(|log| log.contains(last) && log.ends_with('\n'))
+    });
+    let lines = log.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    lines.filter(|line| line["target"] == "paxos::audit").map(|line| line["fields"].clone()).collect()
+}
+
+fn in_short(trail: &[Value]) -> Vec<String> {
+    let remote = trail.iter().filter(|line| line["from"].as_str().is_some_and(|from| from.starts_with("127.")));
+    remote.map(|line| ["user", "action", "outcome"].map(|name| line[name].as_str().unwrap_or("-")).join(", ")).collect()
+}
+
+#[test]
+fn it_says_who_has_administered_and_shows_no_secret() {
+    for level in [1, 2] {
+        let mut cluster = logged(level);
+        let learner = json!({"rpc": cluster.address(), "http": cluster.address(), "role": "learner"}).to_string();
+        let admin = Client::admin(&cluster);
+        let ann = admin.user("ann", "admin");
+        ann.done("POST", "/restore", r#"{"entries": [{"key": "secret", "val": "secret", "ver": 1}]}"#);
+        ann.done("PUT", "/kvstore/k", r#"{"val": "secret"}"#);
+        ann.done("PUT", "/config", r#"{"window": 16}"#);
+        ann.done("POST", "/members?dry_run=true", &learner);
+        ann.done("POST", "/members", &learner);
+        admin.done("GET", "/backup", "");
+        assert_eq!(admin.ask("DELETE", &format!("/users/{}", ann.token), "").status, 404);
+        ann.done("DELETE", "/users/ann", "");
+        let trail = trail(&cluster, "remove ann");
+        let wanted = [
+            "admin, change users",
+            "ann, restore",
+            "ann, change settings",
+            "ann, change members",
+            "admin, take backup",
+            "ann, change users",
+        ];
+        assert_eq!(in_short(&trail), wanted.map(|line| format!("{line}, done")));
+        let text = json!(trail).to_string();
+        assert!(["node token", "[admin]", "window=16", "add a learner"].iter().all(|it| text.contains(it)), "{text}");
+        assert!(!["secret", &admin.token, &ann.token].iter().any(|secret| text.contains(secret)), "{text}");
+    }
+}
+
+#[test]
+fn denials_of_both_apis_are_counted_and_a_flood_hides_nobody_else() {
+    let mut cluster = logged(2);
+    let (admin, stranger) = (Client::admin(&cluster), Client::anonymous(&cluster));
+    let shop = admin.user("shop", "read:shop/");
+    for path in ["/diagnosis", "/status", "/config", "/members", "/users"] {
+        (0..10).for_each(|_| assert_eq!(stranger.ask("GET", path, "").status, 401));
+    }
+    assert_eq!(shop.ask("PUT", "/kvstore/secret", r#"{"val": "secret"}"#).status, 403);
+    assert_eq!(shop.ask("POST", "/v3/kv/range", r#"{"key": "YQ=="}"#).status, 403);
+    let metrics = admin.done("GET", "/metrics", "");
+    let of = |name: &str| sample(metrics.as_str().expect("text"), name);
+    for (kind, denied) in [("operator", 50.0), ("put", 1.0), ("etcd", 1.0)] {
+        let count = |outcome| of(&format!(r#"paxos_http_requests_total{{kind="{kind}",outcome="{outcome}"}}"#));
+        assert_eq!(["denied", "malformed"].map(count), [Some(denied), Some(0.0)], "{kind}");
+    }
+    assert_eq!(of("paxos_http_denied_total"), Some(52.0));
+    cluster.terminate(0);
+    let trail = trail(&cluster, r#""denied","left_out":47"#);
+    let wanted = [
+        "-, GET /diagnosis",
+        "-, GET /status",
+        "-, GET /config",
+        "shop, PUT /kvstore/{key}",
+        "shop, /etcdserverpb.KV/Range",
+    ];
+    assert_eq!(in_short(&trail)[1..], wanted.map(|line| format!("{line}, denied")));
+    assert!(!json!(trail).to_string().contains("secret"));
+}

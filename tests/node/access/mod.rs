@@ -1,0 +1,7 @@
+//! Who may connect, read and write: TLS, users, permissions and the audit trail.
+
+pub(crate) mod audit;
+pub(crate) mod authorization;
+pub(crate) mod certificates;
+pub(crate) mod security;
+pub(crate) mod users;

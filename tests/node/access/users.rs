@@ -1,0 +1,226 @@
+//! What changes of the users mean for tokens, sessions, idempotency keys and probes.
+
+use super::security::node;
+use crate::levels::raised;
+use crate::levels::released::send;
+use paxos_harness::{Answer, Cluster, until};
+use serde_json::{Value, json};
+
+/// A client of node 0.
+pub(crate) struct Client<'a> {
+    cluster: &'a Cluster,
+    pub(crate) token: String,
+}
+
+impl<'a> Client<'a> {
+    pub(crate) fn anonymous(cluster: &'a Cluster) -> Client<'a> {
+        Client { cluster, token: String::new() }
+    }
+
+    /// The first administrator, once its token counts.
+    pub(crate) fn admin(cluster: &'a Cluster) -> Client<'a> {
+        let admin = Client { cluster, token: node(cluster, &["token", "config.json", "0"]) };
+        until("the token to count", || (admin.ask("GET", "/users", "").body["needs_rights"] == true).then_some(()));
+        admin
+    }
+
+    /// Allows much time, unless `path` has parameters.
+    pub(crate) fn ask_with(&self, method: &str, path: &str, mut headers: Value, body: &str) -> Answer {
+        if !self.token.is_empty() {
+            headers["authorization"] = format!("Bearer {}", self.token).into();
+        }
+        let path = if path.contains('?') { path.to_owned() } else { format!("{path}?timeout_ms=60000") };
+        send(self.cluster, 0, &json!({"method": method, "path": path, "headers": headers, "body": body}))
+    }
+
+    pub(crate) fn ask(&self, method: &str, path: &str, body: &str) -> Answer {
+        self.ask_with(method, path, json!({}), body)
+    }
+
+    pub(crate) fn done(&self, method: &str, path: &str, body: &str) -> Value {
+        let Answer { status, body } = self.ask(method, path, body);
+        assert_eq!(status, 200, "{method} {path}: {body}");
+        body
+    }
+
+    /// Makes a user, or gives it another token and this permission.
+    pub(crate) fn user(&self, name: &str, permission: &str) -> Client<'a> {
+        let made =
+            self.done("PUT", &format!("/users/{name}"), &json!({"rights": [permission], "token": "new"}).to_string());
+        Client { cluster: self.cluster, token: made["token"].as_str().expect("a token").to_owned() }
+    }
+
+    /// Writes `k` with an idempotency key, and returns the version in the answer.
+    pub(crate) fn write_once(&self, key: &str, val: &str) -> Value {
+        let body = json!({"val": val}).to_string();
+        let answer = self.ask_with("PUT", "/kvstore/k", json!({"idempotency-key": key}), &body);
+        assert_eq!(answer.status, 200, "{answer:?}");
+        answer.body["ver"].clone()
+    }
+
+    /// Sends the first operation of a session.
+    pub(crate) fn first_in(&self, session: &Value, method: &str, path: &str, body: &str) -> Answer {
+        self.ask_with(method, path, json!({"paxos-session": session["session"], "paxos-sequence": "1"}), body)
+    }
+}
+
+#[test]
+fn a_write_is_done_once_across_the_first_token_and_the_removal_of_all_users() {
+    for level in [1, 2] {
+        let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
+        let anonymous = Client::anonymous(&cluster);
+        assert_eq!(anonymous.write_once("before", "v"), 1);
+        let admin = Client::admin(&cluster);
+        assert_eq!([admin.write_once("before", "v"), admin.write_once("before", "v")], [1, 1]);
+        assert_eq!(admin.write_once("before", "the write of another client"), 2);
+        assert_eq!(admin.write_once("with users", "v"), 3);
+        admin.done("DELETE", "/users", "");
+        assert_eq!(admin.write_once("with users", "v"), 3);
+        assert_eq!(anonymous.write_once("with users", "v"), 4, "that is another client");
+    }
+}
+
+#[test]
+fn sessions_and_idempotency_keys_outlast_a_token_but_not_their_user() {
+    for level in [1, 2] {
+        let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
+        let admin = Client::admin(&cluster);
+        let shop = admin.user("shop", "write:");
+        let (session, secret) = (shop.done("POST", "/session", ""), r#"{"val": "secret"}"#);
+        assert_eq!(shop.first_in(&session, "PUT", "/kvstore/a", secret).status, 200);
+        assert_eq!(shop.write_once("key", "v"), 1);
+        let other_write = |shop: &Client<'_>| shop.first_in(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
+
+        let shop = admin.user("shop", "write:");
+        assert_eq!(other_write(&shop).body["val"], "secret");
+        let other_kind = shop.first_in(&session, "POST", "/restore", r#"{"floor": 1}"#);
+        assert!(other_kind.status == 500 && !other_kind.body.to_string().contains("secret"), "{other_kind:?}");
+
+        // The cached reply shows a key that the user may not read any more.
+        let shop = admin.user("shop", "write:k");
+        assert_eq!(other_write(&shop).status, 403);
+        assert_eq!(shop.write_once("key", "v"), 1);
+
+        admin.done("DELETE", "/users/shop", "");
+        let namesake = admin.user("shop", "write:");
+        assert_eq!(other_write(&namesake).body["code"], "session_lost");
+        assert_eq!(namesake.write_once("key", "v"), 2);
+    }
+}
+
+#[test]
+fn the_last_administrator_who_can_authenticate_stays() {
+    for level in [1, 2] {
+        let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
+        let admin = Client::admin(&cluster);
+        let without_token = r#"{"rights": ["admin"], "token": "none"}"#;
+        admin.done("PUT", "/users/no-way-in", without_token);
+        for (method, body) in [("PUT", without_token), ("PUT", r#"{"rights": ["write:"]}"#), ("DELETE", "")] {
+            let refused = admin.ask(method, "/users/admin", body);
+            assert!(
+                refused.status == 400 && refused.body.to_string().contains("nobody could administer"),
+                "{refused:?}"
+            );
+        }
+        admin.user("second", "admin").done("DELETE", "/users/admin", "");
+    }
+}
+
+#[test]
+fn short_of_time_or_of_a_quorum_nothing_is_revoked_or_administered_and_probes_learn_little() {
+    let cluster = raised(&[("initial_feature_level", json!(1))]);
+    let (admin, probe) = (Client::admin(&cluster), Client::anonymous(&cluster));
+    // Less time than the caches of other nodes last. A token comes with every outcome that counts.
+    let shop = until("a user to be made in half a second", || {
+        let name = format!("/users/shop-{}", rand::random::<u64>());
+        let made = admin.ask("PUT", &format!("{name}?timeout_ms=500"), r#"{"rights": []}"#);
+        assert_eq!(made.body["token"].is_string(), [200, 504].contains(&made.status), "{made:?}");
+        (made.status == 200).then_some(name)
+    });
+    until("a removal to be refused", || {
+        let refused = admin.ask("DELETE", &format!("{shop}?timeout_ms=1000"), "");
+        assert!([400, 408, 503].contains(&refused.status), "{refused:?}");
+        (refused.body["code"] == "bad_parameter").then_some(())
+    });
+    let session = until("a session", || Some(admin.ask("POST", "/session", "")).filter(|it| it.status == 200)).body;
+    until("readiness", || (probe.ask("GET", "/readyz", "").body == json!({"ready": true})).then_some(()));
+
+    // The auth cache is fresh, as in a node that was suspended. What it proposed would get 504.
+    (1..3).for_each(|node| cluster.hang(node));
+    for (method, path, body) in [
+        ("POST", "/session", ""),
+        ("DELETE", &format!("/session/{}", session["session"].as_str().expect("a session")), ""),
+        ("POST", "/restore", r#"{"floor": 1}"#),
+        ("POST", "/restore", r#"{"entries": [{"key": "k", "val": "v", "ver": 1}]}"#),
+        ("POST", "/upgrade", ""),
+        ("POST", "/leader", ""),
+        ("PUT", "/config", r#"{"window": 16}"#),
+        ("DELETE", "/members/2", ""),
+        ("DELETE", "/users", ""),
+    ] {
+        let refused = admin.ask(method, &format!("{path}?timeout_ms=50"), body);
+        assert!([408, 503].contains(&refused.status), "{method} {path}: {refused:?}");
+    }
+    let not_ready = |client: &Client<'_>| client.ask("GET", "/readyz?timeout_ms=100", "");
+    assert_eq!(not_ready(&probe), Answer { status: 503, body: json!({"error": "not ready", "code": "not_ready"}) });
+    let told = until("the reason", || Some(not_ready(&admin)).filter(|answer| answer.status == 503));
+    assert!(told.body["error"].as_str().is_some_and(|why| why.starts_with("not ready: ")), "{told:?}");
+}
+
+#[test]
+fn users_are_prepared_and_tokens_rotated_without_an_outage() {
+    let cluster = Cluster::started(1, &[]);
+    let anonymous = Client::anonymous(&cluster);
+    let admin = Client { cluster: &cluster, token: node(&cluster, &["token", "config.json", "0", "--prepare"]) };
+    until("the token to count", || {
+        (admin.ask("GET", "/users", "").body["users"][0]["has_token"] == true).then_some(())
+    });
+    let shop = admin.user("shop", "write:k");
+    assert_eq!(anonymous.done("GET", "/users", "")["needs_rights"], false);
+    assert_eq!(anonymous.write_once("open", "v"), 1);
+    let enforce =
+        |client: &Client<'_>, on: bool| client.ask("PUT", "/users", &json!({"enforce": on}).to_string()).status;
+    assert_eq!([enforce(&anonymous, true), enforce(&shop, true)], [401, 403], "only an administrator changes users");
+    let session = shop.done("POST", "/session", "");
+    let in_session = |client: &Client<'_>| client.first_in(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
+    let first = in_session(&shop);
+
+    assert_eq!(enforce(&admin, true), 200);
+    let reads = |client: &Client<'_>| client.ask("GET", "/kvstore/k", "").status;
+    assert_eq!([reads(&anonymous), reads(&shop)], [401, 200]);
+    assert_eq!((first.status, in_session(&shop)), (200, first.clone()));
+
+    let added = admin.done("PUT", "/users/shop", r#"{"token": "add"}"#);
+    let rotated = Client { cluster: &cluster, token: added["token"].as_str().expect("a token").to_owned() };
+    assert_eq!([reads(&shop), reads(&rotated)], [200, 200]);
+    let listed = json!({"user": "shop", "rights": ["write:k"], "has_token": true, "tokens": 2});
+    assert_eq!(admin.done("GET", "/users", "")["users"][1], listed);
+    assert!(admin.done("PUT", "/users/shop", r#"{"token": "drop_old"}"#)["token"].is_null());
+    assert_eq!([reads(&shop), reads(&rotated)], [401, 200]);
+    assert_eq!(in_session(&rotated), first);
+    assert_eq!(admin.ask("PUT", "/users/nobody", r#"{"token": "add"}"#).status, 404);
+    assert_eq!([enforce(&admin, false), reads(&anonymous)], [200, 200]);
+}
+
+#[test]
+fn a_change_of_users_holds_at_every_node_as_soon_as_it_is_answered() {
+    let cluster = raised(&[]);
+    let admin = Client::admin(&cluster);
+    let ask = |node, method: &str, client: &Client<'_>| {
+        let headers = json!({"authorization": format!("Bearer {}", client.token)});
+        let body = if method == "PUT" { r#"{"val": "v"}"# } else { "" };
+        let exchange = json!({"method": method, "path": "/kvstore/k", "headers": headers, "body": body});
+        until("an answer", || Some(send(&cluster, node, &exchange).status).filter(|status| *status < 500))
+    };
+    let with_permission = |permission: &str| {
+        let body = json!({"rights": [permission], "token": "new"}).to_string();
+        let made = until("a user", || Some(admin.ask("PUT", "/users/shop", &body)).filter(|it| it.status == 200));
+        Client { cluster: &cluster, token: made.body["token"].as_str().expect("a token").to_owned() }
+    };
+    for (node, method) in [(1, "PUT"), (2, "GET"), (2, "PUT"), (1, "GET")] {
+        let old = with_permission("write:k");
+        assert_eq!(ask(node, method, &old), 200);
+        let new = with_permission("write:other");
+        assert_eq!([ask(node, method, &old), ask(node, method, &new)], [401, 403]);
+    }
+}

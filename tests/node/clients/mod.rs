@@ -1,0 +1,411 @@
+//! Tests clients written in other languages: the unchanged clients of the original Go
+//! implementation, and this project's own clients.
+
+mod arguments;
+mod locks;
+mod not_sent;
+mod page;
+mod restores;
+mod revisions;
+mod rust;
+mod sessions;
+
+use crate::kv::proxy::{Way, is_write, way};
+use crate::levels::until_ready;
+use paxos::config::Config;
+use paxos_harness::{Cluster, until};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// The configuration file of the Go original, unchanged.
+const ORIGINAL: &str = include_str!("../../../conf/kvstore.json");
+
+fn finished(output: &Output) -> String {
+    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{out}{err}");
+    out.into_owned()
+}
+
+fn python() -> Command {
+    let mut command = Command::new("python3");
+    let clients = Path::new(env!("CARGO_MANIFEST_DIR")).join("clients");
+    command.env("PYTHONPATH", clients).env("PYTHONDONTWRITEBYTECODE", "1");
+    command
+}
+
+#[test]
+fn the_configuration_of_the_original_is_taken_as_it_stands() {
+    let config = Config::parse(ORIGINAL).expect("the file is a configuration");
+    let found: Vec<_> = config.nodes.iter().map(|node| (node.rpc.as_str(), node.store.as_str())).collect();
+    let expected = [
+        ("localhost:3000", "localhost:4000"),
+        ("localhost:3001", "localhost:4001"),
+        ("localhost:3002", "localhost:4002"),
+    ];
+    assert_eq!(found, expected);
+    assert_eq!(config.nodes[1].data, Path::new("data/acceptor1"));
+}
+
+#[test]
+fn the_curl_lines_of_the_original_do_what_they_say() {
+    let cluster = Cluster::of_original(ORIGINAL);
+    (0..3).for_each(|node| until_ready(&cluster, node));
+    let curl = |node: usize, path: &str, rest: &[&str]| -> Value {
+        let url = format!("http://{}/kvstore/{path}", cluster.stores[node]);
+        let output =
+            Command::new("curl").args(["-sS", "--max-time", "20", &url]).args(rest).output().expect("there is curl");
+        serde_json::from_str(&finished(&output)).expect("the answer is JSON")
+    };
+    assert_eq!(curl(0, "", &["-X", "GET"]), json!([]));
+    assert_eq!(curl(0, "key", &["-X", "GET"]), json!({"key": "key", "val": "", "ver": 0}));
+    curl(0, "key", &["-X", "PUT", "-d", r#"{"val": "value", "ver": 1}"#]);
+    assert_eq!(curl(1, "key", &["-X", "GET"]), json!({"key": "key", "val": "value", "ver": 1}));
+    assert_eq!(curl(2, "", &["-X", "GET"]), json!(["key"]));
+    curl(1, "key", &["-X", "PUT", "-d", r#"{"val": "", "ver": 2}"#]);
+    assert_eq!(curl(2, "key", &["-X", "GET"]), json!({"key": "key", "val": "", "ver": 2}));
+    assert_eq!(curl(0, "", &["-X", "GET"]), json!([]));
+}
+
+#[test]
+fn the_dictionary_of_the_original_works() {
+    let cluster = Cluster::of_original(ORIGINAL);
+    (0..3).for_each(|node| until_ready(&cluster, node));
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/original.py");
+    let output = python().arg(script).args(&cluster.stores).output().expect("there is python3");
+    assert_eq!(finished(&output), "done\n");
+}
+
+fn urls(cluster: &Cluster) -> Vec<String> {
+    cluster.stores.iter().map(|store| format!("http://{store}")).collect()
+}
+
+#[test]
+fn our_dictionary_works() {
+    const SCRIPT: &str = r##"
+import sys
+from paxos_kv import KVStoreDict
+store = KVStoreDict(*sys.argv[1:])
+other = KVStoreDict(*reversed(sys.argv[1:]))
+assert store["a/b c"] is None and "a/b c" not in store
+store["a/b c"] = {"x": [1, None, "é"]}
+other["n"] = 1
+assert other["a/b c"] == {"x": [1, None, "é"]} and "n" in store and len(store) == 2
+assert store.keys() == list(other) == ["a/b c", "n"]
+assert store.update("n", lambda n: n + 1) == 2 and other["n"] == 2
+assert other.entry("n") == (2, 2)
+assert not store.put("n", 9, 2) and store.put("n", 9, 3)
+assert dict(other.items()) == {"a/b c": {"x": [1, None, "é"]}, "n": 9}
+del store["n"]
+assert other["n"] is None and list(store.values()) == [{"x": [1, None, "é"]}]
+try:
+    store["k" * 512] = 1
+    raise AssertionError("too long a key was taken")
+except ValueError as error:
+    assert "511" in str(error), error
+assert KVStoreDict(sys.argv[1] + "/kvstore/").keys() == KVStoreDict(sys.argv[1] + "/").keys() == ["a/b c"]
+for wrong in ["kvstore", "kvstore/k", "//", "?", "?x=1", "#k", "kvstore/#k", ":x"]:
+    try:
+        KVStoreDict(sys.argv[1] + "/" + wrong)
+        raise AssertionError(wrong + " was taken")
+    except ValueError as error:
+        assert "HOST:PORT" in str(error), error
+for wrong in ["localhost:4000", "ftp://localhost:4000", "http://", "http://:1", "http://a:x", "http://a:99999"]:
+    try:
+        KVStoreDict(wrong)
+        raise AssertionError(wrong + " was taken")
+    except ValueError as error:
+        assert "HOST:PORT" in str(error), error
+print("done")
+"##;
+    let cluster = Cluster::started(3, &[]);
+    let output = python().args(["-c", SCRIPT]).args(urls(&cluster)).output().expect("there is python3");
+    assert_eq!(finished(&output), "done\n");
+}
+
+/// Starts a fake node that replies to every request with `answer` and closes the connection.
+/// Returns its address.
+fn answering(answer: &'static str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = format!("http://{}", listener.local_addr().expect("an address"));
+    std::thread::spawn(move || {
+        for client in listener.incoming() {
+            let mut client = BufReader::new(client.expect("a connection"));
+            let (mut length, mut line) = (0, String::new());
+            while client.read_line(&mut line).is_ok_and(|bytes| bytes > 2) {
+                let told = line.to_lowercase();
+                length =
+                    told.strip_prefix("content-length:").map_or(length, |told| told.trim().parse().expect("a number"));
+                line.clear();
+            }
+            let _ = client.read_exact(&mut vec![0; length]);
+            let _ = client.get_mut().write_all(answer.as_bytes());
+        }
+    });
+    address
+}
+
+/// A script that checks how the Python client handles bad answers. Its arguments are the address of
+/// a working server, and then a label and an address for each faulty server. It tries each faulty
+/// server both alone and with the working one as a fallback.
+///
+/// The label says how the client must interpret the answer: `unknown` (a write may have been
+/// applied), `not done` (safe to retry), `mistake` (the request was invalid), or `no node` (the
+/// refusal comes from something other than a node, such as a proxy).
+const BROKEN: &str = r#"
+import sys
+from paxos_kv import KVStoreDict, OutcomeUnknown
+good, *pairs = sys.argv[1:]
+def of(function):
+    try:
+        return function()
+    except (OutcomeUnknown, ValueError, TimeoutError) as error:
+        assert str(error), repr(error)
+        return type(error).__name__
+expected = {
+    "unknown": ((1, 1), "OutcomeUnknown", "TimeoutError"),
+    "not done": ((1, 1), True, "TimeoutError"),
+    "mistake": ("ValueError", "ValueError", "ValueError"),
+    "no node": ((1, 1), "OutcomeUnknown", "ValueError"),
+}
+for outcome, bad in zip(pairs[::2], pairs[1::2]):
+    store = KVStoreDict(bad, good)
+    found = of(lambda: store.entry("k")), of(lambda: KVStoreDict(bad, good).put("k", 1, 1))
+    assert outcome == "mistake" or store.put("k", 1, 1), "the node that answered last is asked first"
+    timeout = 0.1 if expected[outcome][2] == "TimeoutError" else 10.0
+    alone = of(lambda: KVStoreDict(bad, timeout=timeout).entry("k"))
+    assert (*found, alone) == expected[outcome], (outcome, bad, found, alone)
+print("done")
+"#;
+
+#[test]
+fn our_dictionary_tells_what_came_of_a_request_whatever_is_answered() {
+    let good = answering("HTTP/1.1 200 OK\r\ncontent-length: 29\r\n\r\n{\"key\":\"k\",\"val\":\"1\",\"ver\":1}");
+    let deep = format!("HTTP/1.1 200 OK\r\n\r\n{}", "[".repeat(100_000));
+    let answers = [
+        ("", "unknown"),
+        ("HTTP/1.1 2", "unknown"),
+        ("nonsense\r\n\r\n", "unknown"),
+        ("HTTP/1.1 200 OK\r\ncontent-length: 29\r\n\r\n{\"key\":", "unknown"),
+        ("HTTP/1.1 200 OK\r\ncontent-length: 99999999999999\r\n\r\n{\"key\":", "unknown"),
+        ("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1d\r\n{\"key\":", "unknown"),
+        ("HTTP/1.1 200 OK\r\n\r\n{\"key\":", "unknown"),
+        ("HTTP/1.1 200 OK\r\n\r\n<html>\u{e9}", "unknown"),
+        ("HTTP/1.1 200 OK\r\n\r\n{}", "unknown"),
+        (&*deep.leak(), "unknown"),
+        ("HTTP/1.1 302 Found\r\nlocation: /login\r\n\r\n", "unknown"),
+        ("HTTP/1.1 409 Conflict\r\ncontent-length: 0\r\n\r\n", "unknown"),
+        ("HTTP/1.1 500 Internal Server Error\r\n\r\n{\"error\": \"x\"}", "unknown"),
+        ("HTTP/1.1 500 Internal Server Error\r\ncontent-length: 99\r\n\r\n{", "unknown"),
+        ("HTTP/1.1 502 Bad Gateway\r\n\r\n<html>", "unknown"),
+        ("HTTP/1.1 504 Gateway Timeout\r\n\r\n{\"error\": \"x\"}", "unknown"),
+        ("HTTP/1.1 408 Request Timeout\r\n\r\n{\"error\": \"x\"}", "not done"),
+        ("HTTP/1.1 408 Request Timeout\r\n\r\n<html>", "unknown"),
+        ("HTTP/1.1 503 Service Unavailable\r\n\r\n{\"error\": \"x\"}", "not done"),
+        ("HTTP/1.1 503 Service Unavailable\r\n\r\n{\"error\": \"x\", \"code\": \"busy\"}", "not done"),
+        ("HTTP/1.1 503 Service Unavailable\r\n\r\nbusy", "unknown"),
+        ("HTTP/1.1 503 Service Unavailable\r\n\r\n{\"error\": \"x\", \"status\": 503}", "unknown"),
+        ("HTTP/1.1 429 Too Many Requests\r\n\r\nslow down", "unknown"),
+        ("HTTP/1.1 400 Bad Request\r\n\r\n{\"error\": \"x\"}", "mistake"),
+        ("HTTP/1.1 404 Not Found\r\n\r\n<html>", "no node"),
+        ("HTTP/1.1 413 Content Too Large\r\n\r\n<html>", "no node"),
+    ];
+    let pairs = answers.into_iter().flat_map(|(answer, outcome)| [outcome.to_owned(), answering(answer)]);
+    let output = python().args(["-c", BROKEN, &good]).args(pairs).output().expect("there is python3");
+    assert_eq!(finished(&output), "done\n");
+}
+
+/// The Python client must keep to its timeout when a node accepts connections and never answers,
+/// when a name is slow to resolve, and when an answer arrives byte by byte.
+#[test]
+fn our_dictionary_leaves_a_node_that_hangs() {
+    const SCRIPT: &str = r#"
+import os, socket, sys, threading, time
+from paxos_kv import KVStoreDict, OutcomeUnknown
+hangs, good = sys.argv[1:]
+store = KVStoreDict(hangs, good, timeout=3.0)
+assert store.entry("k") == (1, 1) and store.put("k", 1, 1)
+store = KVStoreDict(hangs, good, timeout=3.0)
+try:
+    store.put("k", 1, 1)
+    raise AssertionError("the write may have been done")
+except OutcomeUnknown:
+    assert store.put("k", 1, 1), "the next call begins with the next node"
+
+def drip():
+    while True:
+        client = drips.accept()[0]
+        threading.Thread(target=send, args=[client], daemon=True).start()
+def send(client):
+    try:
+        while True:
+            client.sendall(b"H")
+            time.sleep(0.05)
+    except OSError:
+        pass
+drips = socket.create_server(("127.0.0.1", 0))
+threading.Thread(target=drip, daemon=True).start()
+store = KVStoreDict(f"http://127.0.0.1:{drips.getsockname()[1]}", good, timeout=3.0)
+assert store.entry("k") == (1, 1)
+
+os.environ["http_proxy"] = "http://127.0.0.1:1"
+assert KVStoreDict(good).entry("k") == (1, 1), "a proxy is for other machines"
+
+def look_up(host, *_, flags=0, **__):
+    if flags:
+        raise socket.gaierror("it is a name")
+    time.sleep(60)
+socket.getaddrinfo = look_up
+store = KVStoreDict("http://localhost:1", timeout=0.3)
+try:
+    store.put("k", 1, 1)
+    raise AssertionError("there is no node")
+except TimeoutError as error:
+    assert "localhost" in str(error), error
+print("done")
+"#;
+    let hangs = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = format!("http://{}", hangs.local_addr().expect("an address"));
+    let good = answering("HTTP/1.1 200 OK\r\ncontent-length: 29\r\n\r\n{\"key\":\"k\",\"val\":\"1\",\"ver\":1}");
+    let output = python().args(["-c", SCRIPT, &address, &good]).output().expect("there is python3");
+    assert_eq!(finished(&output), "done\n");
+}
+
+/// Values that Python cannot read as JSON, or not write.
+#[test]
+fn our_dictionary_takes_any_value_that_others_wrote() {
+    const SCRIPT: &str = r#"
+import sys
+from paxos_kv import KVStoreDict
+store = KVStoreDict(sys.argv[1])
+for key in ["deep", "long"]:
+    text = store[key]
+    assert isinstance(text, str) and len(text) == 100_000, type(text)
+deep = []
+for _ in range(100_000):
+    deep = [deep]
+try:
+    store["k"] = deep
+    raise AssertionError("such a value was taken")
+except ValueError as error:
+    assert "deep" in str(error), error
+store["a/../b"] = 1
+assert store["a/../b"] == 1 and store["b"] is None and "a/../b" in store.keys()
+print("done")
+"#;
+    let cluster = Cluster::started(1, &[]);
+    for (key, val) in [("deep", "["), ("long", "9")] {
+        let put = || cluster.put(0, key, &val.repeat(100_000), None).filter(|told| told.status == 200);
+        until("a write", put);
+    }
+    let output = python().args(["-c", SCRIPT]).args(urls(&cluster)).output().expect("there is python3");
+    assert_eq!(finished(&output), "done\n");
+}
+
+/// A proxy that loses the answers to every other write stands before the node.
+#[test]
+fn a_write_in_a_session_is_done_once_whoever_repeats_it() {
+    const SCRIPT: &str = r#"
+import sys
+from paxos_kv import KVStoreDict, OutcomeUnknown
+store = KVStoreDict(*sys.argv[1:])
+with store.session() as session:
+    for _ in range(10):
+        session.update("counter", lambda number: (number or 0) + 1)
+    assert store["counter"] == 10, store["counter"]
+    session._name = "1.0"  # A session that is not open.
+    session["counter"] = 11
+    assert store["counter"] == 11
+    try:
+        session.retry()
+        raise AssertionError("nothing is unknown")
+    except ValueError:
+        pass
+print("done")
+"#;
+    let cluster = Cluster::started(1, &[]);
+    until("a leader", || cluster.get(0, "k").filter(|answer| answer.status == 200));
+    let writes = AtomicUsize::new(0);
+    let lossy = way(&cluster.stores[0], move |request| {
+        let is_lost = is_write(request) && writes.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
+        if is_lost { Way::Loses } else { Way::Through }
+    });
+    let output = python().args(["-c", SCRIPT, &format!("http://{lossy}")]).output().expect("there is python3");
+    assert_eq!(finished(&output), "done\n");
+}
+
+#[test]
+fn the_python_package_has_the_version_of_the_programs() {
+    let project: toml::Table = include_str!("../../../clients/pyproject.toml").parse().expect("it is TOML");
+    assert_eq!(project["project"]["version"].as_str(), Some(env!("CARGO_PKG_VERSION")));
+}
+
+/// Increments a counter a given number of times. Prints how many increments were done, and how many
+/// have an unknown outcome.
+const COUNT: &str = r#"
+import sys
+from paxos_kv import KVStoreDict, OutcomeUnknown
+store = KVStoreDict(*sys.argv[2:], timeout=20.0)
+done = unknown = 0
+for _ in range(int(sys.argv[1])):
+    try:
+        store.update("counter", lambda n: (n or 0) + 1)
+        done += 1
+    except OutcomeUnknown:
+        unknown += 1
+print(done, unknown)
+"#;
+
+/// Runs `clients` copies of the script `COUNT` concurrently, and calls `meanwhile` while they run.
+/// Client `i` tries node `i % 3` first. Returns the total numbers of increments that were done and
+/// that have an unknown outcome.
+fn count(cluster: &mut Cluster, clients: usize, each: usize, meanwhile: impl FnOnce(&mut Cluster)) -> (u64, u64) {
+    let running: Vec<_> = (0..clients)
+        .map(|client| {
+            let mut urls = urls(cluster);
+            urls.rotate_left(client % 3);
+            let mut command = python();
+            command.args(["-c", COUNT, &each.to_string()]).args(urls).stdout(Stdio::piped()).stderr(Stdio::piped());
+            command.spawn().expect("there is python3")
+        })
+        .collect();
+    meanwhile(cluster);
+    let mut total = (0, 0);
+    for child in running {
+        let text = finished(&child.wait_with_output().expect("the client ends"));
+        let (done, unknown) = text.trim().split_once(' ').expect("two numbers");
+        total.0 += done.parse::<u64>().expect("a number");
+        total.1 += unknown.parse::<u64>().expect("a number");
+    }
+    total
+}
+
+fn counter(cluster: &Cluster) -> u64 {
+    let read = until("a read", || cluster.get(0, "counter").filter(|answer| answer.status == 200));
+    read.body["val"].as_str().and_then(|val| val.parse().ok()).unwrap_or(0)
+}
+
+/// With the Go original, three clients did 180 increments, and the counter ended at 177.
+#[test]
+fn no_increment_is_lost() {
+    let mut cluster = Cluster::started(3, &[]);
+    let counted = count(&mut cluster, 3, 60, |_| ());
+    assert_eq!((counted, counter(&cluster)), ((180, 0), 180));
+}
+
+#[test]
+fn no_increment_is_lost_or_done_twice_when_the_leader_is_killed() {
+    let mut cluster = Cluster::started(3, &[]);
+    let (done, unknown) = count(&mut cluster, 3, 60, |cluster| {
+        until("some increments", || (counter(cluster) > 20).then_some(()));
+        let leader = cluster.leader(0);
+        cluster.kill(leader);
+        cluster.start(leader);
+    });
+    assert_eq!(done + unknown, 180);
+    let counted = counter(&cluster);
+    assert!((done..=180).contains(&counted), "{counted} of {done} done and {unknown} unknown");
+}

@@ -1,0 +1,144 @@
+//! The way back from a lost majority, and what becomes of the old cluster.
+
+use crate::access::security::{node, tls};
+use crate::identity::{are_healthy, three, until_fenced, until_whole, write};
+use paxos_harness::programs::kv;
+use paxos_harness::{Cluster, first_line, program, text, until};
+use serde_json::{Value, json};
+use std::fs;
+use std::process::{Child, Command, Stdio};
+
+/// A node that was started with a printed command. It is killed when this is dropped.
+struct Started(Child);
+
+impl Drop for Started {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn start(cluster: &Cluster, command: &str) -> Started {
+    let mut node = Command::new(program("node"));
+    node.args(command.split(' ').skip(1)).current_dir(cluster.directory.path());
+    let mut started = Started(node.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("the node is built"));
+    let line = first_line(&mut started.0);
+    assert!(line.contains("serves"), "{command}: {line:?}");
+    started
+}
+
+/// The printed commands that begin with `words`.
+fn commands(said: &str, words: &str) -> Vec<String> {
+    said.lines().filter(|line| line.starts_with(words)).map(|line| line.replace('\'', "")).collect()
+}
+
+fn recover(cluster: &Cluster) -> String {
+    let said = node(cluster, &["recover", "config.json", "0", "--into", "new", "--accept-lost-writes"]);
+    commands(&said, "node join").remove(0)
+}
+
+fn stopped_after_a_write() -> Cluster {
+    let mut cluster = three(&[]);
+    [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "old"));
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster
+}
+
+#[test]
+fn old_nodes_that_return_are_fenced_and_the_old_command_line_starts_nothing() {
+    let mut cluster = stopped_after_a_write();
+    let command = recover(&cluster);
+    let recovered = start(&cluster, &command);
+    write(&cluster, 0, "new");
+    (1..3).for_each(|node| cluster.start(node));
+    (1..3).for_each(|node| assert!(until_fenced(&cluster, node).contains("`node recover` has replaced its cluster")));
+    drop(recovered);
+    cluster.kill(1);
+    cluster.start(1);
+    until_fenced(&cluster, 1);
+    let old = cluster.node(&["config.json", "0"]);
+    assert!(old.status.code() == Some(1) && text(&old.stderr).contains(&command), "{}", text(&old.stderr));
+    let _recovered = start(&cluster, &command);
+    are_healthy(&cluster, &[0], "new");
+}
+
+#[test]
+fn a_drill_at_other_addresses_fences_nobody() {
+    let mut cluster = stopped_after_a_write();
+    let mut command: Vec<String> = recover(&cluster).split(' ').map(str::to_owned).collect();
+    for option in ["--rpc", "--http"] {
+        let at = command.iter().position(|word| word == option).expect("an address");
+        command[at + 1] = cluster.address();
+    }
+    let _drill = start(&cluster, &command.join(" "));
+    (0..3).for_each(|node| cluster.start(node));
+    until_whole(&cluster, 3);
+    are_healthy(&cluster, &[0, 1, 2], "old");
+}
+
+#[test]
+fn lost_writes_are_accepted_only_by_a_recovery_once_there_are_revisions() {
+    let cluster = stopped_after_a_write();
+    let refused = cluster.node(&["replace", "config.json", "0", "1", "--accept-lost-writes"]);
+    let said = text(&refused.stderr);
+    assert!(refused.status.code() == Some(1) && said.contains("`node recover config.json 0 --into"), "{said}");
+}
+
+#[test]
+fn five_commands_lead_from_one_disk_to_three_voters_with_tls() {
+    let mut options = tls("required", "required");
+    options.as_object_mut().unwrap().remove("revoked");
+    let mut cluster = Cluster::new(3, &[("tls", options)]);
+    node(&cluster, &["certs", "config.json"]);
+    let ca = cluster.directory.path().join("tls/ca.pem");
+    let kv = |address: &str, words: &[&str]| {
+        let mut kv = Command::new(program("kv"));
+        let output = kv.arg("--ca").arg(&ca).arg(format!("--endpoint=https://{address}")).args(words).output().ok()?;
+        output.status.success().then(|| text(&output.stdout))
+    };
+    (0..3).for_each(|node| cluster.init(node));
+    (0..3).for_each(|node| cluster.start(node));
+    (0..2).for_each(|_| drop(until("a write", || kv(&cluster.stores[0], &["put", "k", "kept"]))));
+    (0..3).for_each(|node| cluster.kill(node));
+    (1..3).for_each(|node| fs::remove_dir_all(cluster.data(node)).unwrap());
+
+    let asked = cluster.node(&["recover", "config.json", "0", "--into", "new"]);
+    let next = commands(&text(&asked.stdout), "node recover").remove(0);
+    let starts = commands(&node(&cluster, &next.split(' ').skip(1).collect::<Vec<_>>()), "node join");
+    assert_eq!(starts.len(), 3);
+    let mut nodes: Vec<Started> = starts.iter().map(|command| start(&cluster, command)).collect();
+    until("three voters", || {
+        let members = kv(&cluster.stores[1], &["member", "list"])?;
+        (members.matches(" voter ").count() == 3).then_some(())
+    });
+    until("the change to be complete", || kv(&cluster.stores[1], &["member", "promote", "4", "--wait"]));
+    drop(nodes.remove(0));
+    until("a write without the survivor", || kv(&cluster.stores[1], &["put", "other", "v"]));
+    assert_eq!(until("a read", || kv(&cluster.stores[2], &["get", "--raw", "k"])).trim(), "kept");
+}
+
+#[test]
+fn a_backup_is_taken_without_a_quorum_and_from_a_stopped_node() {
+    let mut cluster = stopped_after_a_write();
+    let file = |name: &str| cluster.directory.path().join(name).display().to_string();
+    let (local, stopped, data) = (file("local"), file("stopped"), cluster.data(0).display().to_string());
+    let at = [cluster.stores[0].clone()];
+    let (status, _, said) = kv(&at, &["backup", "--data", &data, &stopped]);
+    assert!(status == 0 && said.contains("lacks the writes that this node has missed"), "{said}");
+    cluster.start(0);
+    let (status, _, said) = kv(&at, &["--timeout-ms=300", "backup", &local]);
+    assert!(status == 1 && said.contains("kv backup --local"), "{said}");
+    let (status, _, said) = kv(&at, &["backup", "--local", &local]);
+    assert!(status == 0 && said.contains("no quorum has confirmed"), "{said}");
+    for backup in [local, stopped] {
+        let target = Cluster::started(1, &[]);
+        until("a leader", || target.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
+        let (status, printed, said) = kv(&target.stores, &["restore", &backup]);
+        assert_eq!(
+            (status, serde_json::from_str::<Value>(&printed).unwrap()["restored"].clone()),
+            (0, json!(1)),
+            "{said}"
+        );
+        are_healthy(&target, &[0], "old");
+    }
+}

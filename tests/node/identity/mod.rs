@@ -1,0 +1,604 @@
+//! A node is its number and its store. Disks are wiped, copied and restored here, and removed nodes
+//! return. No second cluster may serve, no answered write may be lost, and no healthy node may be
+//! fenced.
+
+pub(crate) mod lost_majority;
+pub(crate) mod repair;
+pub(crate) mod replaced;
+
+use crate::access::security::ask;
+use crate::cluster::members::{add, member, wait};
+use crate::levels::until_ready;
+use paxos_harness::background::until_known;
+use paxos_harness::programs::copy_data;
+use paxos_harness::{Cluster, text, until};
+use serde_json::{Value, json};
+use std::fs;
+use std::path::PathBuf;
+
+const KEY: &str = "k";
+
+/// Three ready nodes that were made by `node init`, with their stores in the log.
+pub(crate) fn three(fields: &[(&str, Value)]) -> Cluster {
+    let cluster = Cluster::started(3, fields);
+    until_whole(&cluster, 3);
+    cluster
+}
+
+/// A cluster whose file has `file` nodes, and that has grown to three.
+pub(crate) fn grown(file: usize) -> Cluster {
+    let mut cluster = Cluster::started(file, &[]);
+    until_whole(&cluster, file);
+    for _ in file..3 {
+        add(&mut cluster, &["add"]);
+        wait(&cluster);
+    }
+    until_whole(&cluster, 3);
+    cluster
+}
+
+/// Waits until the nodes below `count` are ready, and each knows that all vote with their stores.
+pub(crate) fn until_whole(cluster: &Cluster, count: usize) {
+    for node in 0..count {
+        until_ready(cluster, node);
+        until("all nodes to vote", || {
+            let told = cluster.ask(node, "GET", "/members", None)?.body;
+            let votes = |member: &&Value| member["role"] == "voter" && member["store"].is_string();
+            (told["settled"] == true && told["members"].as_array()?.iter().filter(votes).count() == count).then_some(())
+        });
+    }
+}
+
+pub(crate) fn write(cluster: &Cluster, node: usize, value: &str) {
+    until("a write", || cluster.put(node, KEY, value, None).filter(|answer| answer.status == 200));
+}
+
+fn read(cluster: &Cluster, node: usize) -> Value {
+    until("a read", || cluster.get(node, KEY).filter(|answer| answer.status == 200)).body["val"].clone()
+}
+
+/// Kills a node, and deletes its data.
+fn wipe(cluster: &mut Cluster, node: usize) {
+    cluster.kill(node);
+    fs::remove_dir_all(cluster.data(node)).expect("the disk can be lost");
+}
+
+fn edit(cluster: &Cluster, change: impl FnOnce(&mut Value)) {
+    let mut config = file(cluster);
+    change(&mut config);
+    fs::write(&cluster.config, config.to_string()).expect("a file");
+}
+
+fn file(cluster: &Cluster) -> Value {
+    serde_json::from_slice(&fs::read(&cluster.config).expect("a file")).expect("JSON")
+}
+
+/// Runs `node COMMAND config.json ARGUMENTS`. Returns its exit status, and all that it printed.
+fn run(cluster: &Cluster, command: &str, arguments: &[&str]) -> (i32, String) {
+    let output = cluster.node(&[&["--log-level=error", command, "config.json"], arguments].concat());
+    (output.status.code().expect("it ends by itself"), text(&[output.stdout, output.stderr].concat()))
+}
+
+fn succeed(cluster: &Cluster, command: &str, arguments: &[&str]) {
+    let (status, said) = run(cluster, command, arguments);
+    assert_eq!(status, 0, "node {command} {arguments:?}: {said}");
+}
+
+/// The value of the sample of a metric whose line begins with `name`.
+pub(crate) fn metric(cluster: &Cluster, node: usize, name: &str) -> Option<f64> {
+    let metrics = cluster.ask(node, "GET", "/metrics", None)?.body;
+    metrics.as_str()?.lines().find(|line| line.starts_with(name))?.rsplit(' ').next()?.parse().ok()
+}
+
+/// Requires that a read, a local read, a listing and a write are refused. Returns their codes.
+fn serves_nobody(cluster: &Cluster, node: usize, timeout_ms: u64) -> [Value; 4] {
+    let write = Some(json!({"val": "of a second cluster"}));
+    let requests = [
+        ("GET", "/kvstore/k?", None),
+        ("GET", "/kvstore/k?consistency=local&", None),
+        ("GET", "/kvstore/?", None),
+        ("PUT", "/kvstore/k?", write),
+    ];
+    requests.map(|(method, path, body)| {
+        let answer = cluster.ask(node, method, &format!("{path}timeout_ms={timeout_ms}"), body).expect("an answer");
+        assert_eq!(answer.status, 503, "{method} {path} at node {node}: {answer:?}");
+        answer.body["code"].clone()
+    })
+}
+
+/// Waits until a node is fenced, and requires that it says so wherever a client or an operator
+/// looks. Returns the cause and the remedy that it gives.
+pub(crate) fn until_fenced(cluster: &Cluster, node: usize) -> String {
+    let why = until("a node to be fenced", || cluster.status(node)?["fenced"].as_str().map(str::to_owned));
+    assert_eq!(serves_nobody(cluster, node, 1000), ["not_ready"; 4].map(Value::from), "{why}");
+    let [alive, ready] = ["/healthz", "/readyz"].map(|path| cluster.ask(node, "GET", path, None).expect("an answer"));
+    assert_eq!((alive.status, ready.status, &ready.body["code"]), (200, 503, &json!("not_ready")));
+    until("the gauge", || metric(cluster, node, "paxos_fenced").filter(|fenced| *fenced == 1.0));
+    why
+}
+
+/// Requires that each of `nodes` serves `value`, and is not fenced.
+pub(crate) fn are_healthy(cluster: &Cluster, nodes: &[usize], value: &str) {
+    for node in nodes {
+        assert_eq!(read(cluster, *node), value, "at node {node}");
+        assert_eq!(cluster.status(*node).expect("an answer")["fenced"], Value::Null, "at node {node}");
+        until("the gauge", || metric(cluster, *node, "paxos_fenced").filter(|fenced| *fenced == 0.0));
+    }
+}
+
+/// What `node` has saved of its identity.
+pub(crate) fn record(cluster: &Cluster, node: usize) -> Option<Value> {
+    let saved: Value = serde_json::from_slice(&fs::read(cluster.data(node).join("identity.json")).ok()?).ok()?;
+    Some(saved["content"]["record"].clone())
+}
+
+/// Waits until `node` has met the latest run of `peer`.
+pub(crate) fn until_met(cluster: &Cluster, node: usize, peer: usize) {
+    until("a handshake", || {
+        (record(cluster, node)?["pins"][peer.to_string()]["runs"] == record(cluster, peer)?["runs"]).then_some(())
+    });
+}
+
+#[test]
+fn a_node_that_requires_init_founds_only_after_it_and_not_again_after_a_loss() {
+    let mut cluster = Cluster::new(1, &[]);
+    cluster.start_with(0, &["--require-init"]);
+    // Together these wait for longer than a node listens before it founds by itself.
+    serves_nobody(&cluster, 0, 800);
+    until("the remedy", || fs::read_to_string(cluster.log(0)).ok()?.find("node init"));
+    assert_eq!(run(&cluster, "init", &["0"]).0, 1, "the node runs");
+    cluster.kill(0);
+    (0..2).for_each(|_| succeed(&cluster, "init", &["0"]));
+    cluster.start_with(0, &["--require-init"]);
+    write(&cluster, 0, "kept");
+    cluster.kill(0);
+    succeed(&cluster, "init", &["0"]);
+    cluster.start_with(0, &["--require-init"]);
+    are_healthy(&cluster, &[0], "kept");
+    wipe(&mut cluster, 0);
+    cluster.start_with(0, &["--require-init"]);
+    serves_nobody(&cluster, 0, 800);
+}
+
+#[test]
+fn a_fenced_node_does_not_blame_the_quorum_or_its_peers() {
+    let mut cluster = three(&[]);
+    wipe(&mut cluster, 0);
+    cluster.start(0);
+    until("the calls of its peers", || {
+        metric(&cluster, 0, "paxos_dropped_total{reason=\"recipient\"}").filter(|calls| *calls >= 2.0)
+    });
+    // After 3 s without a leader, a healthy node logs that it has no quorum and silent peers.
+    until("the node to have run for 5 s", || (cluster.status(0)?["uptime_seconds"].as_u64()? >= 5).then_some(()));
+    assert!(cluster.terminate(0).success());
+    let log = fs::read_to_string(cluster.log(0)).expect("a log");
+    let (_, later) = log.split_once("this node is fenced").expect("the fence is logged");
+    assert!(["quorum", "silent", "reason=\"recipient\""].iter().all(|words| !later.contains(words)), "{log}");
+}
+
+#[test]
+fn the_founder_of_a_cluster_that_grew_is_fenced_on_an_empty_disk_until_it_is_replaced() {
+    let mut cluster = grown(1);
+    write(&cluster, 0, "answered");
+    wipe(&mut cluster, 0);
+    cluster.start(0);
+    let why = until_fenced(&cluster, 0);
+    assert!(why.contains("replace"), "{why}");
+    are_healthy(&cluster, &[1, 2], "answered");
+
+    // The fence lasts without a witness, and `node init` does not lift it.
+    (0..3).for_each(|node| cluster.kill(node));
+    assert_eq!(run(&cluster, "init", &["0"]).0, 1);
+    assert_eq!(run(&cluster, "token", &["0"]).0, 1);
+    cluster.start(0);
+    until_fenced(&cluster, 0);
+
+    (1..3).for_each(|node| cluster.start(node));
+    let refuses = "paxos_peer_store_refused{node=\"1\",peer=\"0\"}";
+    until("the alert", || metric(&cluster, 1, refuses).filter(|refuses| *refuses == 1.0));
+    until_ready(&cluster, 1);
+    add(&mut cluster, &["replace", "0"]);
+    until("the alert to end", || metric(&cluster, 1, refuses).filter(|refuses| *refuses == 0.0));
+    are_healthy(&cluster, &[1, 2, 3], "answered");
+}
+
+/// Nodes 1 and 2 come back empty beside node 0. The operator then admits them at the survivor.
+fn two_empty_disks(fields: &[(&str, Value)]) {
+    let mut cluster = Cluster::started(3, fields);
+    // With later votes, every node saves that the first write is decided.
+    [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
+    (1..3).for_each(|peer| until_known(&cluster, 0, peer));
+    (1..3).for_each(|node| wipe(&mut cluster, node));
+    (1..3).for_each(|node| cluster.start(node));
+    (1..3).for_each(|node| drop(until_fenced(&cluster, node)));
+    assert_eq!(cluster.status(0).expect("an answer")["fenced"], Value::Null);
+    cluster.kill(0);
+    assert_eq!(run(&cluster, "replace", &["0", "1"]).0, 1, "node 2 may have had writes that node 0 lacks");
+    ["1", "2"].into_iter().for_each(|peer| succeed(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
+    cluster.start(0);
+    are_healthy(&cluster, &[0, 1, 2], "held");
+}
+
+#[test]
+fn two_empty_disks_beside_a_survivor_serve_nobody_until_it_admits_them() {
+    two_empty_disks(&[("initial_feature_level", json!(1))]);
+}
+
+#[test]
+fn two_empty_disks_are_fenced_over_udp_and_at_level_0() {
+    two_empty_disks(&[("transport", json!("udp")), ("initial_feature_level", json!(0))]);
+}
+
+/// Returns a cluster whose nodes 1 and 2 have lost their disks, and in which no node runs.
+fn with_a_survivor_that_is_down(level: u64) -> Cluster {
+    let mut cluster = three(&[("initial_feature_level", json!(level))]);
+    [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
+    cluster.kill(0);
+    (1..3).for_each(|node| wipe(&mut cluster, node));
+    cluster
+}
+
+#[test]
+fn a_cluster_that_empty_disks_have_founded_is_fenced_when_the_survivor_returns() {
+    let mut cluster = with_a_survivor_that_is_down(3);
+    (1..3).for_each(|node| cluster.start(node));
+    // Nobody can tell this from a first start.
+    write(&cluster, 1, "of a second cluster");
+    cluster.start(0);
+    (1..3).for_each(|node| drop(until_fenced(&cluster, node)));
+    assert_eq!(cluster.status(0).expect("an answer")["fenced"], Value::Null);
+
+    // The operator decides for the second cluster.
+    (0..3).for_each(|node| cluster.kill(node));
+    for node in ["1", "2"] {
+        assert_eq!(run(&cluster, "init", &[node]).0, 1);
+        succeed(&cluster, "init", &[node, "--force"]);
+    }
+    (1..3).for_each(|node| cluster.start(node));
+    are_healthy(&cluster, &[1, 2], "of a second cluster");
+}
+
+#[test]
+fn empty_disks_that_require_init_found_nothing_while_the_survivor_is_down() {
+    let mut cluster = with_a_survivor_that_is_down(1);
+    (1..3).for_each(|node| cluster.start_with(node, &["--require-init"]));
+    serves_nobody(&cluster, 1, 800);
+    ["1", "2"].into_iter().for_each(|peer| succeed(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
+    cluster.start(0);
+    are_healthy(&cluster, &[0, 1, 2], "held");
+}
+
+#[test]
+fn another_cluster_does_not_fence_one_that_the_operator_has_founded() {
+    let mut cluster = grown(1);
+    write(&cluster, 0, "old");
+    (1..3).for_each(|node| cluster.kill(node));
+    wipe(&mut cluster, 0);
+    succeed(&cluster, "init", &["0"]);
+    cluster.start(0);
+    write(&cluster, 0, "new");
+    (1..3).for_each(|node| cluster.start(node));
+    until("the old cluster to call", || {
+        metric(&cluster, 0, "paxos_dropped_total{reason=\"cluster\"}").filter(|calls| *calls >= 4.0)
+    });
+    are_healthy(&cluster, &[0], "new");
+    are_healthy(&cluster, &[1, 2], "old");
+}
+
+#[test]
+fn copies_of_all_hosts_at_new_addresses_leave_the_original_alone() {
+    let (mut live, mut copies) = (three(&[]), Cluster::new(3, &[]));
+    write(&live, 0, "real");
+    for node in 0..3 {
+        live.kill(node);
+        copy_data(&live.data(node), &copies.data(node));
+    }
+    (0..3).for_each(|node| live.start(node));
+    (0..3).for_each(|node| copies.start(node));
+    are_healthy(&copies, &[0, 1, 2], "real");
+    write(&copies, 0, "of a test");
+    // A copy that finds no peer at a new address does not try the old one.
+    (1..3).for_each(|node| copies.kill(node));
+    assert_eq!(copies.get(0, "k?timeout_ms=1500").expect("an answer").status, 503);
+    (1..3).for_each(|node| copies.start(node));
+    are_healthy(&copies, &[0, 1, 2], "of a test");
+    are_healthy(&live, &[0, 1, 2], "real");
+    let theirs = file(&copies);
+    for node in 0..3 {
+        let members = live.ask(node, "GET", "/members", None).expect("an answer").body.to_string();
+        let seen = members + &fs::read_to_string(live.log(node)).expect("a log");
+        assert!((0..3).all(|copy| !seen.contains(theirs["nodes"][copy]["rpc"].as_str().expect("text"))), "{seen}");
+    }
+}
+
+#[test]
+fn a_lost_disk_is_replaced_although_the_file_has_the_old_address_of_another_node() {
+    let mut cluster = three(&[]);
+    let (old, new) = (file(&cluster)["nodes"][1]["store"].clone(), cluster.address());
+    cluster.kill(1);
+    edit(&cluster, |config| config["nodes"][1]["store"] = json!(new));
+    cluster.start(1);
+    until("the new address", || {
+        cluster.ask(0, "GET", "/members", None).filter(|told| told.body["members"][1]["http"] == new)
+    });
+    // With this vote, node 0 has saved the new address.
+    write(&cluster, 0, "after the move");
+    edit(&cluster, |config| config["nodes"][1]["store"] = old);
+    wipe(&mut cluster, 2);
+    cluster.kill(0);
+    succeed(&cluster, "replace", &["0", "2"]);
+}
+
+#[test]
+fn a_member_that_is_added_to_copies_does_not_call_the_original() {
+    let (mut live, mut copies) = (three(&[]), Cluster::new(3, &[]));
+    write(&live, 0, "real");
+    for node in 0..2 {
+        live.kill(node);
+        copy_data(&live.data(node), &copies.data(node));
+    }
+    (0..2).for_each(|node| live.start(node));
+    (0..2).for_each(|node| copies.start(node));
+    write(&copies, 0, "of a test");
+    // The log of the copies has the address of the original node 2, which is told of its removal.
+    add(&mut copies, &["replace", "2"]);
+    wait(&copies);
+    are_healthy(&copies, &[0, 1, 3], "of a test");
+    are_healthy(&live, &[0, 1, 2], "real");
+    let original = file(&live)["nodes"][2]["rpc"].as_str().expect("text").to_owned();
+    assert!(!fs::read_to_string(copies.log(3)).expect("a log").contains(&original));
+}
+
+#[test]
+fn a_store_with_the_log_of_a_second_cluster_is_not_admitted_in_place_of_a_lost_one() {
+    let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(0))]);
+    [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
+    (1..3).for_each(|peer| until_known(&cluster, 0, peer));
+    cluster.kill(0);
+    (1..3).for_each(|node| wipe(&mut cluster, node));
+    (1..3).for_each(|node| cluster.start(node));
+    [1, 2, 1].into_iter().for_each(|node| write(&cluster, node, "of a second cluster"));
+    ["1", "2"].into_iter().for_each(|peer| succeed(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
+    cluster.start(0);
+    until("node 0 to refuse them", || {
+        metric(&cluster, 0, "paxos_dropped_total{reason=\"cluster\"}").filter(|calls| *calls >= 4.0)
+    });
+    (1..3).for_each(|node| drop(until_fenced(&cluster, node)));
+    (1..3).for_each(|node| wipe(&mut cluster, node));
+    (1..3).for_each(|node| cluster.start(node));
+    are_healthy(&cluster, &[0, 1, 2], "held");
+}
+
+#[test]
+fn the_disks_of_two_nodes_are_replaced_in_turn_without_a_write_in_between() {
+    let mut cluster = Cluster::started(2, &[("initial_feature_level", json!(0))]);
+    [0, 1, 0].into_iter().for_each(|node| write(&cluster, node, "kept"));
+    for (survivor, lost) in [(0, 1), (1, 0)] {
+        until("the survivor to have voted above its floor", || {
+            (record(&cluster, survivor)?["floor"] == 0).then_some(())
+        });
+        wipe(&mut cluster, lost);
+        cluster.kill(survivor);
+        succeed(&cluster, "replace", &[&survivor.to_string(), &lost.to_string()]);
+        (0..2).for_each(|node| cluster.start(node));
+        are_healthy(&cluster, &[0, 1], "kept");
+    }
+}
+
+#[test]
+fn a_copy_of_one_node_is_fenced_beside_the_original() {
+    for is_running in [false, true] {
+        let (mut live, mut copy) = (three(&[]), Cluster::new(3, &[]));
+        write(&live, 2, "real");
+        if is_running {
+            live.hang(2);
+            copy_data(&live.data(2), &copy.data(2));
+            live.signal(2, "CONT");
+        } else {
+            live.kill(2);
+            copy_data(&live.data(2), &copy.data(2));
+            live.start(2);
+        }
+        (0..2).for_each(|node| until_met(&live, node, 2));
+        let original = file(&live);
+        edit(&copy, |config| (0..2).for_each(|node| config["nodes"][node] = original["nodes"][node].clone()));
+        copy.start(2);
+        let why = until_fenced(&copy, 2);
+        assert!(why.contains("copy"), "{why}");
+        // The original still votes.
+        live.kill(1);
+        write(&live, 0, "later");
+        are_healthy(&live, &[0, 2], "later");
+    }
+}
+
+#[test]
+fn an_old_copy_of_a_disk_does_not_make_a_majority_that_lacks_a_write() {
+    let mut cluster = three(&[]);
+    let old = cluster.directory.path().join("old");
+    write(&cluster, 0, "old");
+    cluster.kill(2);
+    copy_data(&cluster.data(2), &old);
+    cluster.start(2);
+    (0..2).for_each(|node| until_met(&cluster, node, 2));
+    cluster.kill(1);
+    write(&cluster, 0, "answered");
+    cluster.kill(0);
+    wipe(&mut cluster, 2);
+    fs::rename(old, cluster.data(2)).expect("the copy can be restored");
+    (1..3).for_each(|node| cluster.start(node));
+    until_fenced(&cluster, 2);
+    assert_eq!(cluster.get(1, "k?timeout_ms=1000").expect("an answer").status, 503);
+    cluster.start(0);
+    are_healthy(&cluster, &[0, 1], "answered");
+}
+
+#[test]
+fn a_node_does_not_trust_known_copies_that_have_removed_it() {
+    let mut cluster = three(&[]);
+    let [copy, original] =
+        ["copy", "original"].map(|name| [0, 1].map(|n| cluster.directory.path().join(format!("{name}{n}"))));
+    (0..2).for_each(|node| cluster.kill(node));
+    for (node, copy) in copy.iter().enumerate() {
+        copy_data(&cluster.data(node), copy);
+        cluster.start(node);
+        until_met(&cluster, 2, node);
+    }
+    write(&cluster, 0, "answered");
+    cluster.kill(2);
+    let swap = |cluster: &mut Cluster, away: &[PathBuf; 2], back: &[PathBuf; 2]| {
+        (0..2).for_each(|node| cluster.kill(node));
+        for node in 0..2 {
+            fs::rename(cluster.data(node), &away[node]).expect("the disk can be moved");
+            fs::rename(&back[node], cluster.data(node)).expect("the disk can be moved");
+            cluster.start(node);
+        }
+        (0..2).for_each(|node| until_ready(cluster, node));
+    };
+    swap(&mut cluster, &original, &copy);
+    member(&cluster, &["remove", "2", "--wait"]);
+    cluster.start(2);
+    until("node 2 to refuse both copies", || {
+        cluster.status(2).filter(|status| status["refuses"].as_array().is_some_and(|all| all.len() == 2))
+    });
+    swap(&mut cluster, &copy, &original);
+    are_healthy(&cluster, &[0, 1, 2], "answered");
+    write(&cluster, 2, "later");
+}
+
+#[test]
+fn replace_counts_the_members_of_a_cluster_that_grew() {
+    let mut cluster = grown(2);
+    write(&cluster, 0, "old");
+    cluster.kill(0);
+    write(&cluster, 1, "answered");
+    cluster.kill(2);
+    wipe(&mut cluster, 1);
+    cluster.start(1);
+    let (status, said) = run(&cluster, "replace", &["0", "1"]);
+    assert!(status == 1 && said.contains("node 2 does not answer"), "{said}");
+    cluster.start(2);
+    succeed(&cluster, "replace", &["0", "1"]);
+    cluster.start(0);
+    are_healthy(&cluster, &[0, 1, 2], "answered");
+    // Node 2 was not told, and takes the new store as a voter.
+    until_whole(&cluster, 3);
+    cluster.kill(0);
+    write(&cluster, 1, "later");
+}
+
+#[test]
+fn a_node_that_joined_is_replaced_under_its_number() {
+    let mut cluster = grown(2);
+    [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "answered"));
+    cluster.kill(2);
+    fs::remove_dir_all(cluster.directory.path().join("data/node2")).expect("the disk can be lost");
+    cluster.start(2);
+    until_fenced(&cluster, 2);
+    cluster.kill(0);
+    assert_eq!(run(&cluster, "replace", &["0", "3"]).0, 1, "there is no such node");
+    succeed(&cluster, "replace", &["0", "2"]);
+    cluster.start(0);
+    are_healthy(&cluster, &[0, 1, 2], "answered");
+    until_whole(&cluster, 3);
+}
+
+#[test]
+fn the_founder_is_replaced_at_a_node_that_joined() {
+    for count in [2, 3] {
+        let mut cluster = Cluster::started(1, &[]);
+        until_whole(&cluster, 1);
+        for _ in 1..count {
+            add(&mut cluster, &["add"]);
+            wait(&cluster);
+        }
+        until_whole(&cluster, count);
+        [0, 1, 1].into_iter().for_each(|node| write(&cluster, node, "answered"));
+        let replace = |cluster: &Cluster, arguments: &[&str], status: i32, words: &str| {
+            let output = cluster.node(&[&["--log-level=error", "replace"], arguments].concat());
+            let said = text(&[output.stdout, output.stderr].concat());
+            assert!(output.status.code() == Some(status) && said.contains(words), "{arguments:?}: {said}");
+        };
+        replace(&cluster, &["data/node1", "1", "0"], 1, "in use");
+        cluster.kill(1);
+        replace(&cluster, &["data/node1", "1", "0"], 1, "still has the store");
+        cluster.kill(0);
+        replace(&cluster, &["data0", "0", "1"], 1, "name that file");
+        fs::remove_dir_all(cluster.data(0)).expect("the disk can be lost");
+        replace(&cluster, &["config.json", "1", "0"], 1, "name its data directory");
+        replace(&cluster, &["data/node1", "2", "0"], 1, "the data of node 1");
+        replace(&cluster, &["data/node1", "1", "3"], 1, "no member 3");
+        replace(&cluster, &["data/node1", "1", "0", "--config", "config.json"], 0, "will take the next store");
+        cluster.start(1);
+        cluster.start_with(0, &["--require-init"]);
+        are_healthy(&cluster, &[0, 1], "answered");
+        until_whole(&cluster, count);
+        write(&cluster, 0, "later");
+        are_healthy(&cluster, &[1], "later");
+    }
+}
+
+#[test]
+fn a_power_failure_right_after_an_admission_loses_no_write() {
+    for level in [0, 2] {
+        let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(level))]);
+        [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "old"));
+        [0, 2].into_iter().for_each(|node| until_known(&cluster, node, 1));
+        cluster.kill(2);
+        write(&cluster, 0, "answered");
+        wipe(&mut cluster, 1);
+        cluster.start(1);
+        until_fenced(&cluster, 1);
+        succeed(&cluster, "replace", &["2", "1"]);
+        // Node 2 fetches the write, and no election of its own makes it save that by chance.
+        edit(&cluster, |config| config["election_timeout_ms"] = json!([600_000, 700_000]));
+        cluster.start(2);
+        edit(&cluster, |config| config["election_timeout_ms"] = json!([300, 600]));
+        until("the admission", || cluster.status(1).filter(|status| status["fenced"].is_null()));
+        (0..3).for_each(|node| cluster.kill_by_signal(node));
+        (0..3).for_each(|node| assert!(!cluster.reap(node).success()));
+        (1..3).for_each(|node| cluster.start(node));
+        let early = cluster.get(2, "k?timeout_ms=2000").expect("an answer");
+        assert!(early.status == 503 || early.body["val"] == "answered", "level {level}: {early:?}");
+        cluster.start(0);
+        are_healthy(&cluster, &[0, 2], "answered");
+    }
+}
+
+#[test]
+fn a_removed_node_makes_no_token_whether_or_not_it_knows_of_its_removal() {
+    let mut cluster = three(&[]);
+    write(&cluster, 0, "real");
+    cluster.kill(2);
+    until_met(&cluster, 0, 1);
+    member(&cluster, &["remove", "2", "--wait"]);
+    // The stopped node cannot know, so the command leaves the token in its directory.
+    succeed(&cluster, "token", &["2"]);
+    cluster.start(2);
+    until("node 2 to know", || cluster.status(2).filter(|status| status["removed"] == true));
+    assert_eq!(serves_nobody(&cluster, 2, 1000), ["removed"; 4].map(Value::from));
+    let (status, said) = run(&cluster, "token", &["2"]);
+    assert!(status == 1 && said.contains("removed"), "{said}");
+    cluster.kill(2);
+    cluster.start(2);
+    // A token that a member makes later takes effect first: no other has closed the cluster.
+    let token = crate::access::security::node(&cluster, &["token", "config.json", "0", "--user", "member"]);
+    let url = format!("http://{}/users", cluster.stores[0]);
+    let users = until("the token to count", || {
+        (ask(&url, "GET", "", "").0 == 401).then(|| ask(&url, "GET", &token, "")).filter(|answer| answer.0 == 200)
+    });
+    assert_eq!(users.1["users"].as_array().map(Vec::len), Some(1), "{users:?}");
+}
+
+#[test]
+fn a_healthy_node_is_not_removed_while_another_is_silent() {
+    let cluster = three(&[]);
+    cluster.hang(2);
+    write(&cluster, 0, "before");
+    let refused = cluster.ask(0, "DELETE", "/members/1", None).expect("an answer");
+    assert_eq!((refused.status, &refused.body["code"]), (503, &json!("too_few_voters")), "{refused:?}");
+    write(&cluster, 1, "after");
+    // The silent one may go.
+    until("the removal", || cluster.ask(0, "DELETE", "/members/2", None).filter(|answer| answer.status == 200));
+    are_healthy(&cluster, &[0, 1], "after");
+}

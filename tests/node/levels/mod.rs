@@ -1,0 +1,234 @@
+//! The feature level, the settings that all nodes have in common, and a leader that hands over.
+
+pub(crate) mod level_2;
+pub(crate) mod level_3;
+pub(crate) mod raise;
+pub(crate) mod released;
+
+use paxos::storage::Store;
+use paxos::storage::disk::DiskStore;
+use paxos_harness::background::until_registered;
+use paxos_harness::load::Load;
+use paxos_harness::{Answer, Cluster, kv, text, until};
+use paxos_model::mvcc::{Command, Mvcc, Request};
+use paxos_model::replica::message::{Act, Entry, Operation};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+pub(crate) fn until_ready(cluster: &Cluster, node: usize) {
+    until("a node to be ready", || cluster.ask(node, "GET", "/readyz", None).filter(|answer| answer.status == 200));
+}
+
+/// Three ready and registered nodes of a new cluster, which is at the highest feature level.
+pub(crate) fn raised(fields: &[(&str, Value)]) -> Cluster {
+    let cluster = Cluster::started(3, fields);
+    until_registered(&cluster);
+    cluster
+}
+
+fn config(cluster: &Cluster, node: usize) -> Value {
+    let answer = until("the settings", || cluster.ask(node, "GET", "/config", None).filter(|it| it.status == 200));
+    answer.body
+}
+
+#[test]
+fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
+    let mut cluster = Cluster::started(3, &[("window", json!(8)), ("initial_feature_level", json!(0))]);
+    (0..3).for_each(|node| until_ready(&cluster, node));
+    let change = || cluster.ask(2, "PUT", "/config", Some(json!({"window": 16, "snapshot_every": 32})));
+    let early = change().expect("an answer");
+    assert_eq!((early.status, early.body["code"].as_str()), (403, Some("level_too_low")), "{early:?}");
+    assert_eq!(
+        (config(&cluster, 0)["level"].as_u64(), config(&cluster, 0)["settings"]["window"].as_u64()),
+        (Some(0), Some(8))
+    );
+
+    let (status, said, why) = kv(&cluster.stores, &["upgrade", "finish"]);
+    assert_eq!((status, said.trim()), (0, r#"{"level":3}"#), "{why}");
+    until_registered(&cluster);
+    assert_eq!(change().expect("an answer").status, 200);
+    for node in 0..3 {
+        let config = config(&cluster, node);
+        assert_eq!((config["level"].as_u64(), config["settings"]["window"].as_u64()), (Some(3), Some(16)), "{config}");
+        assert_eq!(config["differs_in_file"], json!({"window": 8, "snapshot_every": 256}));
+    }
+    for (wrong, why) in [(json!({"window": 99}), "between 1 and 32"), (json!({"pipeline": 1}), "there is no setting")] {
+        let refused = cluster.ask(0, "PUT", "/config", Some(wrong)).expect("an answer");
+        assert!(
+            refused.status == 400 && refused.body["error"].as_str().is_some_and(|text| text.contains(why)),
+            "{refused:?}"
+        );
+    }
+
+    // The changed settings override the configuration file, even after all nodes restart. They are
+    // also stored in snapshots, so write enough keys to trigger a snapshot.
+    (0..40).for_each(|number| drop(cluster.put(0, &format!("k{number}"), "v", None)));
+    for node in 0..3 {
+        assert!(cluster.terminate(node).success());
+        cluster.start(node);
+        until_ready(&cluster, node);
+    }
+    assert_eq!(config(&cluster, 1)["settings"]["window"], 16);
+    let status = cluster.status(1).expect("an answer");
+    assert!(
+        status["snapshot"].as_u64() > Some(0) && status["level"] == json!({"present": 3, "supported": 3}),
+        "{status}"
+    );
+    let (status, said, _) = kv(&cluster.stores, &["config", "set", "replies-max=2048"]);
+    assert!(status == 0 && said.contains(r#""replies_max":2048"#), "{said}");
+    let log = || std::fs::read_to_string(cluster.log(0)).expect("a log");
+    until("the warning", || log().find("the configuration file has other settings than the cluster"));
+}
+
+/// The longest time without an answer of node `other`, under load, while `change` is made.
+#[allow(clippy::disallowed_methods, reason = "how long clients wait is what is tested")]
+fn longest_pause(cluster: &Cluster, other: usize, name: &str, change: impl FnOnce()) -> Duration {
+    let load = Load::new(name);
+    let (begin, mut change, mut longest) = (Instant::now(), Some(change), Duration::ZERO);
+    cluster.put(other, "warm", "up", None);
+    std::thread::scope(|scope| {
+        load.begin(scope, cluster, 1);
+        let mut last = Instant::now();
+        while begin.elapsed() < Duration::from_secs(1) || change.is_some() {
+            if begin.elapsed() > Duration::from_millis(300) {
+                change.take().into_iter().for_each(|change| change());
+            }
+            if cluster.put(other, "k", "v", None).is_some_and(|answer| answer.status == 200) {
+                longest = longest.max(last.elapsed());
+                last = Instant::now();
+            }
+        }
+        // A pause that has not ended counts, too.
+        longest = longest.max(last.elapsed());
+        load.end();
+    });
+    longest
+}
+
+/// Without a hand-over the others would wait for their election timeout, in every round. A loaded
+/// machine can cause such a pause in a single round, so the median counts.
+#[test]
+fn a_leader_that_stops_or_is_moved_hands_over() {
+    const TIMEOUT: Duration = Duration::from_millis(1500);
+    let mut cluster = raised(&[("election_timeout_ms", json!([1500, 3000]))]);
+    let mut pauses = [Vec::new(), Vec::new()];
+    for round in 0..3 {
+        let leader = until("a leader", || {
+            let leader = cluster.status(0)?["leader"].as_u64()? as usize;
+            (cluster.status(leader)?["role"] == "leader").then_some(leader)
+        });
+        let other = (leader + 1) % 3;
+        let stopped = longest_pause(&cluster, other, &format!("stopped-{round}"), || cluster.signal(leader, "TERM"));
+        cluster.reap(leader);
+        cluster.start(leader);
+        until_ready(&cluster, leader);
+        let moved = longest_pause(&cluster, other, &format!("moved-{round}"), || {
+            let leader = cluster.leader(other);
+            assert_eq!(cluster.ask(leader, "POST", "/leader", None).expect("an answer").status, 200);
+        });
+        println!(
+            "round {round}: the longest pause between two answers, when stopped and when moved: {stopped:?} {moved:?}"
+        );
+        pauses[0].push(stopped);
+        pauses[1].push(moved);
+    }
+    pauses.iter_mut().for_each(|rounds| rounds.sort());
+    assert!(pauses.iter().all(|rounds| rounds[1] < TIMEOUT), "when stopped and when moved: {pauses:?}");
+}
+
+/// Alters a value in the log of a stopped node, as a fault of its memory or disk may.
+fn alter(cluster: &Cluster, node: usize, key: &str, val: &str) {
+    let mut store =
+        DiskStore::<Mvcc>::of_machine(&cluster.data(node), "paxos", node as u64, 64 << 30).expect("the store opens");
+    let mut value = store.load().expect("it is whole").expect("it was used");
+    let decided = value.decided;
+    let log = &mut Arc::make_mut(&mut value).log;
+    let mut altered = 0;
+    for (slot, entry) in log.clone() {
+        let mut operations = entry.operations().to_vec();
+        for operation in &mut operations {
+            if let Operation::InSession { act: Act::Apply(Command::Call(call)), .. } = operation
+                && let Request::Write(write) = &mut Arc::make_mut(call).request
+                && *write.key == *key.as_bytes()
+            {
+                assert!(slot < decided, "the write in slot {slot} is stored as decided");
+                write.value = val.into();
+                altered += 1;
+            }
+        }
+        if !operations.is_empty() {
+            log.insert(slot, Entry::Batch(operations.into()));
+        }
+    }
+    assert_eq!(altered, 1);
+    store.commit(&value).expect("there is room");
+}
+
+#[test]
+fn a_node_with_another_state_stops_for_good_and_is_replaced() {
+    let mut cluster = raised(&[("snapshot_every", json!(64))]);
+    assert_eq!(cluster.put(0, "k", "right", None).expect("an answer").status, 200);
+    until("node 2 to have the value", || {
+        let answer = cluster.ask(2, "GET", "/kvstore/k?consistency=local", None)?;
+        (answer.body["val"] == "right").then_some(())
+    });
+    // With later votes, node 2 saves that the write is decided. A mere vote could be overwritten.
+    for _ in 0..3 {
+        until("a write", || cluster.put(2, "other", "v", None).filter(|answer| answer.status == 200));
+    }
+    assert!(cluster.terminate(2).success());
+    alter(&cluster, 2, "k", "wrong");
+    cluster.start(2);
+    until_ready(&cluster, 2);
+    (0..80).for_each(|number| drop(cluster.put(0, &format!("n{number}"), "v", None)));
+    assert_eq!(cluster.reap(2).code(), Some(1));
+    let log = std::fs::read(cluster.log(2)).expect("a log");
+    assert!(text(&log).contains("is not that of a majority"), "{}", text(&log));
+    let again = cluster.command(2).output().expect("the node is built");
+    let why = text(&again.stderr);
+    assert!(again.status.code() == Some(1) && why.contains("this node stopped before"), "{why}");
+
+    // As the manual says: one after the other, the others are told that its disk is a new one.
+    std::fs::remove_dir_all(cluster.data(2)).expect("the data are ours");
+    for node in 0..2 {
+        assert!(cluster.terminate(node).success());
+        let replaced = cluster.node(&["--log-level=error", "replace", "config.json", &node.to_string(), "2"]);
+        assert!(replaced.status.success(), "{}", text(&replaced.stderr));
+        cluster.start(node);
+        until_ready(&cluster, node);
+    }
+    cluster.start(2);
+    until_ready(&cluster, 2);
+    assert_eq!(cluster.ask(2, "GET", "/kvstore/k?consistency=local", None).expect("an answer").body["val"], "right");
+}
+
+#[test]
+fn an_operator_moves_the_leader() {
+    let cluster = raised(&[]);
+    for node in [2, 0, 1] {
+        let (status, said, why) = kv(&cluster.stores, &["leader", "move", &node.to_string()]);
+        assert_eq!((status, said.trim()), (0, format!(r#"{{"leader":{node}}}"#).as_str()), "{why}");
+        assert_eq!(cluster.put(0, "k", "v", None).expect("an answer").status, 200);
+    }
+    let Answer { status, body } = cluster.ask(0, "POST", "/leader?node=3", None).expect("an answer");
+    assert_eq!((status, body["code"].as_str()), (400, Some("bad_parameter")));
+    let (status, said, _) = kv(&cluster.stores, &["upgrade", "status"]);
+    assert!(status == 0 && said.lines().count() == 4, "{said}");
+}
+
+#[test]
+fn nodes_that_do_not_answer_are_listed_among_the_versions() {
+    let nobody = Cluster::new(3, &[]);
+    let (status, said, why) = kv(&nobody.stores, &["upgrade", "status"]);
+    assert!(
+        status == 1 && said.lines().count() == 4 && why.contains("3 of 3 nodes do not tell their status"),
+        "{said}{why}"
+    );
+}
+
+#[test]
+fn the_level_is_raised_by_itself_if_the_configuration_says_when() {
+    let cluster = Cluster::started(3, &[("raise_level_after_ms", json!(200)), ("initial_feature_level", json!(0))]);
+    until("the level to be raised", || (cluster.status(2)?["level"]["present"] == 3).then_some(()));
+}

@@ -1,0 +1,115 @@
+//! `kv doctor`, `/diagnosis` and slow disks. `tests/console/` has the console in a browser.
+
+use super::metrics::{metrics, sample};
+use crate::access::security::{certify, tls};
+use crate::access::users::Client;
+use crate::levels::until_ready;
+use paxos_faults::shim::Shim;
+use paxos_harness::programs::kv;
+use paxos_harness::{Cluster, until};
+use serde_json::{Value, json};
+
+/// Without the notes, which depend on the build and the machine.
+fn troubles(diagnosis: &Value) -> Vec<&str> {
+    let findings = diagnosis["findings"].as_array().into_iter().flatten();
+    findings.filter(|it| it["severity"] != "note").filter_map(|it| it["title"].as_str()).collect()
+}
+
+/// Waits until `kv doctor` and the node itself find exactly this.
+fn until_found(cluster: &Cluster, node: usize, wanted: &[&str]) -> Value {
+    until(&format!("{wanted:?}"), || {
+        let (status, printed, _) = kv(&cluster.stores[node..=node], &["doctor", "--json"]);
+        let of_kv = serde_json::from_str(&printed).expect("JSON");
+        assert_eq!(status, i32::from(!troubles(&of_kv).is_empty()));
+        let of_node = cluster.ask(node, "GET", "/diagnosis", None)?.body;
+        (troubles(&of_kv) == wanted && troubles(&of_node) == wanted).then_some(of_kv)
+    })
+}
+
+#[test]
+fn it_counts_down_the_failures_that_a_cluster_survives() {
+    let mut cluster = Cluster::started(3, &[]);
+    let until_tolerated = |cluster: &Cluster, nodes, wanted: f64| {
+        let at = |node| sample(&metrics(cluster, node), &format!("paxos_failures_tolerated{{node=\"{node}\"}}"));
+        until("the metric", || ((0..nodes).filter_map(at).reduce(f64::max) == Some(wanted)).then_some(()));
+    };
+    assert_eq!(until_found(&cluster, 0, &[])["survives"], 1);
+    until_tolerated(&cluster, 3, 1.0);
+    cluster.kill(2);
+    assert_eq!(until_found(&cluster, 0, &["node 2 is silent"])["survives"], 0);
+    until_tolerated(&cluster, 2, 0.0);
+    cluster.kill(1);
+    assert!(until_found(&cluster, 0, &["no quorum", "node 1 is silent", "node 2 is silent"])["survives"].is_null());
+    until_tolerated(&cluster, 1, -1.0);
+    until("the loss", || cluster.ask(0, "GET", "/diagnosis", None)?.body["events"].to_string().find("leader_lost"));
+    cluster.kill(0);
+    let (status, printed, _) = kv(&cluster.stores, &["doctor"]);
+    assert!(status == 1 && printed.contains("CRITICAL: no node tells its status") && printed.contains("Remedy:"));
+}
+
+#[test]
+fn it_finds_an_unfinished_upgrade_even_voters_and_a_second_cluster() {
+    let (cluster, other) = (Cluster::started(3, &[("initial_feature_level", json!(1))]), Cluster::started(1, &[]));
+    until_found(&cluster, 0, &["an upgrade is unfinished"]);
+    for (method, path, body) in [("POST", "/upgrade", None), ("PUT", "/members/2", Some(json!({"role": "learner"})))] {
+        until(path, || cluster.ask(0, method, path, body.clone()).filter(|answer| answer.status == 200));
+    }
+    let events = until_found(&cluster, 2, &["the number of voters is even"])["events"].to_string();
+    assert_eq!(events.matches("node 2 is a learner").count(), 1, "{events}");
+    until("a learner", || kv(&cluster.stores, &["status", "--table"]).1.lines().nth(3)?.find("learner"));
+    until_ready(&other, 0);
+    let (status, printed, _) = kv(&[cluster.stores[0].clone(), other.stores[0].clone()], &["doctor"]);
+    assert!(status == 1 && printed.starts_with("Not healthy: 2 different clusters answer"), "{printed}");
+}
+
+#[test]
+fn a_node_asks_its_peers_with_tls_and_only_for_those_who_may() {
+    let mut cluster = Cluster::new(3, &[("tls", tls("required", "optional"))]);
+    certify(&cluster);
+    cluster.start(0);
+    // Its peers refuse plain HTTP, so node 0 cannot fall back to that.
+    let config = std::fs::read_to_string(&cluster.config).unwrap();
+    std::fs::write(&cluster.config, config.replace("optional", "required")).unwrap();
+    (1..3).for_each(|node| cluster.start(node));
+    assert_eq!(cluster.ask(1, "GET", "/", None).map(|answer| answer.status), Some(400));
+    let admin = Client::admin(&cluster);
+    assert_eq!(admin.user("writer", "write:").ask("GET", "/diagnosis", "").status, 403);
+    let monitor = admin.user("monitor", "health");
+    let found = until("health", || Some(monitor.done("GET", "/diagnosis", "")).filter(|it| it["healthy"] == true));
+    assert!(found["members"][2]["status"]["vitals"]["certificate"]["days"].as_u64() > Some(30), "{found}");
+    assert!(Client::anonymous(&cluster).done("GET", "/", "").to_string().contains("console/main.js"));
+}
+
+#[test]
+fn a_leader_with_a_slow_disk_says_so_and_hands_over() {
+    let mut cluster = Cluster::new(3, &[("election_timeout_ms", json!([3000, 4000]))]);
+    let library = Shim::build(cluster.directory.path()).unwrap();
+    let mut shims = [0, 1, 2].map(|node| {
+        let (shim, mut command) =
+            (Shim::new(&library, &library.with_extension(node.to_string())).unwrap(), cluster.command(node));
+        shim.preload(&mut command);
+        cluster.start_as(node, &mut command);
+        shim
+    });
+    until_found(&cluster, 0, &[]);
+    let slow = cluster.leader(0);
+    let has_logged = |text| std::fs::read_to_string(cluster.log(slow)).unwrap().contains(text);
+    shims[slow].delay_us(100_000).unwrap();
+    // Nobody writes yet.
+    until_found(&cluster, 0, &[&format!("node {slow} has a slow disk")]);
+    until("the warning", || cluster.put(slow, "k", "v", None).filter(|_| has_logged("the disk is slow")));
+    until("another leader", || cluster.put(slow, "k", "v", None).filter(|_| cluster.leader(slow) != slow));
+    // The log is on the slow disk, too.
+    until("the reason", || has_logged("handing over").then_some(()));
+    shims[slow].delay_us(0).unwrap();
+    until_found(&cluster, 0, &[]);
+}
+
+#[test]
+fn the_console_has_the_colours_of_the_explorer() {
+    // Each package must hold its own files.
+    assert_eq!(
+        include_str!("../../../src/api/http/console/theme.css"),
+        include_str!("../../../spec/src/explorer/page/theme.css")
+    );
+}

@@ -1,0 +1,8 @@
+//! What operators see of a node: the doctor, metrics, the log and traces.
+
+pub(crate) mod doctor;
+pub(crate) mod idle_memory;
+pub(crate) mod log;
+pub(crate) mod metrics;
+pub(crate) mod trace;
+pub(crate) mod usage;
