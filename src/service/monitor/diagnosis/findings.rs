@@ -50,14 +50,16 @@ const ONLY_EXCLUDED: Kind = (Critical, "no_answer", "Ask another member: the clu
 const TWO_CLUSTERS: Kind = (
     Critical,
     "two_clusters",
-    "Keep clients away until you know which has your data. Correct the address, or stop the other cluster's nodes \
-     and add them with empty directories: `kv member add`.",
+    "Keep clients away until you know which has your data: `kv backup --data DIR -` prints a directory's keys. \
+     Correct the address. Or stop the other cluster's nodes, move their data directories aside, and run `kv member \
+     replace` for each. If only a minority has your data, use `node recover`.",
 );
 const TWO_SETS_OF_STORES: Kind = (
     Critical,
     "two_clusters",
-    "Keep clients away until you know which side has your data. Give the other side its right disks. Or stop and \
-     empty its nodes, and run `node replace` for them at each node that has the data.",
+    "Keep clients away until you know which side has your data: `kv backup --data DIR -` prints a directory's keys. \
+     Give the other side its right disks. Or stop its nodes, move their data directories aside, and run `node \
+     replace` for them at each node that has the data. If only a minority has it, use `node recover`.",
 );
 const TWO_LEADERS: Kind = (
     Critical,
@@ -81,8 +83,9 @@ const FENCED: Kind = (Critical, "fenced", "Do what the node says. Do not run `no
 const QUORUM_FENCED: Kind = (
     Critical,
     "fenced",
-    "Most voters are fenced, perhaps by a foreign disk. Erase nothing until `logcat` has shown which disks have your \
-     data: see docs/operate/fencing.md. Do not run `node init` on a disk that was lost.",
+    "Most voters are fenced, perhaps by a foreign disk. Erase nothing, and replace no node before you know which \
+     disks have your data: `kv backup --data DIR -` prints a directory's keys. Then see docs/operate/fencing.md. Do \
+     not run `node init` on a disk that was lost.",
 );
 const DAMAGED: Kind = (
     Critical,
@@ -93,14 +96,14 @@ const DAMAGED: Kind = (
 const RESTORING: Kind = (
     Critical,
     "restore_unfinished",
-    "Unless it still runs, go on with `kv restore --resume FILE` or `kv import --resume`. To give it up, start all \
-     nodes on empty data directories.",
+    "Unless it still runs, go on with `kv restore --resume FILE` or `kv import --resume`. To give it up, stop all \
+     nodes, move their data directories aside, and start them again. `logcat DIR` shows what one holds.",
 );
 const FULL: Kind = (Critical, "store_full", "Delete keys, free space on its file system, or raise `store_max_mib`.");
 const TOO_FULL: Kind = (
     Critical,
     "store_full",
-    "Delete keys, also the newest ones, or give it more space. Or use `kv member replace` for a node with an empty disk.",
+    "Delete keys, also the newest ones, or give it more space. Or use `kv member replace` for a node with a new disk.",
 );
 const NO_MEMORY: Kind = (
     Critical,
@@ -179,7 +182,7 @@ const REMOVED: Kind = (Note, "removed", "Switch it off, and take it out of your 
 const FILES_ASIDE: Kind = (
     Note,
     "repaired",
-    "Check that disk. Once the node votes, delete the subdirectory `damaged` of its data directory.",
+    "Check that disk. Once the node votes, move the subdirectory `damaged` aside, out of its data directory.",
 );
 const UNCHECKED: Kind =
     (Note, "unchecked", "`node --version` there says why. Install a checked build, and use `--require-checked`.");
