@@ -4,24 +4,11 @@
 //! item has moved or changed, and it must come back under its old path. Nothing here is run, so the
 //! compiler only checks types.
 
-// If such a module compiles, every public item of its release is what it was.
-#[rustfmt::skip]
-#[allow(warnings, unused, deprecated, clippy::all, reason = "generated, and never run")]
-#[path = "../data/api/4200a16.rs"]
-mod every_item_of_4200a16;
-#[rustfmt::skip]
-#[allow(warnings, unused, deprecated, clippy::all, reason = "generated, and never run")]
-#[path = "../data/api/d5599a87.rs"]
-mod every_item_of_d5599a87;
-#[rustfmt::skip]
-#[allow(warnings, unused, deprecated, clippy::all, reason = "generated, and never run")]
-#[path = "../data/api/620f5095.rs"]
-mod every_item_of_620f5095;
-
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 
 const HERE: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -69,54 +56,56 @@ fn libraries() -> BTreeMap<String, PathBuf> {
     libraries.collect()
 }
 
-/// Type-checks the programs in the archive of a release. They may use the archive's own libraries,
-/// which are given with their names.
-fn compile(release: &str, own_libraries: &[(&str, &str)], programs: &[&str]) {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let archive = Path::new(HERE).join(format!("../data/api/{release}.tar.xz"));
-    run(Command::new("python3").args(["-m", "tarfile", "-e"]).arg(archive).arg(directory.path()));
-
-    let mut libraries = libraries();
-    let dependencies = libraries["serde"].parent().expect("a library is in a directory").to_owned();
+/// Type-checks `programs` in `directory`, without generating code. They may use `own_libraries`,
+/// which are given with their names and are checked first.
+fn type_check(directory: &Path, own_libraries: &[(&str, &str)], programs: &[&str]) {
+    static LIBRARIES: LazyLock<BTreeMap<String, PathBuf>> = LazyLock::new(libraries);
+    let mut libraries = LIBRARIES.clone();
+    let dependencies = LIBRARIES["serde"].parent().expect("a library is in a directory");
     let own_libraries = own_libraries.iter().map(|&(name, source)| ("lib", name, source));
     for (kind, name, source) in own_libraries.chain(programs.iter().map(|&source| ("bin", "program", source))) {
         let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
         rustc.args([source, "--edition=2024", "--emit=metadata", "--cap-lints=allow", "-L", ".", "-L"]);
-        rustc.arg(&dependencies).args(["--crate-type", kind, "--crate-name", name]);
+        rustc.arg(dependencies).args(["--crate-type", kind, "--crate-name", name]);
         rustc.args(libraries.iter().map(|(name, file)| format!("--extern={name}={}", file.display())));
-        run(rustc.env("CARGO_MANIFEST_DIR", directory.path()).current_dir(directory.path()));
+        run(rustc.env("CARGO_MANIFEST_DIR", directory).current_dir(directory));
         if kind == "lib" {
             libraries.insert(name.into(), format!("lib{name}.rmeta").into());
         }
     }
 }
 
-#[test]
-fn the_examples_of_4200a16_compile() {
-    let libraries = [("paxos_harness", "tests/harness/src/lib.rs"), ("work_queue", "examples/work_queue/src/lib.rs")];
-    let programs = [
-        "examples/endurance.rs",
-        "examples/scale.rs",
-        "examples/scaling/main.rs",
-        "examples/traced.rs",
+/// Type-checks the examples in the archive of a release, and the `benchmarks` that it also has.
+fn examples_compile(release: &str, benchmarks: &[&str]) {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let archive = Path::new(HERE).join(format!("../data/api/{release}.tar.xz"));
+    run(Command::new("python3").args(["-m", "tarfile", "-e"]).arg(archive).arg(directory.path()));
+    let examples = [
         "examples/work_queue/src/bin/check_work_queue.rs",
         "examples/work_queue/src/main.rs",
         "model/examples/counter.rs",
     ];
-    compile("4200a16", &libraries, &programs);
+    type_check(directory.path(), &[("work_queue", "examples/work_queue/src/lib.rs")], &examples);
+    if !benchmarks.is_empty() {
+        type_check(directory.path(), &[("paxos_harness", "tests/harness/src/lib.rs")], benchmarks);
+    }
+}
+
+#[test]
+fn every_released_item_is_unchanged() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    type_check(directory.path(), &[("items", &format!("{HERE}/../data/api/items.rs"))], &[]);
+}
+
+#[test]
+fn the_examples_of_4200a16_compile() {
+    let benchmarks = ["examples/endurance.rs", "examples/scale.rs", "examples/scaling/main.rs", "examples/traced.rs"];
+    examples_compile("4200a16", &benchmarks);
 }
 
 #[test]
 fn the_examples_of_later_releases_compile() {
-    let libraries = [("paxos_harness", "tests/harness/src/lib.rs"), ("work_queue", "examples/work_queue/src/lib.rs")];
-    let programs = [
-        "benches/endurance.rs",
-        "benches/scale.rs",
-        "benches/traced.rs",
-        "examples/work_queue/src/bin/check_work_queue.rs",
-        "examples/work_queue/src/main.rs",
-        "model/examples/counter.rs",
-    ];
-    compile("d5599a87", &libraries, &programs);
-    compile("620f5095", &libraries, &programs);
+    for release in ["d5599a87", "620f5095"] {
+        examples_compile(release, &["benches/endurance.rs", "benches/scale.rs", "benches/traced.rs"]);
+    }
 }

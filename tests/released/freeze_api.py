@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
 """Freezes the Rust API of a release, for the tests in `api.rs`. Run it once for each release.
 
-It writes two files to tests/data/api:
+It writes to tests/data/api:
 
-COMMIT.rs       a program that uses every public item, made from rustdoc's JSON
-COMMIT.tar.xz   the examples of that commit and the test harness that some of them use
+items.rs        a program that uses every public item of every release; new items are added to it
+COMMIT.tar.xz   the examples of that commit
 
-Items with `#[doc(hidden)]` are outside the promise, and are left out.
+Items with `#[doc(hidden)]` and new items of the verification tools are outside the promise.
 
 Then add the release to `api.rs`, and any crate that the compiler asks for to `Cargo.toml`.
 """
@@ -19,19 +19,21 @@ import lzma
 import os
 import re
 import subprocess
-import textwrap
 from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from api_union import Union, alias
 from releases import ROOT, released_sources
 
 Json = dict[str, Any]
 # The version of rustdoc's JSON that this script reads: that of Rust 1.95.
 FORMAT = 57
-PROGRAMS = [":(glob)benches/*.rs", "examples", "model/examples", "tests/harness/src"]
+PROGRAMS = ["examples", "model/examples"]
+# The verification tools keep the items that 0.3.0 released, and promise no others.
+TOOLS = {"mutant_patch", "paxos_digest", "paxos_engine", "paxos_original", "paxos_rules", "paxos_spec"}
 # The items of these crates are promised only under the paths that other crates give them.
 BEHIND_MODEL = {"paxos_consensus", "paxos_storage", "paxos_store"}
 # Rustdoc names a foreign item by where it is defined, which is often a private module.
@@ -91,7 +93,7 @@ class Api:
         self.paths: dict[Item, list[str]] = {}
         self.imports: dict[str, str] = {}
         # Breadth first, so an item's first path is its shortest.
-        roots = sorted(crates.keys() - BEHIND_MODEL)
+        roots = sorted(crates.keys() - BEHIND_MODEL - TOOLS)
         queue = deque((name, self.item(name, crates[name]["root"]), True) for name in roots)
         seen = {module for _, module, _ in queue}
         while queue:
@@ -139,12 +141,7 @@ class Api:
     def short(self, target: Item | str) -> str:
         """Returns the name under which the program imports a type or a trait."""
         path = self.paths.get(target, [UNNAMED])[0] if isinstance(target, Item) else target
-        if path == UNNAMED:
-            return path
-        *modules, name = path.split("::")
-        while self.imports.setdefault(name, path) != path:
-            name = modules.pop().title().replace("_", "") + name
-        return name
+        return path if path == UNNAMED else alias(self.imports, path)
 
 
 # The bounds of each generic parameter or other type. Parameters come first, in their order.
@@ -303,7 +300,6 @@ class Program:
     def __init__(self, api: Api) -> None:
         self.api = api
         self.lines: list[str] = []
-        self.functions: set[str] = set()
         self.impls: dict[tuple[str, str], tuple[Bounds, list[str]]] = {}
         # The names of the prelude keep their meaning.
         for path in ["boxed::Box", "option::Option", "result::Result", "error::Error", "future::Future"]:
@@ -319,12 +315,7 @@ class Program:
 
     def function(self, name: str, bounds: Bounds, inputs: list[str], output: str, body: str, prefix: str = "") -> None:
         """Adds a function whose arguments are `a`, `b` and so on."""
-        unique, number = name, 1
-        while unique in self.functions:
-            number += 1
-            unique = f"{name}{number}"
-        self.functions.add(unique)
-        self.lines.append(f"{prefix}{signature(unique, bounds, inputs, output)} {{ {body} }}")
+        self.lines.append(f"{prefix}{signature(name, bounds, inputs, output)} {{ {body} }}")
 
     def item(self, item: Item, paths: list[str]) -> None:
         syntax = Syntax(self.api, item.crate)
@@ -458,9 +449,7 @@ class Program:
                 value = "std::iter::empty()" if "impl Iterator" in result else "loop {}"
                 body.append(f"fn {member.name}{parameters}({text}){result}{clause} {{ {value} }}")
         parameters, clause = declared(merged(user, {"Self": syntax.bounds(item.inner["bounds"])}))
-        own = f"Own{this.partition('<')[0]}"
-        self.lines.append(f"struct {own}<T>(T);")
-        self.lines.append(f"impl{parameters} {this} for {own}<This>{clause} {{ {' '.join(body)} }}")
+        self.lines.append(f"struct Own<T>(T); impl{parameters} {this} for Own<This>{clause} {{ {' '.join(body)} }}")
 
     def trait_impl(self, impl: Item) -> None:
         inner = impl.inner
@@ -482,20 +471,6 @@ class Program:
         key = (this, str(bounds) if bounds and not is_automatic else "")
         before, traits = self.impls.get(key, ({}, []))
         self.impls[key] = merged(before, bounds), sorted({*traits, trait})
-
-    def text(self, commit: str) -> str:
-        imported: dict[str, list[str]] = {}
-        for name, path in sorted(self.api.imports.items()):
-            module, _, last = path.rpartition("::")
-            imported.setdefault(module, []).append(last if last == name else f"{last} as {name}")
-        lines = [f"use {module}::{{{', '.join(them)}}};" for module, them in sorted(imported.items())]
-        for module, members in sorted(self.api.modules.items()):
-            lines.append(f"const _: () = {{ use {module}::{{{', '.join(members)}}}; }};")
-        # An argument of type `&T` would also take a field that became a `Box<T>`.
-        lines += ["trait Exactly<T> {} impl<T> Exactly<T> for &T {} fn has<T>(_: impl Exactly<T>) {}", *self.lines]
-        return f"// The public API of commit {commit}. Generated by `freeze_api.py`: do not edit.\n" + "".join(
-            textwrap.fill(line, 120, subsequent_indent="    ", break_long_words=False) + "\n" for line in lines
-        )
 
 
 def is_named(text: str) -> bool:
@@ -553,7 +528,9 @@ def main() -> None:
     if {crate["format_version"] for crate in crates.values()} != {FORMAT}:
         raise SystemExit(f"this script reads format {FORMAT} of rustdoc's JSON: adapt it, or use Rust 1.95")
     directory = ROOT / "tests/data/api"
-    (directory / f"{flags.commit}.rs").write_text(Program(Api(crates)).text(flags.commit))
+    union, program = Union.parse((directory / "items.rs").read_text()), Program(Api(crates))
+    union.add(Union(program.api.imports, program.api.modules, program.lines))
+    (directory / "items.rs").write_text(union.text())
     programs = subprocess.check_output(["git", "archive", flags.commit, *PROGRAMS], cwd=ROOT)
     (directory / f"{flags.commit}.tar.xz").write_bytes(lzma.compress(programs))
 
