@@ -1,151 +1,142 @@
-"""Says whether the tree is good, and which deep jobs are stale. CONTRIBUTING.md explains both.
-
-Without arguments: what a change must pass before it lands, in at most 30 minutes on 2 cores.
-"""
+"""Runs the test suites of .ci/suites.toml. Without a name, it runs the tier `landing`."""
 
 from __future__ import annotations
 
 import argparse
-import math
 import os
+import random
+import shlex
 import signal
 import subprocess
 import sys
 import time
-from fnmatch import fnmatchcase
+import tomllib
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from string import Template
 
-import jobs
-from deep import Deep, Job
-from inputs import PASSED, RECORD
-from shell import Failed, Shell, beside
-
-# The time for the cheap larger scopes. The tests wait for them.
-SCOPES_SECONDS = 4 * 60
-# The time from the start of a plain run at which its mutants are stopped.
-MUTANTS_UNTIL_SECONDS = 29 * 60
-
-
-def run_all(commands: tuple[str, ...], shell: Shell) -> None:
-    for command in commands:
-        shell.run(command)
+TIERS = ("landing", "author", "nightly", "weekly", "release")
+# One file for each suite, so that the results of several machines can be copied together.
+RESULTS = Path("target/suites")
+HEAD = "| suite | commit | seed | result | seconds |\n|---|---|---|---|---|"
 
 
-def recorded_sources() -> list[object]:
-    """What a plain run renews, and a commit must have. Further scopes in the record don't count."""
-    return [jobs.record().get(key) for key in ("digest", "protocol", "compiler")]
+@dataclass(frozen=True)
+class Suite:
+    name: str
+    tier: str
+    about: str
+    run: Sequence[str]
+    setup: Sequence[str] = ()
+
+    def is_in(self, name: str) -> bool:
+        return name in (self.name, self.tier) or (name == "release" and self.tier != "author")
+
+    def uses(self, *variables: str) -> bool:
+        return any(f"${variable}" in command for variable in variables for command in (*self.setup, *self.run))
 
 
-def plain(deep: Deep, shell: Shell, began: float) -> None:
-    """What a change must pass. The background uses the core that a build or a test leaves idle."""
-    before = recorded_sources()
-    with beside(lambda background: run_all(jobs.LINT_SCRIPTS, background)):
-        shell.run(jobs.FORMAT)
-        shell.run(jobs.CHECK_AND_RENEW)
-        # Each scope writes the record, and a node is built again after that. So they come first.
-        cheap = jobs.cheap_scopes(deep.catalogue()) if deep.records else []
-        late = deep.run_until(cheap, shell, time.monotonic() + SCOPES_SECONDS)
-    mutants = deep.changed()
-    # In the background, cargo would wait for the lock of the tests' build.
-    for job in mutants:
-        deep.prepare(job, shell)
-    deadline = began + MUTANTS_UNTIL_SECONDS
-    with beside(lambda background: late.extend(deep.run_until(mutants, background, deadline)), idle=True):
-        run_all((*jobs.FILE_SYSTEMS, jobs.TEST, *jobs.COSTS, *jobs.DOCS, *jobs.LINT_RUST), shell)
-    if late:
-        print(f"\n== no time was left for these, so they stay stale: {' '.join(job.name for job in late)}")
-    if recorded_sources() != before and os.environ.get("CI") == "true":
-        raise Failed(f"{RECORD}: not committed for these sources. Run .ci/run, and commit what it writes")
+def load() -> list[Suite]:
+    return [Suite(name, **table) for name, table in tomllib.loads(Path(".ci/suites.toml").read_text()).items()]
 
 
-def is_named(job: Job, names: list[str]) -> bool:
-    return job.group in names or any(fnmatchcase(job.name, name) for name in names)
+def commit() -> str:
+    def git(*arguments: str) -> str:
+        return subprocess.run(["git", *arguments], capture_output=True, text=True).stdout.strip()
+
+    return (git("rev-parse", "--short=10", "HEAD") or "unknown") + ("-dirty" if git("status", "--porcelain") else "")
 
 
-def by_name(names: list[str], deep: Deep, shell: Shell) -> None:
-    for name in names:
-        run_all(jobs.PARTS.get(name, ()), shell)
-        named = [job for job in deep.catalogue() if is_named(job, [name])]
-        if len(named) > 1 and named[0].for_group and all(job.group == named[0].group for job in named):
-            deep.run_group(named, shell)
-        else:
-            for job in named:
-                deep.run(job, shell)
+def passes(command: str, environment: dict[str, str]) -> bool:
+    print(f"\n== {command}")
+    began = time.monotonic()
+    shell = ["bash", "-euo", "pipefail", "-c", command]
+    with subprocess.Popen(shell, stdin=subprocess.DEVNULL, env=os.environ | environment) as process:
+        try:
+            status = process.wait()
+        finally:
+            process.terminate()
+    print(f"== status {status} after {time.monotonic() - began:.0f} s")
+    return status == 0
 
 
-def minutes(text: str) -> float:
-    if not float(text) > 0:
-        raise ValueError
-    return float(text)
+def failed_commands(suite: Suite, seed: int, dev: bool) -> list[str]:
+    """Runs the suite."""
+    target, profile = os.environ.get("CARGO_TARGET_DIR") or "target", "dev" if dev else "release"
+    binaries = f"{target}/{'debug' if dev else 'release'}"
+    values = {
+        "SEED": seed,
+        "PROFILE": profile,
+        "BIN": shlex.quote(binaries),
+        "BUILD": f"cargo build --profile {profile} --bin node --bin paxos-etcd --bin kv --bin logcat",
+        "CHECK": shlex.quote(f"{target}/debug/check"),
+    }
+    setup, run = ([Template(line).safe_substitute(values) for line in lines] for lines in (suite.setup, suite.run))
+    # This tells the Python scripts where the binaries are.
+    environment = {"ETCD_USERS_PROGRAMS": os.path.abspath(binaries)} if suite.uses("PROFILE", "BUILD") else {}
+    for command in setup:
+        if not passes(command, environment):
+            return [command]
+    return [command for command in run if not passes(command, environment)]
 
 
-def parse(deep: Deep) -> argparse.Namespace:
-    groups = ", ".join(dict.fromkeys(job.group for job in deep.catalogue()))
-    parser = argparse.ArgumentParser(prog=".ci/run", description=__doc__, allow_abbrev=False)
-    mode = parser.add_mutually_exclusive_group()
-    mode.add_argument("--gate", action="store_true", help="format, lints, the model's tests and the default scopes")
-    mode.add_argument(
-        "--deep",
-        type=minutes,
-        nargs="?",
-        const=math.inf,
-        metavar="MINUTES",
-        help="run the stalest deep jobs for so long, or until none is stale; with names, only among those",
-    )
-    mode.add_argument("--stale", action="store_true", help="list the stale deep jobs; the status is 1 if there is one")
-    names = f"run only these: {', '.join(jobs.PARTS)}, a deep job, a glob such as 'tlc:three-*', or a group: {groups}"
-    parser.add_argument("names", nargs="*", metavar="NAME", help=names)
-    arguments = parser.parse_args()
-    if arguments.gate and arguments.names:
-        parser.error("--gate takes no names")
-    parts = () if arguments.deep or arguments.stale else jobs.PARTS
-    for name in arguments.names:
-        if name not in parts and not any(is_named(job, [name]) for job in deep.catalogue()):
-            parser.error(f"there is no deep job `{name}`; the groups are {groups}")
-    return arguments
+def run_all(suites: list[Suite], seed: int, dev: bool) -> bool:
+    """Runs each suite and saves its result. Returns whether all have passed."""
+    rows, failures = [], []
+    for suite in suites:
+        is_seeded, is_dev = suite.uses("SEED"), dev and suite.uses("PROFILE", "BUILD")
+        again = f".ci/run {suite.name}" + (f" --seed {seed}" if is_seeded else "") + (" --dev" if is_dev else "")
+        print(f"\n==== {again}")
+        began, tested = time.monotonic(), commit()
+        failed = failed_commands(suite, seed, dev)
+        failures += [f"FAILED in `{again}`: {command}" for command in failed]
+        result = ("FAILED" if failed else "passed") + (" (dev build)" if is_dev else "")
+        seconds = round(time.monotonic() - began)
+        rows.append(f"| {suite.name} | {tested} | {seed if is_seeded else '-'} | {result} | {seconds} |")
+        RESULTS.mkdir(parents=True, exist_ok=True)
+        with (RESULTS / suite.name).open("a") as file:
+            print(rows[-1], file=file)
+    print("", HEAD, *rows, "", *failures, sep="\n")
+    return not failures
+
+
+def saved_rows(suite: Suite) -> list[str]:
+    """All runs on the commit that was tested last: a pass must not hide another seed's failure."""
+    file = RESULTS / suite.name
+    rows = file.read_text().splitlines() if file.exists() else []
+    latest = [row for row in rows if row.split("|")[2] == rows[-1].split("|")[2]]
+    return latest or [f"| {suite.name} | - | - | not run | - |"]
 
 
 def main() -> int:
-    began, shell, note = time.monotonic(), Shell(), jobs.other_compiler()
-    deep = Deep(jobs.catalogue, records=not note)
-    arguments = parse(deep)
-    if note and os.environ.get("CI") == "true":
-        raise Failed(f"{note}, so CI cannot tell whether the record is current. Install the record's compiler")
-    if note:
-        note = f"== {note}.\n== Everything runs, but {RECORD} and {PASSED} stay as they are: see CONTRIBUTING.md"
-        print(note)
-
-    def wanted(job: Job) -> bool:
-        return not arguments.names or is_named(job, arguments.names)
-
-    if arguments.stale:
-        stale = [job.name for job in deep.stale() if wanted(job)]
-        print(*stale, deep.summary(), sep="\n")
-        return 1 if stale else 0
-    try:
-        if arguments.gate:
-            run_all(jobs.GATE, shell)
-        elif arguments.deep:
-            deep.run_stalest(wanted, shell, began + 60 * arguments.deep if math.isfinite(arguments.deep) else None)
-        elif arguments.names:
-            by_name(arguments.names, deep, shell)
-        else:
-            plain(deep, shell, began)
-    finally:
-        print(f"\n{deep.summary()}\n{note}".rstrip())
-    status = ["git", "status", "--porcelain", "--"]
-    written = [path for path in (RECORD, PASSED) if subprocess.check_output([*status, path])]
-    if written:
-        print(f"== commit the changes in {', '.join(written)}")
-    seconds = round(time.monotonic() - began)
-    print(f"== all that ran has passed, in {seconds // 60}:{seconds % 60:02} minutes")
-    return 0
+    parser = argparse.ArgumentParser(prog=".ci/run", description=__doc__, allow_abbrev=False)
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"a suite, or a tier: {', '.join(TIERS)}")
+    parser.add_argument("--seed", type=int, default=random.getrandbits(32), help="default: a new one, which is printed")
+    parser.add_argument("--dev", action="store_true", help="test the dev build instead of the release build")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--list", action="store_true", help="list the suites, and run nothing")
+    mode.add_argument("--report", action="store_true", help="print the saved results; fail unless all are passes")
+    arguments, known = parser.parse_intermixed_args(), load()
+    if not 0 <= arguments.seed < 2**32:
+        parser.error("the seed must be from 0 to 2^32 - 1")
+    for name in arguments.names:
+        if not any(suite.is_in(name) for suite in known):
+            parser.error(f"there is no suite or tier `{name}`; `.ci/run --list` shows them")
+    names = arguments.names or (TIERS if arguments.list else ["release" if arguments.report else "landing"])
+    suites = [suite for suite in known if any(map(suite.is_in, names))]
+    if arguments.list:
+        print(*(f"{suite.name:<13} {suite.tier:<8} {suite.about}" for suite in suites), sep="\n")
+        return 0
+    if arguments.report:
+        rows = [row for suite in suites for row in saved_rows(suite)]
+        print(f"Report for commit {commit()}\n", HEAD, *rows, sep="\n")
+        return 0 if all("| passed |" in row for row in rows) else 1
+    return 0 if run_all(suites, arguments.seed, arguments.dev) else 1
 
 
 if __name__ == "__main__":
-    # As an exception, a signal ends the running commands too.
+    # As an exception, a signal ends the running command too.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda number, _: sys.exit(128 + number))
-    try:
-        sys.exit(main())
-    except Failed as error:
-        sys.exit(f"== FAILED: {error}")
+    sys.exit(main())

@@ -3,7 +3,7 @@
 `Processes` owns a temporary folder, free ports and child processes. `Cluster` configures nodes in
 that folder, and starts, asks and stops them. `tests/harness/src/launcher.rs` does this for Rust.
 
-ETCD_USERS_PROGRAMS=DIR     where `node`, `kv` and `check` are (default: target/debug)
+ETCD_USERS_PROGRAMS=DIR     where `node`, `paxos-etcd` and `kv` are (default: target/debug)
 ETCD_USERS_PORTS=LOW-HIGH   the ports that started programs may listen on
 ETCD_USERS_KEEP=1           keep the folder with the programs' logs
 ETCD_USERS_PATIENCE=2       multiply every time limit, for a busy machine
@@ -30,6 +30,8 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[1]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target")
 PROGRAMS = Path(os.environ.get("ETCD_USERS_PROGRAMS") or TARGET / "debug").resolve()
+# The dev profile optimises the check, so it is never built for release here.
+CHECK = (TARGET / "debug/check").resolve()
 PATIENCE = float(os.environ.get("ETCD_USERS_PATIENCE", "1"))
 # The default is below the ports of outgoing connections, so a node finds its ports free at a restart.
 PORTS = os.environ.get("ETCD_USERS_PORTS", "15000-31999")

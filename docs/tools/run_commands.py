@@ -25,6 +25,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -106,12 +107,8 @@ def commands_in_prose(text: str) -> list[str]:
 @cache
 def why_not_run() -> dict[str, str]:
     """The commands that are not run here, with the reasons. Most are run by `.ci/run` as written."""
-    sys.path.insert(0, str(ROOT / ".ci"))
-    import jobs
-
-    with contextlib.chdir(ROOT):
-        named = {**jobs.PARTS, **{job.name: job.commands for job in jobs.catalogue()}}
-    run = {re.sub(r"^(\w+=\w+ )+", "", line): name for name, lines in named.items() for line in lines}
+    suites = tomllib.loads((ROOT / ".ci/suites.toml").read_text())
+    run = {re.sub(r"^(\w+=\w+ )+", "", line): name for name, suite in suites.items() for line in suite["run"]}
     return {line: f"`.ci/run {name}` runs it" for line, name in run.items()} | NOT_RUN
 
 
@@ -282,7 +279,7 @@ def follow(text: str) -> None:
                 file = place(True)[0] / step.file
                 file.write_text(step.applied_to(file.read_text() if step.before else ""))
                 continue
-            # `cargo first` would replace the check that other jobs run by an unoptimised one.
+            # `cargo first` would replace the check that other suites run by an unoptimised one.
             in_copy = edits_files or step.line.startswith("cargo first")
             if not in_copy and step.line in why_not_run():
                 print(f"-- not run here: {step.line}: {why_not_run()[step.line]}")

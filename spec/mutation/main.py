@@ -150,7 +150,7 @@ def main() -> int:
     arguments = parser.parse_args()
     listed = survivors.parse(Path(survivors.FILE).read_text())
     files = [file.removeprefix("model/").replace("/src/", "/", 1) for file in arguments.files] or listed.files
-    # The binary has the mutants of all listed files, so that one build serves the job of each.
+    # The binary has the mutants of all listed files, so that one build serves a run on any.
     program = Program(dict.fromkeys(listed.files + files))
     names = [name for name in program.mutants if name.partition(":")[0] in files]
     if arguments.list:

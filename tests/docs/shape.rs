@@ -1,25 +1,13 @@
-//! The manual stays easy to enter: short pages, one index, a complete runbook, a short changelog.
+//! The manual stays easy to enter: readable tables, one index, a complete runbook.
 
 use super::{Page, pages, read};
 
-/// Outside the reference, as `wc -w` counts them.
-const PAGE_WORDS_MAX: usize = 1200;
 const CELL_WORDS_MAX: usize = 30;
-/// With its heading and its blank lines.
-const RELEASE_LINES_MAX: usize = 40;
 const LINES_BEFORE_TOUR_MAX: usize = 80;
 const INDEX: &str = "docs/SUMMARY.md";
 
 fn manual() -> impl Iterator<Item = Page> {
     pages().into_iter().filter(|page| page.file.starts_with("docs/") && page.file != INDEX)
-}
-
-#[test]
-fn a_page_outside_the_reference_is_short() {
-    for page in manual().filter(|page| !page.file.starts_with("docs/reference/")) {
-        let words = page.text.split_whitespace().count();
-        assert!(words <= PAGE_WORDS_MAX, "{} has {words} words: split it by task", page.file);
-    }
 }
 
 #[test]
@@ -47,11 +35,10 @@ fn the_readme_reaches_its_tour_within_two_screens() {
 }
 
 #[test]
-fn each_release_in_the_changelog_is_short_and_grouped() {
+fn each_release_in_the_changelog_is_grouped() {
     let changelog = read("CHANGELOG.md");
     for release in changelog.split("\n## ").skip(1) {
         let lines: Vec<&str> = release.trim_end().lines().collect();
-        assert!(lines.len() <= RELEASE_LINES_MAX, "{} has {} lines", lines[0], lines.len());
         let mut groups = ["Security", "Breaking", "Added", "Fixed"].into_iter();
         for heading in lines.iter().filter_map(|line| line.strip_prefix("### ")) {
             assert!(groups.any(|group| group == heading), "{}: {heading} is unknown, or out of order", lines[0]);

@@ -5,14 +5,14 @@ import shutil
 import signal
 
 from common import Untried, Wrong
-from launcher import FAILURES, PROGRAMS, Cluster
+from launcher import CHECK, FAILURES, PROGRAMS, Cluster
 from links import Links
 
 
 class Faults:
     def __init__(self, j):
-        if not (PROGRAMS / "check").exists():
-            raise Untried(f"{PROGRAMS / 'check'} is missing: run `cargo build --bins`")
+        if not CHECK.exists():
+            raise Untried(f"{CHECK} is missing: run `cargo build --bins`")
         self.j, self.links = j, Links()
         self.cluster = Cluster(j, flags=["--trace", "traces"], links=self.links).start()
         # It replaces a member, and clients are told its address beforehand.
@@ -92,4 +92,4 @@ class Faults:
     def replay(self):
         self.j.step("the nodes stop, and `check replay` passes their traces")
         self.cluster.close()
-        print(self.j.run(PROGRAMS / "check", "replay", "traces", seconds=1200, env=os.environ))
+        print(self.j.run(CHECK, "replay", "traces", seconds=1200, env=os.environ))

@@ -172,7 +172,7 @@ fn three_nodes_with_faults_keep_their_promises() {
 }
 
 #[test]
-#[ignore = "a load test: see CONTRIBUTING.md"]
+#[ignore = "a load test: `.ci/run slow`"]
 fn nodes_with_faults_that_stop_and_begin_to_vote_keep_their_promises() {
     let report = paxos_faults::run(&settings(15, true)).expect("the program runs");
     println!("{report}");

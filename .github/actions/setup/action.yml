@@ -11,11 +11,11 @@ runs:
     - name: Install Debian's packages
       shell: bash
       run: apt-get update -q && apt-get install -qy --no-install-recommends iproute2 procps python3-venv
-    # With another compiler, the record of the check and the passes of deep jobs don't count.
-    - name: Install the compiler of the record
+    # A fixed version, so that new lints of Clippy do not fail unrelated changes.
+    - name: Install the Rust version of Cargo.toml
       shell: bash
       run: |
-        version=$(python3 -c 'import json; print(json.load(open("spec/record.json"))["compiler"].split()[1])')
+        version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
         rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
         rustup default "$version"
     - uses: mamba-org/setup-micromamba@v2

@@ -78,7 +78,7 @@ impl Workshop {
             // and take a mutant for the original. A workspace wrapper goes into these names, and
             // `env` is one that does nothing.
             cargo.env("RUSTC_WORKSPACE_WRAPPER", "env");
-            // One build at a time can use a build directory, so CI names another.
+            // One build at a time can use a build directory, so a caller may name another.
             if std::env::var_os("CARGO_BUILD_BUILD_DIR").is_none() {
                 cargo.env("CARGO_BUILD_BUILD_DIR", self.root.join("target"));
             }

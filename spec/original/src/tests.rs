@@ -194,7 +194,7 @@ fn the_original_chooses_two_values_in_both_ways() {
 }
 
 #[test]
-#[ignore = "takes long: see `.ci/run`"]
+#[ignore = "takes long: `.ci/run slow`"]
 fn the_repaired_twin_is_clean_in_the_same_scopes() {
     let expected = [
         ("in-turn-2-ballots", 5_671),
@@ -235,7 +235,7 @@ fn reachable(model: &Bounded) -> (usize, BTreeSet<u64>) {
 }
 
 #[test]
-#[ignore = "takes long: see `.ci/run`"]
+#[ignore = "takes long: `.ci/run slow`"]
 fn removing_dead_messages_loses_no_state_of_the_nodes() {
     let (_, original) = SCOPES[0];
     for (scope, all, reduced) in [(original, 674_957, 7_632), (original.repaired(), 587_275, 5_671)] {

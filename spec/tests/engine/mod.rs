@@ -123,7 +123,7 @@ fn the_reduction_hides_nothing() {
 }
 
 #[test]
-#[ignore = "slow without optimisation: see `.ci/run`"]
+#[ignore = "slow without optimisation: `.ci/run slow`"]
 fn verdicts_are_the_same_with_and_without_the_reduction() {
     for reduce in [false, true] {
         for bug in [None, Some(Stored::Forgets), Some(Stored::IgnoresPromise)] {

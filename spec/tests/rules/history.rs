@@ -180,13 +180,13 @@ fn are_runs_of_the_abstract_protocol(runs: &Range<u64>) {
 }
 
 #[test]
-#[ignore = "slow without optimisation: see `.ci/run`"]
+#[ignore = "slow without optimisation: `.ci/run slow`"]
 fn the_history_of_a_run_is_one_of_the_abstract_protocol() {
     are_runs_of_the_abstract_protocol(&RUNS);
 }
 
 #[test]
-#[ignore = "takes long: see `.ci/run`"]
+#[ignore = "takes long: `.ci/run slow`"]
 fn the_histories_of_more_runs_are_some_of_the_abstract_protocol() {
     are_runs_of_the_abstract_protocol(&MORE_RUNS);
 }
@@ -197,7 +197,7 @@ fn the_histories_of_more_runs_are_some_of_the_abstract_protocol() {
 /// change nothing are exempt. So is `Mark`, in which a leader declares a slot decided: that claim
 /// is checked only when the leader sends it.
 #[test]
-#[ignore = "slow without optimisation: see `.ci/run`"]
+#[ignore = "slow without optimisation: `.ci/run slow`"]
 fn an_action_that_is_left_out_is_missed() {
     let mut missed = BTreeSet::new();
     on_all_steps(0..1, |scope, history, seen| {

@@ -97,7 +97,7 @@ fn every_timer_fires_when_it_is_due_and_every_message_over_a_link_that_is_up_arr
 }
 
 #[test]
-#[ignore = "slow without optimisation: see `.ci/run`"]
+#[ignore = "slow without optimisation: `.ci/run slow`"]
 fn what_other_schedules_came_to_changes_no_verdict() {
     let (memo, frozen) = start(3);
     let everywhere = Links::among(&[0, 1, 2]);

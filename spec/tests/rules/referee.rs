@@ -79,7 +79,7 @@ fn by_topics(referee: &Referee, told: &[&Told], record: &Record) -> Option<&'sta
 /// the whole abstract state at once. Every reachable state satisfies the invariant, so the test
 /// mixes parts of two reachable states, which often breaks a clause.
 #[test]
-#[ignore = "slow without optimisation: see `.ci/run`"]
+#[ignore = "slow without optimisation: `.ci/run slow`"]
 fn topic_by_topic_the_invariant_says_what_it_says_of_all_together() {
     let (mut broken, mut whole) = (BTreeSet::new(), 0);
     for scope in catalogue::scopes() {

@@ -21,7 +21,7 @@ fn scope(name: &str) -> (Instance, usize) {
 }
 
 #[test]
-#[ignore = "slow without optimisation: see `.ci/run`"]
+#[ignore = "slow without optimisation: `.ci/run slow`"]
 fn it_is_the_protocol_that_tlc_explores() {
     // In each scope, the Rust protocol must reach as many states as TLC does, and keep its
     // invariant. `exact-three-ballots` covers a candidate that learns of two earlier votes in a

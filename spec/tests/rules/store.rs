@@ -12,7 +12,8 @@ use paxos_rules::store::standalone::{Pair, Questions, seeded_runs};
 #[test]
 fn further_seeded_runs_agree_with_the_reference_store() {
     let runs: u64 = std::env::var("STORE_RUNS").map_or(16, |runs| runs.parse().expect("STORE_RUNS is a number"));
-    assert_eq!(seeded_runs(1000..1000 + runs).broken, None);
+    let first: u64 = std::env::var("TEST_SEED").map_or(1000, |seed| seed.parse().expect("a number"));
+    assert_eq!(seeded_runs(first..first + runs).broken, None);
 }
 
 #[test]

@@ -70,7 +70,7 @@ fn visit(scope: &Scope, reduce: bool) -> Seen {
 }
 
 #[test]
-#[ignore = "slow without optimisation: see `.ci/run`"]
+#[ignore = "slow without optimisation: `.ci/run slow`"]
 fn the_reductions_hide_nothing_in_small_scopes() {
     let small = |scope: &Scope| scope.small || ALSO_SMALL.contains(&scope.name);
     let mut reduced_at_all = false;

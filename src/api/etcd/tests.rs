@@ -67,12 +67,13 @@ fn read_json<M: Message>(json: &[u8], piece: usize) -> Result<Option<M>, String>
     Ok(None)
 }
 
-/// `FUZZ_CASES` makes it longer.
+/// `FUZZ_CASES` makes it longer, and `TEST_SEED` is the seed of the first case.
 #[test]
 fn messages_come_back_as_they_were_and_damaged_ones_are_read_as_the_libraries_do() {
-    let cases = std::env::var("FUZZ_CASES").map_or(5000, |cases| cases.parse().expect("a number"));
+    let first: u64 = std::env::var("TEST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
+    let cases: u64 = std::env::var("FUZZ_CASES").map_or(5000, |cases| cases.parse().expect("a number"));
     let mut taken = [0, 0];
-    for seed in 0..cases {
+    for seed in first..first + cases {
         let random = &mut StdRng::seed_from_u64(seed);
         let txn = random_txn(random, 0);
         let (protobuf, json) = (txn.encode_to_vec(), json_of(&txn));

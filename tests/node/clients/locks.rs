@@ -145,7 +145,7 @@ fn without_the_fencing_token_a_paused_holder_loses_an_increment() {
 }
 
 #[test]
-#[ignore = "a load test: see CONTRIBUTING.md"]
+#[ignore = "a load test: `.ci/run slow`"]
 fn a_counter_stays_exact_while_one_holder_and_leader_after_the_other_is_paused() {
     let (count, writes) = count_with_late_writes(example("sh"), 6);
     assert!(count == writes && count >= 6, "{count} after {writes} increments");

@@ -130,7 +130,7 @@ fn arriving(cluster: &Cluster, node: usize) -> Option<String> {
 }
 
 #[test]
-#[ignore = "a load test: see CONTRIBUTING.md"]
+#[ignore = "a load test: `.ci/run slow`"]
 fn a_node_that_was_away_is_brought_up_by_a_snapshot_even_if_it_is_killed_meanwhile() {
     let mut cluster = Cluster::started(
         3,
@@ -237,7 +237,7 @@ fn writes_again(cluster: &Cluster, node: usize) {
 }
 
 #[test]
-#[ignore = "a load test: see CONTRIBUTING.md"]
+#[ignore = "a load test: `.ci/run slow`"]
 fn a_leader_that_is_killed_while_it_sends_a_snapshot_leaves_a_cluster_that_goes_on() {
     let mut cluster = with_much_to_send();
     killed_in_the_middle(&mut cluster, |cluster| cluster.leader(0));
@@ -251,7 +251,7 @@ fn a_leader_that_is_killed_while_it_sends_a_snapshot_leaves_a_cluster_that_goes_
 }
 
 #[test]
-#[ignore = "a load test: see CONTRIBUTING.md"]
+#[ignore = "a load test: `.ci/run slow`"]
 fn a_node_that_had_begun_to_receive_what_nobody_keeps_any_more_is_brought_up_when_it_is_needed() {
     let mut cluster = with_much_to_send();
     let slot = killed_in_the_middle(&mut cluster, |_| 2);
@@ -276,7 +276,7 @@ fn a_node_that_had_begun_to_receive_what_nobody_keeps_any_more_is_brought_up_whe
 /// snapshot bytes that the peer has received. Here the clients write that amount in a fraction of a
 /// second. The lagging peer must still catch up.
 #[test]
-#[ignore = "a load test: see CONTRIBUTING.md"]
+#[ignore = "a load test: `.ci/run slow`"]
 fn a_node_is_brought_up_while_others_write_without_a_pause_more_than_is_kept_for_it() {
     let mut cluster = Cluster::started(
         3,

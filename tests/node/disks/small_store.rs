@@ -59,13 +59,13 @@ fn goes_on(nodes: usize, clients: usize, writes: usize, store_max_mib: u64) {
 }
 
 #[test]
-#[ignore = "a load test: see CONTRIBUTING.md"]
+#[ignore = "a load test: `.ci/run slow`"]
 fn a_node_alone_writes_on_with_its_store_filled_many_times_over() {
     goes_on(1, 1, 200, 32);
 }
 
 #[test]
-#[ignore = "a load test: see CONTRIBUTING.md"]
+#[ignore = "a load test: `.ci/run slow`"]
 fn a_cluster_writes_on_with_its_stores_filled_many_times_over() {
     goes_on(3, 4, 240, 48);
 }

@@ -430,7 +430,7 @@ fn an_upgraded_store_refuses_a_delete_that_would_end_its_node() {
 }
 
 #[test]
-#[ignore = "it fills a node with 200,000 keys: the deep job load_tests runs it"]
+#[ignore = "it fills a node with 200,000 keys: `.ci/run slow`"]
 fn an_upgraded_store_keeps_memory_for_the_end_of_its_largest_lease() {
     let (mut cluster, client) = capped(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
     client.call(GRANT, message().with_number(1, 3600).with_number(2, 7)).unwrap();

@@ -3,7 +3,7 @@
 use super::grpc::{Client, Message, PUT, RANGE, WATCH, message};
 use super::one_node;
 use crate::levels::until_ready;
-use paxos_harness::{Cluster, kv, program, until};
+use paxos_harness::{Cluster, kv, programs, until};
 use std::fs;
 use std::process::Command;
 
@@ -98,7 +98,7 @@ fn a_login_holds_at_every_node_until_its_password_changes_and_no_trace_has_a_has
         let text = fs::read_to_string(&file).unwrap();
         assert!(["$2a$", "of ann", "of root", &token].iter().all(|secret| !text.contains(secret)), "{file:?}");
     }
-    assert!(Command::new(program("check")).arg("replay").arg(traces.path()).output().unwrap().status.success());
+    assert!(Command::new(programs::check()).arg("replay").arg(traces.path()).output().unwrap().status.success());
 }
 
 #[test]

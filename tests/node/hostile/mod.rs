@@ -2,7 +2,7 @@
 //! limited rate. It must also keep its memory bounded, never panic, and go on serving other
 //! clients. The tests run real nodes as child processes, and check only what an operator can see.
 //!
-//! Random input comes from a seed, which each test prints. The environment variable `HOSTILE_SEED`
+//! Random input comes from a seed, which each test prints. The environment variable `TEST_SEED`
 //! sets another one.
 
 #![allow(clippy::disallowed_methods, reason = "real nodes take real time")]
@@ -16,7 +16,7 @@ mod rubbish;
 mod slow;
 /// The seed of all random input. The test program shows this line if the test fails.
 fn seed() -> u64 {
-    let seed = std::env::var("HOSTILE_SEED").map_or(1, |seed| seed.parse().expect("a number"));
-    println!("HOSTILE_SEED={seed}");
+    let seed = std::env::var("TEST_SEED").map_or(1, |seed| seed.parse().expect("a number"));
+    println!("TEST_SEED={seed}");
     seed
 }

@@ -74,7 +74,7 @@ fn writes_that_meet_the_raise_are_done_once() {
 }
 
 #[test]
-#[ignore = "a load test: see CONTRIBUTING.md"]
+#[ignore = "a load test: `.ci/run slow`"]
 fn the_raise_of_a_million_keys_causes_no_election() {
     const KEYS: u64 = 1_000_000;
     const BATCH: u64 = 32;

@@ -49,11 +49,12 @@ fn what_is_written_is_read() {
     }
 }
 
-/// The deep job `fuzz` raises the number of cases.
+/// `FUZZ_CASES` makes it longer, and `TEST_SEED` is the seed of the first case.
 #[test]
 fn no_damage_makes_the_reader_panic_or_read_more_than_the_file() {
     let (whole, cases) = (file(&entries(60, 500)), std::env::var("FUZZ_CASES").map_or(5000, |it| it.parse().unwrap()));
-    let refused = (0..cases).filter(|seed| {
+    let first: u64 = std::env::var("TEST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
+    let refused = (first..first + cases).filter(|seed| {
         let (mut random, mut file) = (StdRng::seed_from_u64(*seed), whole.clone());
         for _ in 0..random.random_range(1..4) {
             // Heads and elements are at the beginnings of pages.

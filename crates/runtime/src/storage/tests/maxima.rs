@@ -1,5 +1,5 @@
 //! Whatever commits also opens: seeded runs on real LMDB, with each field at its documented
-//! maximum, bulk loads, deletes and compactions. `STORAGE_SEEDS` says how many seeds run.
+//! maximum, bulk loads, deletes and compactions. `STORAGE_SEEDS` seeds run, from `TEST_SEED` on.
 
 use super::mvcc::entry;
 use super::record_sizes::{length, settings};
@@ -138,7 +138,8 @@ impl Subject {
 
 #[test]
 fn every_commit_opens_again_and_passes_the_scrub() {
-    for seed in 0..std::env::var("STORAGE_SEEDS").map_or(1, |seeds| seeds.parse().unwrap()) {
+    let first: u64 = std::env::var("TEST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
+    for seed in first..first + std::env::var("STORAGE_SEEDS").map_or(1, |seeds| seeds.parse().unwrap()) {
         let directory = tempfile::tempdir().unwrap();
         let open = || DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 1 << 30).unwrap();
         let (mut subject, mut store) = (Subject::new(seed), open());
