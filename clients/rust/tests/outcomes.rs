@@ -88,15 +88,7 @@ fn a_watch_ends_after_a_permanent_error() {
 
 #[test]
 fn a_refused_retry_leaves_the_outcome_unknown_in_python_too() {
-    const SCRIPT: &str = "
-import sys, paxos_kv
-session = paxos_kv.Session(sys.argv[1], timeout=2)
-for call in (lambda: session.put('k', 'v', 1), session.retry):
-    try:
-        call()
-    except Exception as error:
-        print(type(error).__name__)
-";
+    const SCRIPT: &str = include_str!("outcomes.py");
     for refusal in [FORBIDDEN, BUSY] {
         let mut python = Command::new("python3");
         python.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/.."));

@@ -45,18 +45,7 @@ fn increment(store: &Store, lock: &Lock) -> bool {
 
 #[test]
 fn a_counter_is_exact_although_holders_and_the_leader_are_paused() {
-    const PYTHON: &str = r#"
-import sys, paxos_kv
-store = paxos_kv.KVStoreDict(*sys.argv[1:], timeout=20)
-try:
-    with store.lock("locks/counter", ttl=4) as lock:
-        count = store["counter"] or 0
-        print(lock.token, flush=True)
-        input()
-        print(store.txn([lock.guard], [{"put": {"key": "counter", "val": count + 1}}]).succeeded, lock.remaining)
-except paxos_kv.LockLost:
-    print("lost")
-"#;
+    const PYTHON: &str = include_str!("python/paused_holder.py");
     let cluster = started(3);
     let store = store_at(&cluster.stores);
     // Two holders read the counter, and are paused before they write it. Of the first only `kv` is
@@ -212,9 +201,7 @@ fn a_contender_whose_lease_has_ended_queues_again() {
     let cluster = started(1);
     let store = store_at(&cluster.stores);
     let holder = store.lock(NAME, LONG).unwrap();
-    let script = "import sys, paxos_kv\n\
-                  store = paxos_kv.KVStoreDict(sys.argv[1], timeout=20)\n\
-                  with store.lock('locks/counter', 600) as lock: print(lock.token)";
+    let script = include_str!("python/queue_again.py");
     let mut waiting = [
         kv_lock(&cluster, &["--ttl=600"], "echo $PAXOS_LOCK_TOKEN"),
         Running::start(python().args(["-c", script]).args(urls(&cluster))),
@@ -234,15 +221,7 @@ fn a_contender_whose_lease_has_ended_queues_again() {
 /// The answer to each renewal takes a second.
 #[test]
 fn a_lease_is_valid_from_when_its_renewal_was_sent() {
-    const SCRIPT: &str = r#"
-import sys, time, paxos_kv
-kept = paxos_kv.KVStoreDict(sys.argv[1], timeout=20).keep_alive(1)
-first = kept._renewed
-while kept._renewed == first:
-    assert kept.remaining < 5
-    time.sleep(0.01)
-assert kept.remaining < 5
-"#;
+    const SCRIPT: &str = include_str!("python/lease_validity.py");
     let cluster = started(1);
     let slow = way(&cluster.stores[0], |_| {
         let (_open, never) = mpsc::channel::<()>();

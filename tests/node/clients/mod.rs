@@ -85,42 +85,7 @@ fn urls(cluster: &Cluster) -> Vec<String> {
 
 #[test]
 fn our_dictionary_works() {
-    const SCRIPT: &str = r##"
-import sys
-from paxos_kv import KVStoreDict
-store = KVStoreDict(*sys.argv[1:])
-other = KVStoreDict(*reversed(sys.argv[1:]))
-assert store["a/b c"] is None and "a/b c" not in store
-store["a/b c"] = {"x": [1, None, "é"]}
-other["n"] = 1
-assert other["a/b c"] == {"x": [1, None, "é"]} and "n" in store and len(store) == 2
-assert store.keys() == list(other) == ["a/b c", "n"]
-assert store.update("n", lambda n: n + 1) == 2 and other["n"] == 2
-assert other.entry("n") == (2, 2)
-assert not store.put("n", 9, 2) and store.put("n", 9, 3)
-assert dict(other.items()) == {"a/b c": {"x": [1, None, "é"]}, "n": 9}
-del store["n"]
-assert other["n"] is None and list(store.values()) == [{"x": [1, None, "é"]}]
-try:
-    store["k" * 512] = 1
-    raise AssertionError("too long a key was taken")
-except ValueError as error:
-    assert "511" in str(error), error
-assert KVStoreDict(sys.argv[1] + "/kvstore/").keys() == KVStoreDict(sys.argv[1] + "/").keys() == ["a/b c"]
-for wrong in ["kvstore", "kvstore/k", "//", "?", "?x=1", "#k", "kvstore/#k", ":x"]:
-    try:
-        KVStoreDict(sys.argv[1] + "/" + wrong)
-        raise AssertionError(wrong + " was taken")
-    except ValueError as error:
-        assert "HOST:PORT" in str(error), error
-for wrong in ["localhost:4000", "ftp://localhost:4000", "http://", "http://:1", "http://a:x", "http://a:99999"]:
-    try:
-        KVStoreDict(wrong)
-        raise AssertionError(wrong + " was taken")
-    except ValueError as error:
-        assert "HOST:PORT" in str(error), error
-print("done")
-"##;
+    const SCRIPT: &str = include_str!("python/dictionary.py");
     let cluster = Cluster::started(3, &[]);
     let output = python().args(["-c", SCRIPT]).args(urls(&cluster)).output().expect("there is python3");
     assert_eq!(finished(&output), "done\n");
@@ -155,31 +120,7 @@ fn answering(answer: &'static str) -> String {
 /// The label says how the client must interpret the answer: `unknown` (a write may have been
 /// applied), `not done` (safe to retry), `mistake` (the request was invalid), or `no node` (the
 /// refusal comes from something other than a node, such as a proxy).
-const BROKEN: &str = r#"
-import sys
-from paxos_kv import KVStoreDict, OutcomeUnknown
-good, *pairs = sys.argv[1:]
-def of(function):
-    try:
-        return function()
-    except (OutcomeUnknown, ValueError, TimeoutError) as error:
-        assert str(error), repr(error)
-        return type(error).__name__
-expected = {
-    "unknown": ((1, 1), "OutcomeUnknown", "TimeoutError"),
-    "not done": ((1, 1), True, "TimeoutError"),
-    "mistake": ("ValueError", "ValueError", "ValueError"),
-    "no node": ((1, 1), "OutcomeUnknown", "ValueError"),
-}
-for outcome, bad in zip(pairs[::2], pairs[1::2]):
-    store = KVStoreDict(bad, good)
-    found = of(lambda: store.entry("k")), of(lambda: KVStoreDict(bad, good).put("k", 1, 1))
-    assert outcome == "mistake" or store.put("k", 1, 1), "the node that answered last is asked first"
-    timeout = 0.1 if expected[outcome][2] == "TimeoutError" else 10.0
-    alone = of(lambda: KVStoreDict(bad, timeout=timeout).entry("k"))
-    assert (*found, alone) == expected[outcome], (outcome, bad, found, alone)
-print("done")
-"#;
+const BROKEN: &str = include_str!("python/bad_answers.py");
 
 #[test]
 fn our_dictionary_tells_what_came_of_a_request_whatever_is_answered() {
@@ -222,51 +163,7 @@ fn our_dictionary_tells_what_came_of_a_request_whatever_is_answered() {
 /// when a name is slow to resolve, and when an answer arrives byte by byte.
 #[test]
 fn our_dictionary_leaves_a_node_that_hangs() {
-    const SCRIPT: &str = r#"
-import os, socket, sys, threading, time
-from paxos_kv import KVStoreDict, OutcomeUnknown
-hangs, good = sys.argv[1:]
-store = KVStoreDict(hangs, good, timeout=3.0)
-assert store.entry("k") == (1, 1) and store.put("k", 1, 1)
-store = KVStoreDict(hangs, good, timeout=3.0)
-try:
-    store.put("k", 1, 1)
-    raise AssertionError("the write may have been done")
-except OutcomeUnknown:
-    assert store.put("k", 1, 1), "the next call begins with the next node"
-
-def drip():
-    while True:
-        client = drips.accept()[0]
-        threading.Thread(target=send, args=[client], daemon=True).start()
-def send(client):
-    try:
-        while True:
-            client.sendall(b"H")
-            time.sleep(0.05)
-    except OSError:
-        pass
-drips = socket.create_server(("127.0.0.1", 0))
-threading.Thread(target=drip, daemon=True).start()
-store = KVStoreDict(f"http://127.0.0.1:{drips.getsockname()[1]}", good, timeout=3.0)
-assert store.entry("k") == (1, 1)
-
-os.environ["http_proxy"] = "http://127.0.0.1:1"
-assert KVStoreDict(good).entry("k") == (1, 1), "a proxy is for other machines"
-
-def look_up(host, *_, flags=0, **__):
-    if flags:
-        raise socket.gaierror("it is a name")
-    time.sleep(60)
-socket.getaddrinfo = look_up
-store = KVStoreDict("http://localhost:1", timeout=0.3)
-try:
-    store.put("k", 1, 1)
-    raise AssertionError("there is no node")
-except TimeoutError as error:
-    assert "localhost" in str(error), error
-print("done")
-"#;
+    const SCRIPT: &str = include_str!("python/hanging_node.py");
     let hangs = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}", hangs.local_addr().expect("an address"));
     let good = answering("HTTP/1.1 200 OK\r\ncontent-length: 29\r\n\r\n{\"key\":\"k\",\"val\":\"1\",\"ver\":1}");
@@ -277,25 +174,7 @@ print("done")
 /// Values that Python cannot read as JSON, or not write.
 #[test]
 fn our_dictionary_takes_any_value_that_others_wrote() {
-    const SCRIPT: &str = r#"
-import sys
-from paxos_kv import KVStoreDict
-store = KVStoreDict(sys.argv[1])
-for key in ["deep", "long"]:
-    text = store[key]
-    assert isinstance(text, str) and len(text) == 100_000, type(text)
-deep = []
-for _ in range(100_000):
-    deep = [deep]
-try:
-    store["k"] = deep
-    raise AssertionError("such a value was taken")
-except ValueError as error:
-    assert "deep" in str(error), error
-store["a/../b"] = 1
-assert store["a/../b"] == 1 and store["b"] is None and "a/../b" in store.keys()
-print("done")
-"#;
+    const SCRIPT: &str = include_str!("python/foreign_values.py");
     let cluster = Cluster::started(1, &[]);
     for (key, val) in [("deep", "["), ("long", "9")] {
         let put = || cluster.put(0, key, &val.repeat(100_000), None).filter(|told| told.status == 200);
@@ -308,24 +187,7 @@ print("done")
 /// A proxy that loses the answers to every other write stands before the node.
 #[test]
 fn a_write_in_a_session_is_done_once_whoever_repeats_it() {
-    const SCRIPT: &str = r#"
-import sys
-from paxos_kv import KVStoreDict, OutcomeUnknown
-store = KVStoreDict(*sys.argv[1:])
-with store.session() as session:
-    for _ in range(10):
-        session.update("counter", lambda number: (number or 0) + 1)
-    assert store["counter"] == 10, store["counter"]
-    session._name = "1.0"  # A session that is not open.
-    session["counter"] = 11
-    assert store["counter"] == 11
-    try:
-        session.retry()
-        raise AssertionError("nothing is unknown")
-    except ValueError:
-        pass
-print("done")
-"#;
+    const SCRIPT: &str = include_str!("python/repeated_write.py");
     let cluster = Cluster::started(1, &[]);
     until("a leader", || cluster.get(0, "k").filter(|answer| answer.status == 200));
     let writes = AtomicUsize::new(0);
@@ -345,19 +207,7 @@ fn the_python_package_has_the_version_of_the_programs() {
 
 /// Increments a counter a given number of times. Prints how many increments were done, and how many
 /// have an unknown outcome.
-const COUNT: &str = r#"
-import sys
-from paxos_kv import KVStoreDict, OutcomeUnknown
-store = KVStoreDict(*sys.argv[2:], timeout=20.0)
-done = unknown = 0
-for _ in range(int(sys.argv[1])):
-    try:
-        store.update("counter", lambda n: (n or 0) + 1)
-        done += 1
-    except OutcomeUnknown:
-        unknown += 1
-print(done, unknown)
-"#;
+const COUNT: &str = include_str!("python/count.py");
 
 /// Runs `clients` copies of the script `COUNT` concurrently, and calls `meanwhile` while they run.
 /// Client `i` tries node `i % 3` first. Returns the total numbers of increments that were done and

@@ -33,16 +33,7 @@ fn with_proxy<'a>(command: &'a mut Command, proxy: Option<&str>) -> &'a mut Comm
 /// Asserts that `kv` and Python call writes to `endpoint` not done. They trust the CA in the
 /// directory `ca`, and show the certificate of `user`.
 fn is_not_done(cluster: &Cluster, endpoint: &str, ca: &str, user: &str, proxy: Option<&str>) {
-    const SCRIPT: &str = "
-import ssl, sys, paxos_kv
-endpoint, ca, certificate, key = sys.argv[1:]
-context = ssl.create_default_context(cafile=ca)
-context.load_cert_chain(certificate, key)
-try:
-    paxos_kv.KVStoreDict(endpoint, timeout=0.3, context=context).put('k', 'v', 1)
-except Exception as error:
-    print(type(error).__name__)
-";
+    const SCRIPT: &str = include_str!("python/not_sent.py");
     let (ca, certificate, key) = (format!("{ca}/ca.pem"), format!("{user}.pem"), format!("{user}.key"));
     for words in ["member remove 0", "config set window=8"] {
         let mut kv = Command::new(program("kv"));
@@ -130,10 +121,7 @@ fn a_connection_that_ends_after_the_request_is_unknown() {
 
 #[test]
 fn python_takes_addresses_with_and_without_tls_together() {
-    const SCRIPT: &str = "
-import sys, paxos_kv
-print(paxos_kv.KVStoreDict(*sys.argv[1:], timeout=60)['k'])
-";
+    const SCRIPT: &str = include_str!("python/mixed_addresses.py");
     let cluster = Cluster::started(1, &[]);
     let closes = answering("");
     let addresses = [format!("http://{closes}"), format!("https://{closes}"), format!("http://{}", cluster.stores[0])];

@@ -78,18 +78,7 @@ fn kv_notices_each_sign_of_a_restore() {
 
 #[test]
 fn python_notices_each_sign_of_a_restore() {
-    const SCRIPT: &str = "
-import sys, paxos_kv
-changes, seen = paxos_kv.KVStoreDict(sys.argv[1]).watch('k'), []
-while True:
-    try:
-        seen.append(next(changes)[0] or '')
-    except paxos_kv.ClusterRestored:
-        seen.append('!')
-    except ValueError:
-        break
-print(*seen, end='')
-";
+    const SCRIPT: &str = include_str!("python/restores.py");
     assert_eq!(finished(&python().args(["-c", SCRIPT, &node()]).output().expect("there is python3")), SEEN);
 }
 

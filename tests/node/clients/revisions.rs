@@ -121,47 +121,7 @@ fn the_rust_client_has_transactions_and_leases_for_any_bytes() {
 
 #[test]
 fn the_python_client_has_transactions_and_leases_for_any_bytes() {
-    const SCRIPT: &str = r#"
-import sys
-from paxos_kv import Compacted, KVStoreDict, LeaseNotFound
-def raised(kind, call):
-    try:
-        call()
-    except kind as error:
-        return error
-    raise AssertionError(f"no {kind}")
-store = KVStoreDict(*sys.argv[1:], timeout=20)
-key = b"k/\xff\0+"
-changes = store.watch_prefix("k/", previous=True)
-nested = {"txn": {"success": [{"put": {"key": "k/json", "val": {"key": [1]}}}]}}
-is_absent = {"key": key, "op": "=", "version": 0}
-create = [is_absent], [{"put": {"key": key, "val": b"\xfe"}}, nested], [{"get": {"key": key}}]
-first, second = store.txn(*create), store.txn(*create)
-record = store.record(key)
-assert first and not second and second.responses[0]["get"]["records"] == [record], second
-assert record.value == record.raw == b"\xfe" and store.record(record.key) == record
-assert store["k/json"] == store.record("k/json").value == {"key": [1]}
-deleted = store.txn(success=[{"delete": {"prefix": "k/", "previous": True}}])
-assert deleted.responses[0]["delete"]["previous"][1] == record
-assert len(store.records("k/", first.revision).records) == 2 and store.records("k/").records == []
-put, delete = next(changes), next(changes)
-assert (put.revision, len(put.events), put.events[0].record) == (first.revision, 2, record)
-assert delete.events[1].deleted and delete.events[1].previous == record
-store.compact(deleted.revision)
-assert raised(Compacted, lambda: store.watch_prefix("k/", first.revision)).oldest == deleted.revision
-raised(Compacted, lambda: store.records("k/", first.revision))
-lease = store.grant(600)
-assert store.write(key, 1, lease=lease) == lease and store.renew(lease) == 600
-assert store.leases() == [lease] and store.lease(lease).keys == [record.key]
-store.revoke(lease)
-assert store.lease(lease) is None and store.record(key) is None
-raised(LeaseNotFound, lambda: store.renew(lease))
-with store.watch_prefix("brief") as expiry:
-    lease = store.write("brief", b"\xfd", ttl=2)
-    assert next(expiry).events[0].record.lease == lease and next(expiry).events[0].deleted
-store.write("blob", b"\xff")
-assert store["blob"] == b"\xff"
-"#;
+    const SCRIPT: &str = include_str!("python/transactions_and_leases.py");
     let cluster = started(1);
     finished(&python().args(["-c", SCRIPT]).args(urls(&cluster)).output().unwrap());
 }
@@ -219,8 +179,7 @@ fn a_listing_of_several_pages_has_one_revision() {
     assert_eq!((listing.records.len(), listing.records[1099].mod_revision), (1100, listing.records[0].mod_revision));
     let lines = done(&proxy, &["list", "--prefix", "k/"]);
     assert_eq!((lines.len(), &lines[1099]["mod_revision"]), (1100, &lines[0]["mod_revision"]));
-    let script = "import sys, paxos_kv; r = paxos_kv.KVStoreDict(sys.argv[1]).records('k/').records\n\
-                  print(len(r), r[0].mod_revision - r[-1].mod_revision)";
+    let script = include_str!("python/paged_listing.py");
     assert_eq!(finished(&python().args(["-c", script, &format!("http://{}", proxy[0])]).output().unwrap()), "1100 0\n");
 }
 
@@ -235,8 +194,7 @@ fn a_transaction_whose_answer_is_lost_is_done_once() {
     std::fs::write(&file, json!({"success": [{"put": {"key": "n", "val": "v"}}]}).to_string()).unwrap();
     store_at(&both).txn(&put).unwrap();
     done(&both, &["txn", file.to_str().unwrap()]);
-    let script = "import sys, paxos_kv\n\
-                  paxos_kv.KVStoreDict(*sys.argv[1:], timeout=20).txn(success=[{'put': {'key': 'n', 'val': 1}}])";
+    let script = include_str!("python/lost_answer.py");
     finished(&python().args(["-c", script]).args(both.iter().map(|one| format!("http://{one}"))).output().unwrap());
     assert_eq!(version(), 3);
     assert!(matches!(store_at(&both[..1]).txn(&put), Err(Error::Unknown(_))));
@@ -247,15 +205,7 @@ fn a_transaction_whose_answer_is_lost_is_done_once() {
 /// Starts a watch of `k/` from revision 2 on in each client, at the addresses that `addresses`
 /// returns. Each yields the revision of every event, and at the end perhaps why it has ended.
 fn watchers(addresses: impl Fn() -> Vec<String>) -> [Box<dyn FnMut() -> String>; 3] {
-    const SCRIPT: &str = r#"
-import sys, paxos_kv
-try:
-    for change in paxos_kv.KVStoreDict(*sys.argv[1:], timeout=20).watch_prefix("k/", 2):
-        for event in change.events:
-            print(change.revision, flush=True)
-except paxos_kv.Compacted as error:
-    print("compacted", flush=True)
-"#;
+    const SCRIPT: &str = include_str!("python/watch.py");
     let urls = || addresses().iter().map(|address| format!("http://{address}")).collect::<Vec<_>>();
     let python = Running::start(python().args(["-c", SCRIPT]).args(urls()));
     let mut kv = Command::new(program("kv"));
@@ -378,16 +328,7 @@ fn kv_prepares_users_enforces_them_and_rotates_a_token() {
 
 #[test]
 fn the_longest_key_and_any_bytes_break_no_listing() {
-    const SCRIPT: &str = r#"
-import sys, paxos_kv
-store = paxos_kv.KVStoreDict(sys.argv[1])
-records = store.records("p/").records
-assert len(records) == 1001 and store.record(records[999].key).raw == b"v"
-store.txn(success=[{"put": {"key": b"q\xff", "val": b"v"}}, {"put": {"key": "blob", "val": b"\xff"}}])
-assert len(store) == 1003 and "blob" in store
-store["blob"] = 1
-assert store["blob"] == 1
-"#;
+    const SCRIPT: &str = include_str!("python/longest_key.py");
     let cluster = Cluster::started(1, &[]);
     let store = store_at(&cluster.stores);
     let longest = format!("p/998{}", "k".repeat((128 << 10) - 5));

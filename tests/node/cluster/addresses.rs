@@ -41,13 +41,7 @@ impl Host {
     }
 
     fn start(&self) -> Child {
-        let mut command = namespaces(
-            "ip link set lo up
-            ip address add 10.9.9.1/32 dev lo
-            mount --bind hosts /etc/hosts
-            mount --bind nsswitch.conf /etc/nsswitch.conf
-            exec \"$NODE\" --insecure config.json 0",
-        );
+        let mut command = namespaces(include_str!("start_on_host.sh"));
         let log = File::create(self.0.path().join("log")).expect("a file can be made");
         command.env("NODE", program("node")).env_remove("RUST_LOG").current_dir(self.0.path());
         command.stdout(Stdio::piped()).stderr(log).spawn().expect("the shell runs")

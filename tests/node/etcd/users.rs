@@ -78,16 +78,7 @@ fn a_token_is_the_password_and_every_call_needs_one() {
 
 #[test]
 fn with_tls_whoever_offers_http_2_gets_it_and_others_are_told_to_encrypt() {
-    const SCRIPT: &str = r#"
-import socket, ssl, sys
-for offered in (["h2"], ["http/1.1", "h2"]):
-    context = ssl.create_default_context(cafile="tls/ca.pem")
-    context.set_alpn_protocols(offered)
-    host, port = sys.argv[1].split(":")
-    with context.wrap_socket(socket.create_connection((host, int(port)), 20), server_hostname=host) as tls:
-        tls.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
-        print(tls.selected_alpn_protocol(), "frame", tls.recv(9)[3])
-"#;
+    const SCRIPT: &str = include_str!("alpn.py");
     let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
     node(&cluster, &["certs", "config.json"]);
     cluster.start(0);

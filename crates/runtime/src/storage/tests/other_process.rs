@@ -227,13 +227,7 @@ fn a_store_opens_with_its_last_commit_while_another_process_reads_it() {
 /// use, not as damaged.
 #[test]
 fn a_store_is_in_use_and_not_damaged_if_another_reader_has_the_same_process_number() {
-    const HOLDS: &str = "
-import fcntl, sys
-file = open(sys.argv[1], 'r+b')
-fcntl.lockf(file, fcntl.LOCK_EX, 1, int(sys.argv[2]))
-print('beside: here', flush=True)
-sys.stdin.read()
-";
+    const HOLDS: &str = include_str!("hold_reader_lock.py");
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     drop(open(path));
