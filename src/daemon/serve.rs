@@ -35,6 +35,9 @@ use tokio::time::Instant;
 const OTHER_DESCRIPTORS: u64 = 128;
 /// About what an idle connection takes of memory, in bytes.
 const CONNECTION_BYTES: usize = 32 << 10;
+/// A worker thread is started for so many bytes of the memory quota, at most. Each has a stack, and
+/// its own arena and cache in the allocator.
+const QUOTA_PER_WORKER: u64 = 16 << 20;
 /// So many connections are taken whatever the memory.
 const CONNECTIONS_MIN: usize = 1024;
 /// How often the service manager is told who leads, if that has changed.
@@ -75,7 +78,8 @@ pub fn block_on(work: impl Future<Output = Result<(), String>>) -> Result<(), St
     }
     // None is left to the thread that steps the replica: reads hardly need it, and writes wait for
     // it.
-    let workers = std::thread::available_parallelism().map_or(1, usize::from);
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    let workers = memory::part(QUOTA_PER_WORKER, cpus).max(1);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
     runtime.spawn(super::allocator::return_memory());
@@ -272,6 +276,10 @@ const TLS: &str = "tls";
 /// Makes certificates for the nodes of `config`, and a token, which is returned.
 fn secure(config: &mut Config, root: &Path) -> Result<String, String> {
     let directory = root.join(TLS);
+    if !directory.join("ca.pem").exists() {
+        // A first start that was killed may have left a key that has signed nothing.
+        let _ = std::fs::rename(directory.join("ca.key"), directory.join("ca.key.aside"));
+    }
     let authority = Authority::open(&directory, &config.cluster)?;
     for number in 0..config.nodes.len() {
         authority.certify(&Wanted::Node(number as u64, vec!["127.0.0.1".into()]), 365, false)?;

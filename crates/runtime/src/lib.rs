@@ -10,6 +10,8 @@ pub mod addresses;
 pub mod cluster;
 pub mod config;
 mod identity;
+#[doc(hidden)]
+pub mod image_paths;
 pub mod machine;
 #[doc(hidden)]
 pub mod memory;

@@ -2,6 +2,7 @@
 //!
 //! The binaries, the configuration and the HTTP API share them, so a text has one meaning.
 
+use crate::image_paths;
 use serde::de::{self, Deserializer};
 use std::fmt;
 use std::io::ErrorKind;
@@ -120,9 +121,13 @@ pub fn lease_id_of_etcdctl(text: &str) -> Option<i64> {
 /// after `--option=`.
 ///
 /// A path that exists as it is written stays as it is, and so does one that may exist. Earlier
-/// releases stored data in a folder named `~`, and a node must not start without its data.
+/// releases stored data in a folder named `~`, and a node must not start without its data. For the
+/// same reason, see [`image_paths`].
 pub fn path(path: impl AsRef<Path>) -> PathBuf {
     let path = path.as_ref();
+    if let Some(legacy) = image_paths::below_root(path) {
+        return legacy;
+    }
     let is_absent = || path.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
     let in_home = path.strip_prefix("~").ok().filter(|_| is_absent());
     in_home.and_then(|rest| Some(std::env::home_dir()?.join(rest))).unwrap_or_else(|| path.into())

@@ -12,8 +12,9 @@ use super::flags::Flags;
 use super::restored::{Restored, wal_files};
 use super::urls::{self, Url};
 use paxos::config::{Config, Seed, cluster_name};
-use paxos::private_files::{NewFile, create_directory};
+use paxos::private_files::{NewFile, create_directory, is_unfinished};
 use paxos::storage::identity_in;
+use paxos_runtime::image_paths;
 use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE as FILE, STORE_FILE};
 use paxos_runtime::transport::joining::{Place, find_place};
 use paxos_runtime::transport::pins::has_joined_in;
@@ -69,8 +70,9 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), String> {
 impl Directory {
     /// Refuses a directory with the data of etcd or of `node`. Nothing is written.
     pub(crate) fn open(flags: &Flags) -> Result<Directory, String> {
-        let path =
-            paxos::typed::path(flags.given("data-dir").map_or(format!("{}.etcd", flags.text("name")), Into::into));
+        let given = flags.given("data-dir").map_or(format!("{}.etcd", flags.text("name")), Into::into);
+        image_paths::check_data_directory(given.as_ref())?;
+        let path = paxos::typed::path(given);
         let wal = flags.given("wal-dir").map_or(path.join("member/wal"), paxos::typed::path);
         let [snap, moved, store] = ["snap", "restore", "paxos"].map(|name| path.join("member").join(name));
         let is_new = !store.join(STORE_FILE).exists();
@@ -126,7 +128,8 @@ impl Directory {
         let (store, path) = (self.store(), self.store().join(FILE));
         let unusable = |why: String| format!("{}: {why}. Bring it back, or replace this member", path.display());
         // A start that has failed before it made a store has decided nothing.
-        if fs::read_dir(&store).is_ok_and(|mut files| files.all(|it| it.is_ok_and(|it| it.file_name() == FILE))) {
+        let precedes_store = |file: fs::DirEntry| file.file_name() == FILE || is_unfinished(&file.file_name());
+        if fs::read_dir(&store).is_ok_and(|mut files| files.all(|it| it.is_ok_and(precedes_store))) {
             return Ok(None);
         }
         match fs::read(&path) {

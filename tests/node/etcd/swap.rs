@@ -128,6 +128,36 @@ fn flags_variables_and_a_file_start_one_cluster() {
 }
 
 #[test]
+fn a_member_starts_after_a_kill_amid_its_first_file() {
+    let mut members = Members::new(1);
+    let data = members.cluster.directory.path().join("m0.etcd/member/paxos");
+    fs::create_dir_all(&data).unwrap();
+    // A killed process runs no destructor.
+    std::mem::forget(paxos::private_files::NewFile::in_data_directory(&data.join("bootstrap.json")).unwrap());
+    members.start(0, &members.list([0]), &[]);
+    members.until_ready(0);
+}
+
+#[test]
+fn the_image_finds_a_relative_data_directory_below_the_root() {
+    let mut members = Members::new(1);
+    let (list, volume) = (members.list([0]), members.cluster.directory.path().to_owned());
+    let flag = format!("--data-dir=.{}/data", volume.display());
+    let [mut of_0_3_0, mut in_image, mut on_host] = [(); 3].map(|()| members.command(0, &list, &[&flag]));
+    of_0_3_0.current_dir("/");
+    in_image.env("PAXOS_IMAGE_WORKDIR", &volume);
+    for (command, has_key) in [(&mut of_0_3_0, false), (&mut in_image, true), (&mut on_host, false)] {
+        members.cluster.start_as(0, command);
+        members.until_ready(0);
+        assert_eq!(members.has(0, "k"), has_key);
+        members.put(0, "k");
+        members.cluster.kill(0);
+    }
+    in_image.stderr(Stdio::piped());
+    assert_refused(in_image, "with an absolute --data-dir");
+}
+
+#[test]
 fn members_join_and_move_and_a_wiped_one_founds_no_second_cluster() {
     const EXISTING: &[&str] = &["--initial-cluster-state=existing"];
     let mut members = Members::new(3);

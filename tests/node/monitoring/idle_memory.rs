@@ -1,4 +1,4 @@
-//! An idle node returns freed memory.
+//! An idle node takes little memory, and returns what it has freed.
 
 use paxos_harness::{Cluster, until};
 use serde_json::json;
@@ -24,4 +24,11 @@ fn an_idle_node_returns_the_memory_of_deleted_values() {
     // Snapshots take the values out of the log.
     (0..40).for_each(|_| drop(put("small", "v")));
     until("the memory to be returned", || (mib() < empty + VALUES / 3).then_some(()));
+}
+
+#[test]
+fn a_node_takes_no_huge_pages() {
+    let cluster = Cluster::started(1, &[]);
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(0))).expect("the node runs");
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
 }

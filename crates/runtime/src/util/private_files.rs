@@ -11,6 +11,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
+use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, DirEntry, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
@@ -23,6 +24,16 @@ const DIRECTORY_MODE: u32 = 0o700;
 const OTHERS: u32 = 0o077;
 /// The permission bit of directories that everybody uses, such as `/tmp`.
 const STICKY: u32 = 0o1000;
+
+/// The beginning and the end of the temporary name of a [`NewFile`].
+const UNFINISHED: [&str; 2] = [".new-", ".part"];
+
+/// Whether `name` is that of a [`NewFile`] before its rename. A killed process leaves such a file
+/// behind, and nothing depends on it.
+#[doc(hidden)]
+pub fn is_unfinished(name: &OsStr) -> bool {
+    name.to_str().is_some_and(|name| name.starts_with(UNFINISHED[0]) && name.ends_with(UNFINISHED[1]))
+}
 
 /// Creates the directory `path` with its missing parents. Each belongs to the owner of the
 /// directory above it.
@@ -148,7 +159,8 @@ impl NewFile {
     }
 
     fn beside(path: &Path) -> io::Result<NewFile> {
-        let temporary = tempfile::Builder::new().prefix(".new-").suffix(".part").tempfile_in(directory_of(path))?;
+        let temporary =
+            tempfile::Builder::new().prefix(UNFINISHED[0]).suffix(UNFINISHED[1]).tempfile_in(directory_of(path))?;
         Ok(NewFile { temporary, path: path.into() })
     }
 

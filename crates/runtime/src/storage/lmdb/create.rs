@@ -12,6 +12,7 @@ use crate::storage::directory::{LOCK, sync};
 use crate::storage::identity::Identity;
 use crate::storage::space::reserve::SMALL_COMMIT_BYTES;
 use crate::storage::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, OpenError, journal};
+use crate::util::private_files::is_unfinished;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -65,11 +66,12 @@ fn refuse_remains(path: &Path) -> Result<(), OpenError> {
         let is_expected = name == LOCK
             || name == NEW_TOKEN_FILE
             || name == BOOTSTRAP_FILE
+            || is_unfinished(&name)
             || name == journal::FILE && journal::is_unused(path).map_err(unusable)?;
         if item.file_type().map_err(unusable)?.is_file() && !is_expected {
             let why = format!(
                 "{} is there without the store that belongs to it ({FILE}). A node that lost its votes must not take part under its \
-                 old number: bring the store back, or empty the directory and replace the node",
+                 old number: bring the store back, or move the directory aside and replace the node",
                 name.display()
             );
             return Err(OpenError::Damaged(path.into(), why));
