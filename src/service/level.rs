@@ -13,12 +13,12 @@
 use super::auth::Authorizer;
 use super::legacy::{Attempt, Failure, Legacy, NO_REVISION, kept_before_raise};
 use super::node::{Node, OWN_TIMEOUT, State};
-use super::request::{Context, Error, IdempotencyKey, Identity, Rejection, UsersChanged};
+use super::request::{Context, Error, IdempotencyKey, Identity, Rejection, SessionName, Unknown, UsersChanged};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use paxos_model::mvcc::{
-    self, Call, Command, FirstToken, Maintenance, Mvcc, Read, Reply, Request, RequestLimits, Required, Returned,
-    Revision, UserChange,
+    self, Call, Command, FirstToken, LeaseId, Maintenance, Mvcc, Read, Reply, Request, RequestLimits, Required,
+    Returned, Revision, UserChange,
 };
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done};
@@ -129,6 +129,7 @@ impl Gate {
         request: Request,
         key: Option<&IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
+        self.check_session_origin(context).await?;
         if let Some(returned) = self.enter(|legacy| legacy.submit(context, &request, key).boxed()).await? {
             return Ok(returned);
         }
@@ -141,6 +142,29 @@ impl Gate {
         self.submit_call(context, request, key).await
     }
 
+    /// Like [`Gate::submit`], grants a lease with the first ID from `draw` that is not in use.
+    pub(crate) async fn grant(
+        &self,
+        context: &Context<'_>,
+        ttl: i64,
+        key: Option<&IdempotencyKey<'_>>,
+        mut draw: impl FnMut() -> LeaseId,
+    ) -> Result<Arc<Returned>, Error> {
+        self.check_session_origin(context).await?;
+        self.require_revisions(context).await?;
+        // A retry draws another ID, or reaches a node that draws none, so the checksum omits it.
+        let key = key.map(|key| key.of_request(context, &Request::Grant { id: 0, ttl })).transpose()?;
+        let mut context = context.clone();
+        loop {
+            let (returned, is_kept) = self.propose(&context, Request::Grant { id: draw(), ttl }, key).await?;
+            if is_kept || returned.result != Err(mvcc::Error::LeaseExists) {
+                return succeeded(returned);
+            }
+            // A session would repeat the refusal.
+            context.session = None;
+        }
+    }
+
     /// [`Gate::submit`] in the newest form.
     async fn submit_call(
         &self,
@@ -149,6 +173,16 @@ impl Gate {
         key: Option<&IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
         let idempotency_key = key.map(|key| key.of_request(context, &request)).transpose()?;
+        succeeded(self.propose(context, request, idempotency_key).await?.0)
+    }
+
+    /// The reply to `request`, and whether the session has kept it from an earlier attempt.
+    async fn propose(
+        &self,
+        context: &Context<'_>,
+        request: Request,
+        idempotency_key: Option<mvcc::IdempotencyKey>,
+    ) -> Result<(Arc<Returned>, bool), Error> {
         // Peers refuse a message with an invalid request.
         self.check_limits(context, |limits| request.validate_within(limits)).await?;
         // The state machine would refuse, too. But a session would keep that answer for good.
@@ -165,12 +199,12 @@ impl Gate {
             reply = self.node.apply(context, command.clone()).await.map_err(Error::or_unknown)?;
         }
         let kept = match reply {
-            Reply::Returned(returned) if !returned.is_kept(attempt) => return succeeded(returned),
+            Reply::Returned(returned) if !returned.is_kept(attempt) => return Ok((returned, false)),
             Reply::Returned(kept) => kept,
             kept => kept_before_raise(kept)?,
         };
         Box::pin(self.auth.authorize_kept_reply(context, &kept)).await?;
-        succeeded(kept)
+        Ok((kept, true))
     }
 
     /// Refuses what `validate` refuses within the limits of this node.
@@ -265,6 +299,27 @@ impl Gate {
         self.node.common().borrow().settings.as_ref().map(|settings| settings.cluster_id)
     }
 
+    /// Whether this cluster gave out the name of `session`, rather than one that it has replaced.
+    pub(crate) async fn has_issued(&self, context: &Context<'_>, session: &SessionName) -> Result<bool, Error> {
+        let caller = context.caller.for_store();
+        if session.is_of_cluster(self.cluster_id(), &self.auth.local_users().unwrap_or_default(), &caller) {
+            return Ok(true);
+        }
+        // This node may lag behind the one that opened the session.
+        let state = Box::pin(self.node.confirmed_state(context.deadline, Consistency::Linearizable)).await?;
+        Ok(session.is_of_cluster(cluster_id_in(&state), &self.auth.users_of(&state.machine.permissions()), &caller))
+    }
+
+    /// Refuses a request in a session of another cluster, whose ID another client may have here.
+    pub(crate) async fn check_session_origin(&self, context: &Context<'_>) -> Result<(), Error> {
+        match &context.session {
+            Some(session) if !self.has_issued(context, &session.name).await? => {
+                Err(Unknown::SessionLost.because("the session is not open in this cluster"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Whether `peer` was ever started in this cluster: the log then has the ID of its data
     /// directory. At level 0 the log records none, and every peer counts.
     pub(crate) fn was_started(&self, peer: u64) -> bool {
@@ -291,6 +346,11 @@ pub(crate) fn result_of_read(returned: Arc<Returned>) -> Result<Arc<Returned>, E
 /// The revision of a reply of the gate, if the store has revisions.
 pub(crate) fn revision_in(returned: &Returned) -> Option<Revision> {
     (returned.revision != NO_REVISION).then_some(returned.revision)
+}
+
+/// The ID of the cluster, if it has one in `state`.
+pub(crate) fn cluster_id_in(state: &State) -> Option<u64> {
+    state.settings.as_ref().map(|settings| settings.cluster_id)
 }
 
 /// The revision of `store`, if it has revisions.

@@ -191,3 +191,30 @@ async fn a_node_that_has_not_seen_the_raise_submits_again_in_the_new_form() {
         () = service.run() => unreachable!("it never returns"),
     }
 }
+
+#[tokio::test]
+async fn a_grant_draws_again_if_its_id_is_in_use() {
+    let node = start();
+    let (service, _stop) = service_of(node.clone().into());
+    let grants = async {
+        for level in 1..=mvcc::LEVEL {
+            raise(&service, level).await;
+        }
+        let caller = Caller::new(Credentials::None);
+        let plain = context(&caller);
+        let name = service.store.open_session(&plain).await.expect("a session");
+        let in_session = Context { session: Some(InSession { name, sequence: 1 }), ..plain.clone() };
+        let key = IdempotencyKey { text: "once", condition: Vec::new() };
+        for (context, key, id) in
+            [(&plain, None, 1), (&plain, Some(&key), 2), (&plain, Some(&key), 2), (&in_session, None, 3)]
+        {
+            let mut ids = 1..;
+            let returned = service.gate.grant(context, 60, key, || ids.next().expect("an ID")).await.expect("a lease");
+            assert_eq!(returned.result, Ok(mvcc::Response::Granted { id, ttl: 60 }));
+        }
+    };
+    tokio::select! {
+        () = grants => node.stop(),
+        () = service.run() => unreachable!("it never returns"),
+    }
+}

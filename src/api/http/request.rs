@@ -35,7 +35,7 @@ use warp::{Filter, Rejection};
 /// It grows with `max_request_bytes`.
 const BODY_MAX: usize = 6 * VALUE_MAX + 4096;
 
-/// The header that names the client's session, as `slot.position`.
+/// The header that names the client's session.
 pub(super) const SESSION: &str = "paxos-session";
 /// The header with the number of the operation in its session, counted from 1. By sending a number,
 /// the client also acknowledges the answers to all operations with lower numbers.

@@ -14,11 +14,15 @@ use crate::storage::{Store, identity_in};
 use crate::tls::names;
 use crate::transport::pins::{Pins, has_joined_in, last_address_in};
 use paxos_model::identity::succession::Predecessor;
-use paxos_model::mvcc::Mvcc;
+use paxos_model::kv::Versioned;
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{Item, ItemKey, Mvcc, TableItem};
 use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configuration;
+use paxos_runtime::machine::users::{USERS_KEY, random_text};
 use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE, data_directory};
 use paxos_runtime::transport::predecessors::PredecessorFile;
+use serde_json::{Value, json};
 use stateright::actor::{Actor, Id, Out};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -155,6 +159,7 @@ impl Recovery {
         let recovered = made.clone().unwrap_or_else(|| {
             let mut recovered = replica.recover(id, (*stored).clone());
             Mvcc::begin_again(&mut recovered, rand::random::<u64>().max(1), &added, clock_us());
+            replace_secret(&mut recovered.snapshot.machine);
             Arc::new(recovered)
         });
         let settings = recovered.snapshot.settings.as_ref().ok_or("the new cluster has no settings")?;
@@ -252,6 +257,23 @@ impl Recovery {
         let of_added = ". Each --add has the addresses of a new node; change them as needed";
         print_line(format_args!("This makes the new cluster{}:", if added.is_empty() { "" } else { of_added }));
         print_line(format_args!("{next}"));
+    }
+}
+
+/// Gives the users a new secret, as a restore does. It signs the names of their sessions, and the
+/// new cluster uses the IDs of those that were lost again.
+fn replace_secret(store: &mut Mvcc) {
+    let replaced = |mut users: Value| {
+        users["secret"] = random_text().into();
+        users
+    };
+    let (ver, record) = store.permissions();
+    if store.released().is_none() {
+        let users = serde_json::from_value(replaced(json!(store.users()))).expect("only a text has changed");
+        store.put(ItemKey::Users, Item::Table(TableItem::Users(users)));
+    } else if let Ok(users @ Value::Object(_)) = serde_json::from_str(&record) {
+        let val = replaced(users).to_string().into();
+        store.put(ItemKey::Key(USERS_KEY.into()), Item::Released(Versioned { val, ver }));
     }
 }
 

@@ -95,6 +95,7 @@ impl Cluster {
             let more = Vec::from_iter(settings_of(&state.machine).into_keys()).join(", ");
             Error::invalid(if lists && !more.is_empty() { format!("{why}; the store has {more}") } else { why })
         })?;
+        self.gate.check_session_origin(context).await?;
         let audited = audit();
         let done = self.node.act(context.deadline, context.operation(), Act::ChangeSettings(changes)).await;
         audited.end(done.and_then(|done| match done {

@@ -3,8 +3,7 @@
 use super::error::{Error, Rejection, Unknown};
 use super::session_name::SessionName;
 use paxos_model::mvcc::{self, Permission, Required, Users};
-use paxos_model::replica::message::SessionId;
-use paxos_runtime::machine::users::{hash, mark, token_of_nodes};
+use paxos_runtime::machine::users::{hash, token_of_nodes};
 use paxos_runtime::tls::{ClientCertificate, Holder};
 use std::fmt;
 use std::net::SocketAddr;
@@ -159,12 +158,6 @@ impl Caller {
     }
 }
 
-/// The mark in the name of a session that `caller` has opened, if it is one of `users`.
-pub(crate) fn mark_of(users: &Users, caller: &mvcc::Caller, session: SessionId) -> Option<String> {
-    let owner = &users.user_of(caller)?.owner;
-    Some(mark(users.secret(), owner, &format!("{}.{}", session.slot, session.position)))
-}
-
 /// Shows no token.
 impl fmt::Debug for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -185,10 +178,7 @@ impl Identity {
 
     /// Refuses a session that this user has not opened. `None` stands for a name that none has.
     pub(crate) fn check_session(&self, session: Option<&SessionName>) -> Result<(), Error> {
-        let is_own = |session: &SessionName| {
-            session.mark.is_some() && session.mark == mark_of(&self.users, &self.caller, session.id)
-        };
-        if session.is_some_and(is_own) {
+        if session.zip(self.users.user_of(&self.caller)).is_some_and(|(it, user)| it.is_of_user(&self.users, user)) {
             return Ok(());
         }
         // The caller may have opened it before there were users. Then it opens another one.

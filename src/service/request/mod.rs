@@ -11,7 +11,7 @@ mod user_change;
 mod write;
 
 pub(crate) use at_revision::AtRevision;
-pub(crate) use caller::{Caller, Credentials, Identity, mark_of};
+pub(crate) use caller::{Caller, Credentials, Identity};
 pub(crate) use context::{Context, InSession};
 pub(crate) use error::{Error, Rejection, Unavailable, Unknown};
 pub(crate) use idempotency_key::{IdempotencyKey, hash_of};

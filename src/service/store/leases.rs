@@ -4,11 +4,17 @@ use super::calls::Store;
 use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
 use paxos_model::mvcc::{Bytes, LeaseId, Read, Request, Response};
 use paxos_runtime::node::Consistency;
+use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a request waits for this node's timers to catch up with the others'.
 const CATCH_UP: Duration = Duration::from_secs(3);
+
+/// The IDs that a node draws for grants. The state machine would count them from the start in a
+/// rebuilt cluster, where a client of the old one would then renew the lease of another. They have
+/// at most 14 digits, which JSON keeps even in Lua.
+const RANDOM_IDS: Range<LeaseId> = 1 << 41..100_000_000_000_000;
 
 /// A lease as one node sees it.
 pub(crate) struct LeaseState {
@@ -21,14 +27,20 @@ pub(crate) struct LeaseState {
 }
 
 impl Store {
-    /// Grants a lease; with the ID 0, one whose ID the store chooses. Returns its ID and its TTL.
+    /// Grants a lease; with the ID 0, one with a random ID. Returns its ID and its TTL.
     pub(crate) async fn grant_lease(
         &self,
         context: &Context<'_>,
         (id, ttl): (LeaseId, i64),
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<AtRevision<(LeaseId, i64)>, Error> {
-        let returned = self.call(context, Request::Grant { id, ttl }, idempotency_key).await?;
+        let request = Request::Grant { id, ttl };
+        let returned = if id == 0 {
+            self.gate.admit_to(context, Consistency::Linearizable, || request.required()).await?;
+            self.gate.grant(context, ttl, idempotency_key.as_ref(), || rand::random_range(RANDOM_IDS)).await?
+        } else {
+            self.call(context, request, idempotency_key).await?
+        };
         AtRevision::of(returned, |response| match response {
             Response::Granted { id, ttl } => Ok((id, ttl)),
             other => Err(other),

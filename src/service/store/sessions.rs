@@ -2,9 +2,11 @@
 //! node, and the write is carried out only once.
 
 use super::calls::Store;
-use crate::service::request::{Context, Error, SessionName, mark_of};
+use crate::service::level::cluster_id_in;
+use crate::service::request::{Context, Error, SessionName};
 use paxos_model::mvcc::Required;
 use paxos_model::replica::message::{Act, Done};
+use paxos_runtime::node::Consistency;
 
 impl Store {
     /// Opens a session. While permissions are enforced, nobody but the caller can use it. The
@@ -12,8 +14,13 @@ impl Store {
     pub(crate) async fn open_session(&self, context: &Context<'_>) -> Result<SessionName, Error> {
         let (users, caller) =
             (self.auth.authorize_by_quorum(context, &Required::WriteAny).await?, context.caller.for_store());
+        let cluster_id = match self.gate.cluster_id() {
+            // This node may not have published the first entry of its cluster yet.
+            None => cluster_id_in(&self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?),
+            known => known,
+        };
         match self.node.act(context.deadline, None, Act::OpenSession).await? {
-            Done::Opened(id) => Ok(SessionName { id, mark: mark_of(&users, &caller, id) }),
+            Done::Opened(id) => Ok(SessionName::new(id, cluster_id, &users, &caller)),
             other => Err(Error::unexpected(&other)),
         }
     }
@@ -23,6 +30,9 @@ impl Store {
         let users = self.auth.authorize_by_quorum(context, &Required::WriteAny).await?;
         if let Some(identity) = context.caller.identify(&users)? {
             identity.check_session(Some(session))?;
+        }
+        if !self.gate.has_issued(context, session).await? {
+            return Ok(());
         }
         match self.node.act(context.deadline, None, Act::ExpireSession(session.id)).await? {
             Done::Expired => Ok(()),

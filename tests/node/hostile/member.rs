@@ -207,7 +207,7 @@ fn a_key_that_no_client_may_write_is_not_forwarded_either() {
     let (attacked, leader) = Attacked::served(&[("snapshot_every", json!(8))]);
     let opened = until("a session", || attacked.cluster.ask(leader, "POST", "/session", None));
     let name = opened.body["session"].as_str().expect("the name of the session").to_owned();
-    let (slot, position) = name.split_once('.').expect("two numbers");
+    let [slot, position, ..] = Vec::from_iter(name.split('.'))[..] else { panic!("{name} lacks two numbers") };
     let number = |text: &str| text.parse().expect("a number");
     let session = SessionId { slot: number(slot), position: number(position) as u32 };
     let peer = (leader + 1) % 3;

@@ -1,8 +1,9 @@
 //! The way back from a lost majority, and what becomes of the old cluster.
 
 use crate::access::security::{node, tls};
+use crate::access::users::Client;
 use crate::identity::{are_healthy, three, until_fenced, until_whole, write};
-use paxos_harness::programs::kv;
+use paxos_harness::programs::{copy_data, kv};
 use paxos_harness::{Cluster, first_line, program, text, until};
 use serde_json::{Value, json};
 use std::fs;
@@ -140,5 +141,54 @@ fn a_backup_is_taken_without_a_quorum_and_from_a_stopped_node() {
             "{said}"
         );
         are_healthy(&target, &[0], "old");
+    }
+}
+
+fn sessions(client: &Client<'_>, count: usize) -> Vec<Value> {
+    (0..count).map(|_| client.done("POST", "/session", "")).collect()
+}
+
+/// Opens sessions with the IDs of `old` ones. The old names must neither use nor end them.
+fn assert_sessions_are_apart(client: &Client<'_>, old: &[Value]) {
+    let name = |session: &Value| session["session"].as_str().expect("a name").to_owned();
+    let id = |session: &Value| Vec::from_iter(name(session).split('.').take(2)).join(".");
+    let new = sessions(client, 2 * old.len());
+    let pair = old.iter().find_map(|old| Some((old, new.iter().find(|new| id(new) == id(old))?)));
+    let (old, new) = pair.expect("an ID is used again");
+    for (path, body) in [("/kvstore/k", r#"{"val": "old"}"#), ("/config", r#"{"sessions_max": 2000}"#)] {
+        assert_eq!(client.first_in(old, "PUT", path, body).body["code"], "session_lost", "{path}");
+    }
+    client.ask("DELETE", &format!("/session/{}", name(old)), "");
+    assert_eq!(client.first_in(new, "PUT", "/kvstore/k", r#"{"val": "new"}"#).body["val"], "new");
+}
+
+#[test]
+fn a_rebuilt_cluster_knows_no_lease_or_session_of_the_old_one() {
+    let clusters = [(); 2].map(|()| Cluster::started(1, &[]));
+    let [old, new] = clusters.each_ref().map(Client::anonymous);
+    let [lease, _] = [&old, &new].map(|client| client.done("POST", "/leases", r#"{"ttl": 600}"#)["lease"].clone());
+    assert_eq!(new.ask("PUT", &format!("/leases/{lease}"), "").status, 404);
+    assert_sessions_are_apart(&new, &sessions(&old, 20));
+}
+
+#[test]
+fn a_recovered_cluster_knows_no_lost_session_of_a_user() {
+    for level in [1, 3] {
+        let mut cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
+        let (token, lagging) = (Client::admin(&cluster).token, cluster.directory.path().join("lagging"));
+        assert!(cluster.terminate(0).success());
+        copy_data(&cluster.data(0), &lagging);
+        cluster.start(0);
+        let mut admin = Client::anonymous(&cluster);
+        admin.token = token;
+        let lost = sessions(&admin, 20);
+        let token = admin.token;
+        cluster.kill(0);
+        fs::remove_dir_all(cluster.data(0)).expect("the directory is ours");
+        copy_data(&lagging, &cluster.data(0));
+        let _recovered = start(&cluster, &recover(&cluster));
+        let mut admin = Client::anonymous(&cluster);
+        admin.token = token;
+        assert_sessions_are_apart(&admin, &lost);
     }
 }
