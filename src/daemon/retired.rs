@@ -67,7 +67,7 @@ pub(crate) fn refuse(data: &Path) -> Result<(), String> {
     let Ok(command) = fs::read(&path) else { return Ok(()) };
     Err(format!(
         "{} belongs to a cluster that `node recover` has replaced. To go back to that cluster, switch the new one off for \
-         good, and delete {}. Otherwise start this host's node with: {}",
+         good, and move the file {} aside. Otherwise start this host's node with: {}",
         data.display(),
         path.display(),
         String::from_utf8_lossy(&command)

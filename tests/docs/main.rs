@@ -5,6 +5,7 @@
 //! names of the model checker's scopes, properties and mutants. Reference tables are checked by the
 //! tests of their topic: `metrics.rs`, `http/errors.rs` and `clients/page.rs`.
 
+mod advice;
 mod figures;
 mod layers;
 mod shape;

@@ -149,7 +149,8 @@ fn write(
         ),
         Failure::Usage(why) => Failure::Usage(format!(
             "{restored} entries were restored; the cluster refuses the next ones for good: {why}. Give this restore up: \
-             start the nodes on empty data directories, and begin again without the cause"
+             stop the nodes, move their data directories aside (`logcat DIR` shows what one holds), and begin again \
+             without the cause"
         )),
         Failure::Refused(why) | Failure::Declined(why) if !has_written => {
             Failure::Refused(format!("nothing was written: {why}"))

@@ -267,7 +267,9 @@ impl Cluster {
             let state = self.auth.authorized_state(context, &Required::Admin, Consistency::Linearizable).await?;
             (state.applied, Common::of(&state))
         };
-        let before = require_settings(common.settings.clone(), "members can be changed")?;
+        // An upgrade needs every node, so it is no remedy for a lost disk.
+        let what = "if a node has lost its disk, run `node replace` at each other node; members can be changed";
+        let before = require_settings(common.settings.clone(), what)?;
         // It begins with the first step that changes something.
         let mut audited: Option<Audited> = None;
         // A refusal would say that nothing was done.

@@ -106,7 +106,7 @@ pub(crate) fn finish<M: Hosted>(config: &Config, index: usize, (number, joins): 
     let saved = Files::new(data).begin_again(nodes, &Content { awaits_store: false, ..content });
     saved.map_err(|error| format!("{} cannot be written: {error}", pins::RECORD_FILE))?;
     let path = data.join(set_aside::DIRECTORY);
-    tracing::warn!(path = %path.display(), "the damaged files are set aside. Delete them once this node votes again");
+    tracing::warn!(path = %path.display(), "the damaged files are set aside. Move them elsewhere once this node votes");
     Ok(())
 }
 
@@ -117,7 +117,7 @@ fn explain(why: NoRepair) -> String {
         NoRepair::Unsupported => "that needs feature level 3 and three voters",
         NoRepair::FilesAside => {
             "the files of an earlier repair are still in the subdirectory `damaged`. To have it repaired instead, check \
-             the disk, delete that, and start the node again"
+             the disk, move that out of the data directory, and start the node again"
         }
         NoRepair::NewVersion => {
             "this version has never opened the store, and may be wrong. First try the version before"

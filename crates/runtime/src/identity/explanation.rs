@@ -2,12 +2,16 @@
 
 use paxos_model::identity::{Fence, Origin, Record, Refusal};
 
+/// How to free a node's place for a new store. No node can know that its directory is dispensable:
+/// the peer that refuses it may be the one with the wrong disk.
+pub(super) const MOVE_ASIDE: &str = "move its data directory aside (`kv backup --data DIR -` prints the keys in it)";
+
 /// Why node `node` neither votes nor serves, if that is so.
 pub(crate) fn of_exclusion(record: &Record, node: u64) -> Option<String> {
     let awaits = || {
         format!(
             "its store is empty, and --require-init keeps it from founding a cluster. If this is its first start, stop it and run `node \
-             init CONFIG {node}`. If its disk is not mounted, mount it. If the disk is lost, stop it, empty its data directory, and run \
+             init CONFIG {node}`. If its disk is not mounted, mount it. If the disk is lost, stop it, {MOVE_ASIDE}, and run \
              `kv member replace {node} HOST:PORT`, or `node replace` at a peer"
         )
     };
@@ -18,33 +22,35 @@ pub(crate) fn of_fence(fence: Fence) -> String {
     match fence {
         Fence::OtherStore { witness, .. } => format!(
             "node {} knows another store under its number. If its disk is not mounted, mount it. If the disk is lost, stop this node, \
-             empty its data directory, and run `kv member replace`, or `node replace` at a peer. With etcd's flags, run `etcdctl \
+             {MOVE_ASIDE}, and run `kv member replace`, or `node replace` at a peer. With etcd's flags, run `etcdctl \
              member remove` and `member add` instead",
             usize::from(witness)
         ),
         Fence::SecondCluster { witness } => format!(
-            "it has founded a second cluster on an empty directory, and node {} of the first one knows another store under its number. \
-             Stop it, empty its data directory, and replace it as a node that lost its disk. To keep the second cluster instead, switch the \
-             first one off, stop this node, and run `node init DATA-DIR --force`",
+            "it seems to have founded a second cluster: node {} of a cluster with the same name knows another store \
+             under its number. Either cluster may have your data, so compare their keys first. To keep the other \
+             cluster, stop this node, {MOVE_ASIDE}, and replace it as a node that lost its disk. To keep this node's \
+             cluster, switch the other one off, stop this node, and run `node init DATA-DIR --force`",
             usize::from(witness)
         ),
         Fence::Copy { witness } => format!(
             "it runs on a copy of its data directory, and node {} has met the original since the copy was taken. Use the original. If \
-             that is lost, stop this node, empty this directory, and replace the node as one that lost its disk. If most nodes are such copies, run \
+             that is lost, stop this node, {MOVE_ASIDE}, and replace the node as one that lost its disk. If most nodes are such copies, run \
              `node recover`. A directory that has lost its identity.json looks like a copy, too",
             usize::from(witness)
         ),
-        Fence::Removed => "it was removed from the cluster, and can be switched off. To come back it needs a new number and an empty data \
-                           directory: see `kv member add`"
-            .into(),
+        Fence::Removed => format!(
+            "it was removed from the cluster, and can be switched off. To come back it needs a new number: stop it, \
+             {MOVE_ASIDE}, and run `kv member add`"
+        ),
         Fence::Damaged { .. } => "its store is damaged, and it asks its peers for a repair. They repair one node at a time, if most \
             voters are healthy and reach this one at its registered address, and if it is no old copy. Otherwise stop it, move its data \
-            directory away, and run `kv member replace`, or `node replace` at a peer. If most voters are damaged, run `node recover` on a \
+            directory aside, and run `kv member replace`, or `node replace` at a peer. If most voters are damaged, run `node recover` on a \
             healthy one"
             .into(),
         Fence::Succeeded { witness } => format!(
             "`node recover` has replaced its cluster, and the new one answers at the address of node {}. Stop this node for good. To use \
-             its host again, run `kv member add` at the new cluster, with an empty data directory. To keep the old cluster instead, switch \
+             its host again, {MOVE_ASIDE}, and run `kv member add` at the new cluster. To keep the old cluster instead, switch \
              the new one off, stop this node, and run `node init DATA-DIR --force`",
             usize::from(witness)
         ),

@@ -9,6 +9,7 @@
 //! A refused node retries every second. A refusal that is not repeated expires, since one of the
 //! two nodes has presumably stopped.
 
+use super::explanation::MOVE_ASIDE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -129,12 +130,12 @@ fn advice(this_node: u64, peer: u64, reason: Reason) -> String {
             "node {peer} was replaced, and this node admits its new store as soon as it is up to date with a majority"
         ),
         Reason::NotEmpty => format!(
-            "node {peer} was replaced, but comes with data that may be another cluster's. Stop it, move its data \
-             directory away, and start it with an empty one"
+            "node {peer} was replaced, but comes with data that may be another cluster's. Stop it, {MOVE_ASIDE}, and \
+             start it again"
         ),
         Reason::Copy => format!(
             "two copies of the data directory of node {peer} were started, and this node refuses one. Stop that one for good. If it is the \
-             only one left, empty it, and replace node {peer} as one that lost its disk"
+             only one left, {MOVE_ASIDE}, and replace node {peer} as one that lost its disk"
         ),
         Reason::NotSaved => format!("this node refuses node {peer}, because it cannot write its file peers.json"),
     }

@@ -395,7 +395,7 @@ impl<M: Hosted> ActorThread<M> {
         // The old state stays until the whole snapshot is here.
         if let Message::Part { pieces, .. } = &mut envelope.0 {
             if memory::is_at_last_limit() {
-                let why = "give the node more memory, or replace it by an empty one with `kv member replace`";
+                let why = "give the node more memory, or replace it by a new one with `kv member replace`";
                 return log_throttle::warn("no memory for a snapshot beside the old state", "snapshot", why);
             }
             for (_, piece) in pieces {

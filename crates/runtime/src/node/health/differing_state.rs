@@ -8,8 +8,7 @@ use paxos_model::replica::ballot::Slot;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
-/// The marker file in the data directory. It is deleted with the directory when the node is
-/// replaced.
+/// The marker file in the data directory. A replaced node has a new directory.
 const FILE: &str = "state_differs";
 
 /// Why a node with such a state ends.

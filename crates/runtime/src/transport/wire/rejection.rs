@@ -99,7 +99,7 @@ impl fmt::Display for Rejection {
             }
             Rejection::Removed(node) => write!(
                 f,
-                "node {node} was removed from the cluster, and can be switched off. To come back it needs a new number and an empty data \
+                "node {node} was removed from the cluster, and can be switched off. To come back it needs a new number and a new data \
                  directory: see `kv member add`"
             ),
             Rejection::Store(node) => write!(
