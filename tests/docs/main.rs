@@ -269,6 +269,7 @@ fn options_in_rust(source: &str) -> Vec<String> {
 fn every_option_that_a_page_names_belongs_to_some_program() {
     let places = [
         "src/bin",
+        "src/daemon",
         "crates/manual",
         "spec/src",
         "spec/rules",
