@@ -89,6 +89,10 @@ pub(super) async fn hash(call: &Call, _: Empty) -> Result<HashResponse, Status> 
 }
 
 pub(super) async fn hash_kv(call: &Call, request: RevisionRequest) -> Result<HashResponse, Status> {
+    if call.service().is_like_etcd() {
+        // Of etcd's roles only `root` may ask, as for the status.
+        call.service().monitor.summary(&call.context()).await?;
+    }
     let found = call.service().store.checksum(&call.context(), request.revision).await?;
     let (hash, compact_revision) = found.value;
     Ok(HashResponse { header: call.header(found.revision), hash, compact_revision })

@@ -7,7 +7,7 @@
 use super::errors::{ErrorCode, HttpError};
 use super::malformed::{self, HEAD_MAX, Muted};
 use super::response::{HttpResponse, is_endless};
-use super::routes::{is_probe, is_served_beyond_limit, outcome};
+use super::routes::{is_served_beyond_limit, is_served_to, outcome};
 use crate::api::etcd::gateway::{self, Client};
 use crate::api::etcd::{AnyBody, grpc};
 use crate::api::listener::{Connection, Rewound, YOUNG, stopped};
@@ -19,6 +19,7 @@ use hyper::server::conn::http1::{self, Parts};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use paxos_runtime::config::Audience;
 use paxos_runtime::tls::Secured;
 use std::future::poll_fn;
 use std::io::{self, Write};
@@ -50,17 +51,8 @@ pub(super) async fn serve(
     etcd: Arc<crate::service::Service>,
     connection: Connection,
 ) {
-    let Connection {
-        mut stream,
-        address,
-        certificate,
-        activity,
-        beyond,
-        lacks_tls,
-        is_for_probes,
-        idle_timeout,
-        mut stop,
-    } = connection;
+    let Connection { mut stream, address, certificate, activity, beyond, lacks_tls, audience, idle_timeout, mut stop } =
+        connection;
     let client = Client {
         address,
         activity: activity.clone(),
@@ -78,8 +70,8 @@ pub(super) async fn serve(
             *request.uri_mut() = Uri::from_static("*");
         }
         let path = request.uri().path();
-        if is_for_probes && !is_probe(path) {
-            return std::future::ready(only_probes().into_response()).boxed();
+        if !is_served_to(audience, path) {
+            return std::future::ready(not_served(audience).into_response()).boxed();
         }
         if !lacks_tls && gateway::below_prefix(path).is_some() {
             return gateway::answer(etcd.clone(), client.clone(), activity, request).boxed();
@@ -96,7 +88,7 @@ pub(super) async fn serve(
         client: client.clone(),
         activity,
         idle_timeout,
-        refusal: refusal.or(is_for_probes.then(only_probes)).map(|error| error.message),
+        refusal: refusal.or((!audience.has_grpc()).then(|| not_served(audience))).map(|error| error.message),
         route: &route,
     };
     if lacks_tls {
@@ -192,9 +184,14 @@ pub(super) async fn serve(
     }
 }
 
-/// 404: the port is not for clients.
-fn only_probes() -> HttpError {
-    HttpError::new(ErrorCode::NotFound, "this port serves only /metrics, /health, /livez and /readyz")
+/// 404: the port does not serve this API.
+fn not_served(audience: Audience) -> HttpError {
+    let message = match (audience.has_grpc(), audience.has_gateway()) {
+        (true, _) => "this port is for gRPC: see --enable-grpc-gateway and --listen-client-http-urls",
+        (false, true) => "this port serves no gRPC: use one of --listen-client-urls",
+        (false, false) => "this port serves only /metrics, /health, /livez and /readyz",
+    };
+    HttpError::new(ErrorCode::NotFound, message)
 }
 
 /// 400: the client does not encrypt the connection.

@@ -18,6 +18,7 @@ use super::{
 use crate::api::etcd;
 use crate::service::Service;
 use hyper::body::Body;
+use paxos_runtime::config::Audience;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -114,9 +115,17 @@ pub(super) fn is_served_beyond_limit(path: &str) -> bool {
     ROUTES.iter().any(|route| matches!(route.kind, "operator" | "session") && route.matches(path).is_some())
 }
 
-/// Whether requests for `path` are served at a port for probes and scrapes.
-pub(super) fn is_probe(path: &str) -> bool {
-    matches!(path.split('/').nth(1), Some("metrics" | "health" | "healthz" | "livez" | "readyz"))
+/// Whether requests for `path` are served at a port for this `audience`. The operator's routes
+/// come with gRPC, since peers and `kv doctor` know only a member's advertised address.
+pub(super) fn is_served_to(audience: Audience, path: &str) -> bool {
+    audience.has_gateway()
+        || match path.split('/').nth(1) {
+            Some("health" | "healthz" | "livez" | "readyz") => true,
+            Some("metrics") => !matches!(audience, Audience::Clients { metrics: false, .. }),
+            Some("version") => audience != Audience::Probes,
+            Some("compact") => false,
+            _ => audience.has_grpc() && is_served_beyond_limit(path),
+        }
 }
 
 /// The path of the routes that answer for one key.

@@ -64,8 +64,8 @@ pub(super) struct Connection {
     pub(super) beyond: Option<usize>,
     /// Whether the client must use TLS and does not. The API only tells it so.
     pub(super) lacks_tls: bool,
-    /// Whether it has come to a port that serves only probes and scrapes.
-    pub(super) is_for_probes: bool,
+    /// Whom its port serves.
+    pub(super) audience: Audience,
     pub(super) idle_timeout: Duration,
     /// True once the node is to stop.
     pub(super) stop: watch::Receiver<bool>,
@@ -99,13 +99,13 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             }
         };
         let tls = tls.clone().filter(|_| !port.is_some_and(|port| port.is_plain));
-        let is_for_probes = port.is_some_and(|port| port.audience == Audience::Probes);
+        let audience = port.map_or(Audience::ALL, |port| port.audience);
         let accepted = Accepted {
             stream,
             address,
             tls,
             prefers_http1: prefers_http1(),
-            is_for_probes,
+            audience,
             stop: stop.clone(),
             registered: open.register(address.ip()),
         };
@@ -167,7 +167,7 @@ struct Accepted {
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
     prefers_http1: bool,
-    is_for_probes: bool,
+    audience: Audience,
     stop: watch::Receiver<bool>,
     registered: Registered,
 }
@@ -181,7 +181,7 @@ impl Accepted {
     }
 
     async fn serve<F: Future<Output = ()>>(self, beyond: Option<usize>, api: impl Fn(Connection) -> F) {
-        let Accepted { stream, address, tls, prefers_http1, is_for_probes, mut stop, registered } = self;
+        let Accepted { stream, address, tls, prefers_http1, audience, mut stop, registered } = self;
         let activity = registered.activity.clone();
         let idle_timeout = if beyond.is_some() { BEYOND_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
         let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), || Box::pin(until_given_up()));
@@ -209,7 +209,7 @@ impl Accepted {
         let certificate = tls.as_ref().and_then(|tls| ClientCertificate::of(tls, &stream));
         let invalid = ClientCertificate::until_invalid(tls.as_ref(), &stream);
         let connection =
-            Connection { stream, address, certificate, activity, beyond, lacks_tls, is_for_probes, idle_timeout, stop };
+            Connection { stream, address, certificate, activity, beyond, lacks_tls, audience, idle_timeout, stop };
         tokio::select! {
             biased;
             () = api(connection) => {}

@@ -80,10 +80,11 @@ pub(crate) fn parse(
                 None => {}
             }
         }
-        values = of_file;
+        // It agrees with a file that lacks the key, but absent and false differ for this flag.
+        values.retain(|name, _| *name == "client-cert-auth");
+        values.extend(of_file);
     }
-    values.retain(|_, value| !value.is_empty());
-    for flag in table::all().filter(|flag| values.contains_key(flag.name)) {
+    for flag in table::all().filter(|flag| values.get(flag.name).is_some_and(|value| !value.is_empty())) {
         if flag.is_switch() && truth(&values[flag.name]).is_none() {
             return Err(format!("--{} is {:?}, and must be true or false", flag.name, values[flag.name]));
         }
@@ -96,7 +97,12 @@ impl Flags {
     /// The value of a flag, unless it was left out or empty.
     pub(crate) fn given(&self, name: &str) -> Option<&str> {
         assert!(table::find(name).is_some(), "there is no flag {name}");
-        self.values.get(name).map(String::as_str)
+        self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    /// Whether it was given with an empty value. For a few flags, etcd reads that as a restriction.
+    pub(crate) fn is_blank(&self, name: &str) -> bool {
+        self.given(name).is_none() && self.values.contains_key(name)
     }
 
     /// Its value, or else its default.

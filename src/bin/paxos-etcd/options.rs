@@ -4,7 +4,7 @@ use super::bootstrap::{Bootstrap, Directory};
 use super::flags::Flags;
 use super::security;
 use super::urls::{self, Url};
-use paxos::config::{Config, Listen, NodeConfig, OwnLimits, Serving};
+use paxos::config::{Config, Listen, NodeConfig, OwnLimits, PasswordLogin, Serving};
 use paxos::daemon::serve::Seat;
 use paxos::model::mvcc::{Kept, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, RequestLimits};
 use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
@@ -78,6 +78,20 @@ fn logins(flags: &Flags) -> Result<LoginLifetime, String> {
     }
 }
 
+fn password_login(flags: &Flags) -> PasswordLogin {
+    let options = flags.list("auth-token");
+    let has = |key| options.iter().any(|option| option.strip_prefix(key).is_some_and(|file| !file.is_empty()));
+    if flags.is_blank("auth-token") {
+        tracing::warn!("--auth-token is empty, so this member accepts no login with a password");
+        PasswordLogin::Off
+    } else if flags.text("auth-token").starts_with("jwt") && has("pub-key=") && !has("priv-key=") {
+        tracing::warn!("--auth-token has no priv-key, so users must log in at another member");
+        PasswordLogin::Elsewhere
+    } else {
+        PasswordLogin::On
+    }
+}
+
 fn first_address(urls: &str) -> Result<String, String> {
     Ok(Url::parse("initial-cluster", urls.split(',').next().unwrap_or_default())?.address)
 }
@@ -134,6 +148,10 @@ pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
     // etcd goes by its default, too, if bcrypt has no such cost.
     serving.bcrypt_cost = Some(flags.number("bcrypt-cost")?).filter(|cost| (4..=31).contains(cost)).map(|it| it as u32);
     serving.tls.asks_in_plain = !client_urls[0].is_https;
+    serving.password_login = password_login(flags);
+    if serving.has_gateway_certificate_login() {
+        tracing::warn!("unlike in etcd, certificates also log in over HTTP: --enable-grpc-gateway=false prevents that");
+    }
 
     let bootstrap = match (directory.remembered(flags)?, &directory.restored) {
         (Some(bootstrap), _) => bootstrap,

@@ -1,7 +1,7 @@
 //! Makes the options for TLS of etcd's flags. A flag that would have no effect is refused.
 
 use super::flags::Flags;
-use paxos::config::{Audience, Port, TlsMode, TlsOptions, TlsRules};
+use paxos::config::{Audience, CertificateLogin, Port, TlsMode, TlsOptions, TlsRules};
 use paxos::tls::authority::{Authority, Wanted};
 use std::path::{Path, PathBuf};
 
@@ -51,6 +51,31 @@ fn self_signed(flags: &Flags, (directory, hosts): SelfSigned<'_>) -> Result<[Pat
     Ok(["node0.pem", "node0.key", "ca.pem"].map(|file| directory.join(file)))
 }
 
+/// The names that `flag` allows. etcd reads an empty value as a list that has the empty name.
+fn allowed(flags: &Flags, flag: &str, ca: &str) -> Vec<String> {
+    let mut names = flags.list(flag);
+    if names.is_empty() && (flags.is_blank(flag) || flags.is_changed(flag)) && flags.given(ca).is_some() {
+        tracing::warn!("--{flag} is empty, and allows no name: leave the flag out to allow all");
+        names.push(String::new());
+    }
+    names
+}
+
+fn certificate_login(flags: &Flags) -> CertificateLogin {
+    let Names { demands, ca, .. } = CLIENTS;
+    if flags.is_set(demands) {
+        CertificateLogin::On
+    } else if flags.given(demands).is_some() || flags.is_blank(demands) || flags.given(ca).is_none() {
+        CertificateLogin::Off
+    } else {
+        tracing::warn!(
+            "--{demands} is absent, and unlike in etcd a client's certificate logs in as the user of its common \
+             name. Set --{demands}=false to demand passwords, or --{demands}=true to keep this"
+        );
+        CertificateLogin::Implicit
+    }
+}
+
 /// `needing_ca` has the further flags that mean nothing without a CA.
 fn side(flags: &Flags, names: &Names, needing_ca: &[&str], https: bool, made: SelfSigned<'_>) -> Result<Side, String> {
     let Names { certificate, key, ca, demands, revoked, hosts, is_automatic } = *names;
@@ -65,7 +90,7 @@ fn side(flags: &Flags, names: &Names, needing_ca: &[&str], https: bool, made: Se
         return Err(format!("--{name} needs --{ca}"));
     }
     let path = |name| flags.given(name).map(paxos::typed::path);
-    let mut rules = TlsRules { allowed_hosts: flags.list(hosts), ..TlsRules::default() };
+    let mut rules = TlsRules { allowed_hosts: allowed(flags, hosts, ca), is_like_etcd: true, ..TlsRules::default() };
     let (certificate, key, ca) = match (path(certificate), path(key), path(ca)) {
         (Some(certificate), Some(key), ca) => (certificate, key, ca),
         (None, None, None) if flags.is_set(is_automatic) => {
@@ -90,7 +115,8 @@ pub(crate) fn of_clients(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) ->
     let tls12_suites = if least == "TLS1.3" { Some(Vec::new()) } else { Some(suites).filter(|it| !it.is_empty()) };
     Ok(side(flags, &CLIENTS, &[], has_https, made)?.map(|(options, rules)| {
         let client_ca = flags.given(CLIENTS.ca).map(paxos::typed::path);
-        let rules = TlsRules { demands_certificate: client_ca.is_some(), tls12_suites, lacks_tls13, ..rules };
+        let login = certificate_login(flags);
+        let rules = TlsRules { demands_certificate: client_ca.is_some(), login, tls12_suites, lacks_tls13, ..rules };
         (TlsOptions { client_ca, clients: TlsMode::Required, ..options }, rules)
     }))
 }
@@ -108,6 +134,6 @@ pub(crate) fn of_peers(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) -> R
     }
     let takes_any_host = flags.is_set("peer-skip-client-san-verification")
         || flags.is_set("experimental-peer-skip-client-san-verification");
-    let rules = TlsRules { allowed_names: flags.list("peer-cert-allowed-cn"), takes_any_host, ..rules };
+    let rules = TlsRules { allowed_names: allowed(flags, "peer-cert-allowed-cn", PEERS.ca), takes_any_host, ..rules };
     Ok(Some((TlsOptions { peers: TlsMode::Required, ..options }, rules)))
 }

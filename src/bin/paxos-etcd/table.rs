@@ -45,6 +45,7 @@ pub(crate) const ROWS: &[Row] = &[
          listen-metrics-urls= advertise-client-urls=",
         "any number of URLs with http or https, and no Unix socket. Peers call the first of a member's URLs",
     ),
+    row(Honoured, "enable-grpc-gateway=true", "with `false`, neither the gateway nor our own HTTP API serves keys"),
     row(Honoured, "heartbeat-interval=100 election-timeout=1000", "without both, the node's own times hold"),
     row(Honoured, "quota-backend-bytes=0", "0 leaves the limit to the memory quota"),
     row(Honoured, "max-txn-ops=128 max-request-bytes=1572864", "up to 65,536 operations and 10 MiB"),
@@ -78,7 +79,7 @@ pub(crate) const ROWS: &[Row] = &[
     security(
         Honoured,
         "auth-token=simple auth-token-ttl=300 bcrypt-cost=10",
-        "the keys of `jwt` are not read, and only its `ttl` counts: tokens are no JWT",
+        "tokens are no JWT: the `ttl` of `jwt` counts, and its key files are not read",
     ),
     security(
         Refused,
@@ -133,8 +134,8 @@ pub(crate) const ROWS: &[Row] = &[
     row(
         Ignored,
         "max-concurrent-streams= grpc-keepalive-min-time= grpc-keepalive-interval= grpc-keepalive-timeout= \
-         socket-reuse-port=false socket-reuse-address=false enable-grpc-gateway=true",
-        "each connection has a share of the memory, may ping at will, and may use the gateway",
+         socket-reuse-port=false socket-reuse-address=false",
+        "each connection has a share of the memory, and may ping at will",
     ),
     row(
         Ignored,

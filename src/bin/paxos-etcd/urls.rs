@@ -49,16 +49,27 @@ pub(crate) fn of(flags: &Flags, name: &str) -> Result<Vec<Url>, String> {
 /// Where the node listens.
 pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
     let mut ports = Vec::new();
+    let (is_shared, gateway) = (flags.given("listen-client-http-urls").is_none(), flags.is_set("enable-grpc-gateway"));
+    let allows_no_host = flags.is_blank("host-whitelist");
+    if allows_no_host {
+        tracing::warn!("--host-whitelist is empty, so URLs with http:// serve keys only by gRPC");
+    }
     for (name, audience) in [
         ("listen-peer-urls", Audience::Peers),
-        ("listen-client-urls", Audience::Clients),
-        ("listen-client-http-urls", Audience::Clients),
+        ("listen-client-urls", Audience::Clients { grpc: true, gateway: gateway && is_shared, metrics: is_shared }),
+        ("listen-client-http-urls", Audience::Clients { grpc: false, gateway, metrics: true }),
         ("listen-metrics-urls", Audience::Probes),
     ] {
         for url in of(flags, name)? {
             // In Go, this address stands for those of IPv6, too.
             let address =
                 url.address.strip_prefix("0.0.0.0:").map_or(url.address.clone(), |port| format!("[::]:{port}"));
+            let audience = match audience {
+                Audience::Clients { grpc, .. } if allows_no_host && !url.is_https => {
+                    Audience::Clients { grpc, gateway: false, metrics: false }
+                }
+                audience => audience,
+            };
             ports.push(Port { address, audience, is_plain: !url.is_https });
         }
     }

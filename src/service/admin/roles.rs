@@ -5,6 +5,7 @@ use crate::service::auth::token_for;
 use crate::service::level::require_request_limits;
 use crate::service::request::{AtRevision, Context, Error};
 use paxos_model::mvcc::{self, Caller, PasswordHash, Request, Required, Revision, RoleChange, Users};
+use paxos_runtime::config::PasswordLogin;
 use paxos_runtime::machine::users::{hash, random_text};
 use paxos_runtime::node::Consistency;
 
@@ -81,6 +82,8 @@ impl UserAdmin {
             Login::Token(password)
         } else if !users.are_enforced() {
             Login::Needless
+        } else if self.node.deployment.serving.password_login != PasswordLogin::On {
+            Login::WrongPassword
         } else {
             let own = holder.and_then(|holder| holder.password.clone());
             // Without passwords there is nothing to guess.

@@ -36,7 +36,7 @@ pub(crate) struct Authorizer {
 
 impl Authorizer {
     pub(crate) fn new(node: Arc<Node>) -> Authorizer {
-        let logins = Logins::new(node.deployment.serving.logins);
+        let logins = Logins::new(&node.deployment.serving);
         Authorizer { cache: node.deployment.authorizes.then(UsersCache::default), node, logins }
     }
 

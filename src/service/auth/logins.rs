@@ -8,6 +8,7 @@ use crate::service::request::Caller;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use paxos_model::mvcc::{self, Holder, LoginLifetime, Users};
+use paxos_runtime::config::{PasswordLogin, Serving};
 use paxos_runtime::machine::users::{hash, mark};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -19,6 +20,7 @@ const PREFIX: &str = "pxl_";
 const USED_MAX: usize = 1 << 17;
 
 pub(super) struct Logins {
+    accepts_tokens: bool,
     lifetime: LoginLifetime,
     used: Mutex<Used>,
 }
@@ -61,13 +63,18 @@ fn read<'a>(token: &str, users: &'a Users) -> Option<(&'a Holder, u64, u64)> {
 }
 
 impl Logins {
-    pub(super) fn new(lifetime: LoginLifetime) -> Logins {
-        Logins { lifetime, used: Mutex::new(Used { last: BTreeMap::new(), swept: Instant::now() }) }
+    pub(super) fn new(serving: &Serving) -> Logins {
+        Logins {
+            accepts_tokens: serving.password_login != PasswordLogin::Off,
+            lifetime: serving.logins,
+            used: Mutex::new(Used { last: BTreeMap::new(), swept: Instant::now() }),
+        }
     }
 
     /// Tells `caller` who it is, if its token is that of a login among `users` and has not expired.
     pub(super) fn recognise(&self, caller: &Caller, users: &Users) {
-        let Some((holder, time, number)) = caller.unrecognised_token().and_then(|token| read(token, users)) else {
+        let token = caller.unrecognised_token().filter(|_| self.accepts_tokens);
+        let Some((holder, time, number)) = token.and_then(|token| read(token, users)) else {
             return;
         };
         let (mut used, now) = (self.used.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());

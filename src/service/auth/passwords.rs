@@ -16,6 +16,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// etcd's default.
 const COST: u32 = 10;
+/// bcrypt ignores the rest of a longer password.
+const PASSWORD_BYTES_MAX: usize = 72;
 /// A host may try so many wrong passwords for one user at once, and then one in [`GUESS_TIME`].
 const FREE_GUESSES: u32 = 5;
 const GUESS_TIME: Duration = Duration::from_secs(1);
@@ -71,8 +73,11 @@ impl Passwords {
         timeout_at(context.deadline, both).await.ok().flatten().ok_or_else(busy)
     }
 
-    /// The hash of a new password. As in etcd, only its first 72 bytes count.
+    /// The hash of a new password. Only new ones are limited, since stored ones may be longer.
     pub(crate) async fn hash(&self, context: &Context<'_>, password: String) -> Result<PasswordHash, Error> {
+        if password.len() > PASSWORD_BYTES_MAX {
+            return Err(Error::invalid(format!("bcrypt: password length exceeds {PASSWORD_BYTES_MAX} bytes")));
+        }
         let cost = self.cost;
         let hashed = in_turn(self.turn(context).await?, move || bcrypt::hash_with_result(password, cost)).await?;
         let text =

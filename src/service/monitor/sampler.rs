@@ -3,6 +3,7 @@
 use super::diagnosis::status::{Expiry, Traffic, Vitals};
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
+use paxos_runtime::config::CertificateLogin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -48,6 +49,7 @@ impl Sampler {
 
     pub(super) fn vitals(&self) -> Vitals {
         let deployment = &self.node.deployment;
+        let serving = &deployment.serving;
         let expiries = deployment.tls.iter().chain(&deployment.peer_tls).filter_map(|tls| tls.first_expiry());
         Vitals {
             reading: self.node.vitals().read(),
@@ -55,7 +57,9 @@ impl Sampler {
             certificate: expiries.min().map(|(days, file)| Expiry { days, file: file.into() }),
             exposed: self.node.deployment.is_exposed,
             tls: deployment.requires_tls,
-            takes_certificates: deployment.takes_certificates,
+            takes_certificates: deployment.takes_certificates || serving.tls.demands_certificate,
+            implicit_certificate_login: serving.tls.login == CertificateLogin::Implicit,
+            gateway_certificate_login: serving.has_gateway_certificate_login(),
             demands_certificates: deployment.demands_certificates,
             users: self.auth.local_users().is_some_and(|users| users.are_enforced()),
             traffic: Traffic {

@@ -8,7 +8,7 @@ use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::{Member, Members};
-use paxos_runtime::config::{Audience, Config, OwnLimits, Port, Serving, TlsMode, WATCH_PROGRESS};
+use paxos_runtime::config::{CertificateLogin, Config, OwnLimits, Port, Serving, TlsMode, WATCH_PROGRESS};
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
 use paxos_runtime::memory::{self, Pressure};
 use paxos_runtime::node::vitals::Vitals;
@@ -103,7 +103,8 @@ impl Deployment {
     /// The deployment of a node that was started with `config`.
     pub(crate) fn of<M: Hosted>(running: &Running<M>, config: &Config, is_exposed: bool) -> Deployment {
         let (tls, serving) = (config.tls.as_ref(), config.serving());
-        let is_open = |port: &Port| port.is_plain && port.audience == Audience::Clients;
+        let takes_certificates = serving.tls.login != CertificateLogin::Off
+            && tls.is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some());
         Deployment {
             refused_stores: running.pins.refused.clone(),
             versions: running.pins.versions.clone(),
@@ -111,12 +112,12 @@ impl Deployment {
             tls: running.tls.clone(),
             peer_tls: running.peer_tls.clone(),
             requires_tls: config.requires_tls(),
-            demands_certificates: serving.tls.demands_certificate && !serving.ports.iter().any(is_open),
+            demands_certificates: serving.tls.demands_certificate && !serving.ports.iter().any(Port::has_keys_in_plain),
             has_open_metrics: serving.is_like_etcd || serving.tls.demands_certificate,
             serving,
             file: running.settings.clone(),
             authorizes: true,
-            takes_certificates: tls.is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some()),
+            takes_certificates,
             is_exposed,
             progress_interval: config.watch_progress(),
             own_limits: config.own_limits(),

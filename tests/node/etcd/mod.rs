@@ -1,5 +1,6 @@
 //! etcd's API. The programs that use it are tried by the deep jobs in `tests/etcd/`.
 
+mod admission;
 mod bounds;
 mod bursts;
 mod calls;

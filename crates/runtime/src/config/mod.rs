@@ -26,7 +26,7 @@ pub use node::{Listen, NodeConfig, NodeDetails};
 #[doc(hidden)]
 pub use request_limits::OwnLimits;
 #[doc(hidden)]
-pub use serving::{Audience, Port, Seed, Serving, TlsRules};
+pub use serving::{Audience, CertificateLogin, PasswordLogin, Port, Seed, Serving, TlsRules};
 pub use tls::{TlsMode, TlsOptions};
 pub use transport::Kind;
 pub use watch_progress::WATCH_PROGRESS;

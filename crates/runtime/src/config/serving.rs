@@ -15,6 +15,8 @@ pub struct Serving {
     pub is_auth_open: bool,
     /// How long the token of a login counts.
     pub logins: LoginLifetime,
+    /// Whether users log in with passwords at this node.
+    pub password_login: PasswordLogin,
     /// bcrypt's cost for new passwords, if not the default.
     pub bcrypt_cost: Option<u32>,
     /// Whether the call `Snapshot` streams etcd's format, and not a backup.
@@ -35,6 +37,39 @@ pub struct Serving {
     pub kept: Option<Kept>,
     /// The size from which it is to refuse values, if the operator has named one.
     pub quota_bytes: Option<u64>,
+}
+
+impl Serving {
+    /// Whether `--client-cert-auth` lets certificates log in at the gateway, which etcd refuses.
+    pub fn has_gateway_certificate_login(&self) -> bool {
+        self.tls.demands_certificate
+            && self.tls.login == CertificateLogin::On
+            && self.ports.iter().any(|port| !port.is_plain && port.audience.has_gateway())
+    }
+}
+
+/// What a node does with passwords, and with the tokens that they are exchanged for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PasswordLogin {
+    /// It issues tokens, and accepts them.
+    #[default]
+    On,
+    /// It only accepts the tokens that other nodes have issued.
+    Elsewhere,
+    /// It does neither.
+    Off,
+}
+
+/// Whether the common name of a client's certificate stands for a user.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CertificateLogin {
+    /// It does.
+    #[default]
+    On,
+    /// It does for compatibility with 0.3.0, although it would not in etcd.
+    Implicit,
+    /// The certificate only opens the connection.
+    Off,
 }
 
 /// A snapshot of etcd that founders restore before they serve.
@@ -62,10 +97,39 @@ pub struct Port {
 pub enum Audience {
     /// Other nodes.
     Peers,
-    /// Clients, with every route.
-    Clients,
+    /// Clients.
+    Clients {
+        /// Whether gRPC is served. The operator's routes come with it.
+        grpc: bool,
+        /// Whether keys are served over HTTP, by the gateway and by our own routes.
+        gateway: bool,
+        /// Whether `/metrics` is served.
+        metrics: bool,
+    },
     /// Only probes of health, and scrapes of metrics.
     Probes,
+}
+
+impl Audience {
+    /// Clients, with every API.
+    pub const ALL: Audience = Audience::Clients { grpc: true, gateway: true, metrics: true };
+
+    /// Whether the port serves gRPC.
+    pub fn has_grpc(self) -> bool {
+        matches!(self, Audience::Clients { grpc: true, .. })
+    }
+
+    /// Whether the port serves keys over HTTP.
+    pub fn has_gateway(self) -> bool {
+        matches!(self, Audience::Clients { gateway: true, .. })
+    }
+}
+
+impl Port {
+    /// Whether a client can reach keys here without TLS.
+    pub fn has_keys_in_plain(&self) -> bool {
+        self.is_plain && (self.audience.has_grpc() || self.audience.has_gateway())
+    }
 }
 
 /// What is demanded of connections with TLS, beside a signature of the CA.
@@ -73,6 +137,10 @@ pub enum Audience {
 pub struct TlsRules {
     /// Whether a client without a certificate is refused.
     pub demands_certificate: bool,
+    /// Whether a client's certificate stands for a user.
+    pub login: CertificateLogin,
+    /// Whether the last of several common names counts, and callers must pass etcd's checks, too.
+    pub is_like_etcd: bool,
     /// Unless it is empty: the common names of which the certificate of a caller must have one.
     pub allowed_names: Vec<String>,
     /// The same for its hosts.
@@ -108,7 +176,7 @@ impl Config {
     #[doc(hidden)]
     pub fn requires_tls(&self) -> bool {
         let Serving { ports, peer_tls, .. } = self.serving();
-        let has_plain_port = ports.iter().any(|port| port.is_plain && port.audience == Audience::Clients);
+        let has_plain_port = ports.iter().any(Port::has_keys_in_plain);
         self.tls.as_ref().is_some_and(|tls| {
             tls.clients == TlsMode::Required
                 && !has_plain_port

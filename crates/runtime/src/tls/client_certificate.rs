@@ -1,6 +1,7 @@
 //! Who a client is, by its certificate.
 
 use super::{Holder, Material, Secured, Shown, Tls};
+use crate::config::CertificateLogin;
 use std::fmt;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -13,9 +14,9 @@ pub struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// The certificate that the client of `stream` has shown, if any.
+    /// The certificate that the client of `stream` has shown, if certificates stand for users.
     pub fn of<S: AsyncRead + AsyncWrite + Unpin>(tls: &Arc<Tls>, stream: &Secured<S>) -> Option<ClientCertificate> {
-        let shown = Shown::of(Some(tls), stream)?;
+        let shown = Shown::of((tls.rules().login != CertificateLogin::Off).then_some(tls), stream)?;
         let holder = tls.holder(shown.chain())?;
         Some(ClientCertificate { shown: Arc::new(shown), holder })
     }

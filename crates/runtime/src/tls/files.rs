@@ -28,6 +28,12 @@ fn list_in_der(path: &Path) -> Option<String> {
     List::all(&text).is_ok().then_some(text)
 }
 
+/// The revocation lists that a regular file has now. A reload reports a file that is unusable.
+pub(super) fn lists_now(path: &Path) -> Vec<List> {
+    let text = path.is_file().then(|| read_pem(path).ok().or_else(|| list_in_der(path))).flatten();
+    text.and_then(|text| List::all(&text).ok()).unwrap_or_default()
+}
+
 impl Texts {
     /// Reads each file once. A pipe has its text only once, so that stays as it was `before`.
     pub(super) fn read(options: &TlsOptions, before: Option<&Texts>) -> Result<Texts, String> {

@@ -50,6 +50,8 @@ pub(crate) type Chain = [CertificateDer<'static>];
 
 pub(crate) struct Material {
     chain: Vec<CertificateDer<'static>>,
+    /// The CAs for nodes and for clients.
+    pub(super) roots: Vec<CertificateDer<'static>>,
     /// For connections that peers make.
     pub(super) of_peers: Option<Arc<ServerConfig>>,
     /// For connections to peers, and the check of what they show.
@@ -144,6 +146,7 @@ impl Material {
             Some((config, verifier))
         };
         let material = Material {
+            roots: all,
             of_peers,
             to_peers,
             peers_verifier,

@@ -6,6 +6,7 @@
 //! | `names.rs` | maps certificates to nodes and users |
 //! | `material.rs` | builds the TLS configurations, and verifies certificates |
 //! | `rules.rs` | limits cipher suites, and the names of callers |
+//! | `like_etcd.rs` | makes etcd's further checks of a caller's certificate |
 //! | `https.rs` | asks other nodes over HTTPS |
 //! | `secured.rs` | a plain or encrypted connection |
 //! | `shown.rs` | re-verifies the certificates of open connections |
@@ -24,6 +25,7 @@ mod client_certificate;
 mod files;
 mod https;
 mod issuer;
+mod like_etcd;
 mod material;
 pub mod names;
 mod revocation;
@@ -59,7 +61,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use ureq::{config::ConfigBuilder, typestate::AgentScope};
 
@@ -166,8 +168,18 @@ impl Tls {
         self.rules().takes_any_host || rules::has_host(chain, host)
     }
 
-    fn check_names<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: &Secured<S>) -> Result<(), String> {
-        rules::check_names(self.rules(), &stream.certificates().unwrap_or_default())
+    /// Applies the [`TlsRules`] to the certificates with which a caller has passed the handshake.
+    async fn check_caller(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
+        rules::check_names(self.rules(), &chain)?;
+        if !self.rules().is_like_etcd || chain.is_empty() {
+            return Ok(());
+        }
+        let (present, revoked) = (self.present(), self.options.revoked.clone());
+        let checked = tokio::task::spawn_blocking(move || {
+            like_etcd::check_cas(&present.roots, &chain)?;
+            revoked.map_or(Ok(()), |file| like_etcd::check_revoked(&file, &chain))
+        });
+        checked.await.map_err(|_| "the check of its certificate was interrupted")?
     }
 
     /// Whether this node's certificate names the node, so that a peer need not know its host.
@@ -180,14 +192,21 @@ impl Tls {
 
     /// Whom these certificates belong to.
     pub(crate) fn holder(&self, chain: &Chain) -> Option<Holder> {
-        Some(names::Content::of(chain.first()?).ok()?.holder(&self.node.cluster))
+        Some(names::Content::of(chain.first()?).ok()?.named_by(self.rules()).holder(&self.node.cluster))
     }
 
     /// Takes a connection of a peer.
     pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<Secured<TcpStream>, String> {
         let config = self.present().of_peers.clone();
+        let from = stream.peer_addr().map_err(|error| of_io(&error))?.ip();
         match accept(stream, self.peers(), config).await.map_err(|error| of_io(&error))? {
-            Welcomed::Secured(stream) => self.check_names(&stream).map(|()| stream),
+            Welcomed::Secured(stream) => {
+                let chain = stream.certificates().unwrap_or_default();
+                if self.rules().is_like_etcd && !self.rules().takes_any_host {
+                    like_etcd::check_source(&chain, from)?;
+                }
+                self.check_caller(chain).await.map(|()| stream)
+            }
             Welcomed::Refused(_) => Err("it does not use TLS, and must".into()),
         }
     }
@@ -205,7 +224,8 @@ impl Tls {
         }
         let welcomed = accept(stream, self.clients(), Some(config)).await?;
         if let Welcomed::Secured(stream) = &welcomed {
-            self.check_names(stream).map_err(io::Error::other)?;
+            let chain = stream.certificates().unwrap_or_default();
+            self.check_caller(chain).await.map_err(io::Error::other)?;
         }
         Ok(welcomed)
     }
@@ -219,7 +239,8 @@ impl Tls {
         let config = self.present().to_peer(names).ok_or("there is no CA for nodes")?;
         let name = names.first().ok_or("the node has no name")?.clone();
         let stream = TlsConnector::from(Arc::new(config)).connect(name, secured::Begun::new(stream)).await;
-        stream.map(|stream| Secured::Encrypted(Box::new(stream.into()))).map_err(|error| of_io(&error))
+        let stream = Secured::Encrypted(Box::new(stream.map_err(|error| of_io(&error))?.into()));
+        rules::check_names(self.rules(), &stream.certificates().unwrap_or_default()).map(|()| stream)
     }
 
     /// A client for one request over HTTPS to the node at `address`.

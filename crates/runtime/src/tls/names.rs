@@ -3,14 +3,16 @@
 //! A node's certificate must list `node-NUMBER.CLUSTER.paxos.internal` as a DNS name, or the host
 //! of the node's address. A user is identified by the subject's common name.
 
+use crate::config::TlsRules;
 use sha2::{Digest, Sha256};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
+use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::ext::pkix::SubjectAltName;
-use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::name::{DirectoryString, GeneralName};
 
 /// The end of each node's name. Nobody can have it on the internet.
 const DOMAIN: &str = ".paxos.internal";
@@ -50,10 +52,11 @@ pub enum Holder {
 #[derive(Clone, Debug)]
 pub(crate) struct Content {
     /// The DNS names.
-    names: Vec<String>,
-    addresses: Vec<IpAddr>,
-    /// The common name of the subject, which is empty if there is none.
+    pub(super) names: Vec<String>,
+    pub(super) addresses: Vec<IpAddr>,
+    /// The first common name of the subject, which is empty if there is none.
     pub(crate) subject: String,
+    last_subject: String,
     pub(super) begins: SystemTime,
     pub(crate) ends: SystemTime,
 }
@@ -64,6 +67,10 @@ impl Content {
         let certificate = Certificate::from_der(certificate).map_err(unreadable)?;
         let content = certificate.tbs_certificate();
         let subject = content.subject().common_name().ok().flatten();
+        let last_subject = content.subject().iter().filter(|part| part.oid == COMMON_NAME).last().map(|part| {
+            let as_ascii = |_| String::from_utf8_lossy(part.value.value()).into_owned();
+            DirectoryString::try_from(&part.value).map_or_else(as_ascii, |name| name.value().into_owned())
+        });
         let names = content.get_extension::<SubjectAltName>().map_err(unreadable)?;
         let names = names.map(|(_, SubjectAltName(names))| names).unwrap_or_default();
         let dns = names.iter().filter_map(|name| match name {
@@ -84,9 +91,18 @@ impl Content {
             names: dns.collect(),
             addresses: addresses.collect(),
             subject: subject.map(|name| name.value().into_owned()).unwrap_or_default(),
+            last_subject: last_subject.unwrap_or_default(),
             begins: content.validity().not_before.to_system_time(),
             ends: content.validity().not_after.to_system_time(),
         })
+    }
+
+    /// The same, with the common name that counts by `rules` as its subject.
+    pub(super) fn named_by(mut self, rules: &TlsRules) -> Content {
+        if rules.is_like_etcd {
+            self.subject.clone_from(&self.last_subject);
+        }
+        self
     }
 
     /// Whom the certificate belongs to, as `cluster` sees it.

@@ -39,10 +39,11 @@ pub(super) fn has_host(chain: &Chain, host: &str) -> bool {
     chain.first().zip(name.ok()).is_some_and(|(certificate, name)| has_name(certificate, &[name]))
 }
 
-/// Refuses a caller whose certificate has none of the allowed names or hosts.
+/// Refuses a certificate that has none of the allowed names or hosts.
 pub(super) fn check_names(rules: &TlsRules, chain: &Chain) -> Result<(), String> {
     let TlsRules { allowed_names, allowed_hosts, .. } = rules;
-    let subject = || chain.first().and_then(|certificate| Content::of(certificate).ok()).map(|it| it.subject);
+    let subject =
+        || chain.first().and_then(|certificate| Content::of(certificate).ok()).map(|it| it.named_by(rules).subject);
     if !allowed_names.is_empty() && !subject().is_some_and(|name| allowed_names.contains(&name)) {
         return Err(format!("its certificate has none of the allowed common names {allowed_names:?}"));
     }

@@ -178,6 +178,16 @@ const NO_USERS: Kind = (
     "no_users",
     "Make an administrator with `node token --prepare`, give each client a user, and run `kv user enforce`.",
 );
+const IMPLICIT_LOGIN: Kind = (
+    Warning,
+    "implicit_certificate_login",
+    "Start the member with `--client-cert-auth=false` to demand passwords, or with `--client-cert-auth=true`.",
+);
+const GATEWAY_LOGIN: Kind = (
+    Note,
+    "gateway_certificate_login",
+    "If an HTTP proxy or a browser holds a user's certificate, consider `--enable-grpc-gateway=false`.",
+);
 const REMOVED: Kind = (Note, "removed", "Switch it off, and take it out of your endpoints.");
 const FILES_ASIDE: Kind = (
     Note,
@@ -499,6 +509,21 @@ impl Rules<'_> {
             "clients need no certificate at",
             "it has a CA for clients, but one without a certificate can read and change everything",
             |it| it.takes_part() && it.vitals.as_ref().is_some_and(is_open),
+        );
+        // Until users are enforced, a login grants nothing.
+        for (severity, users) in [(IMPLICIT_LOGIN.0, true), (Note, false)] {
+            self.add_where(
+                (severity, IMPLICIT_LOGIN.1, IMPLICIT_LOGIN.2),
+                "certificates log in without --client-cert-auth at",
+                "a certificate stands for the user of its common name, where etcd would demand a password",
+                |it| it.vitals.as_ref().is_some_and(|it| it.implicit_certificate_login && it.users == users),
+            );
+        }
+        self.add_where(
+            GATEWAY_LOGIN,
+            "certificates log in over HTTP at",
+            "etcd accepts a certificate as a user only by gRPC",
+            |it| it.vitals.as_ref().is_some_and(|it| it.gateway_certificate_login && it.users),
         );
     }
 

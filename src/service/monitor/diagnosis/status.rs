@@ -67,6 +67,8 @@ pub(crate) struct Vitals {
     pub(crate) tls: bool,
     pub(crate) takes_certificates: bool,
     pub(crate) demands_certificates: bool,
+    pub(crate) implicit_certificate_login: bool,
+    pub(crate) gateway_certificate_login: bool,
     pub(crate) users: bool,
     pub(crate) traffic: Traffic,
 }

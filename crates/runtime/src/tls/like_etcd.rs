@@ -1,0 +1,76 @@
+//! The checks of a caller's certificate that etcd makes and rustls does not. They run after the
+//! handshake, at a node with etcd's flags.
+
+use super::files::lists_now;
+use super::material::{self, Chain};
+use super::names::Content;
+use super::signed::Signed;
+use std::net::IpAddr;
+use std::path::Path;
+use std::slice;
+use std::time::SystemTime;
+use x509_cert::der::Decode;
+use x509_cert::der::oid::db::rfc5280::{ANY_EXTENDED_KEY_USAGE, ID_KP_CLIENT_AUTH};
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
+use x509_cert::{Certificate, Version};
+
+/// How many intermediate CAs may be below `ca`. `None` if it cannot vouch for a caller now.
+fn intermediates_max(ca: &[u8]) -> Option<usize> {
+    #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
+    let now = SystemTime::now();
+    let certificate = Certificate::from_der(ca).ok()?;
+    let ca = certificate.tbs_certificate();
+    let constraints = ca.get_extension::<BasicConstraints>().ok()?.map(|(_, it)| it);
+    let purposes = ca.get_extension::<ExtendedKeyUsage>().ok()?.map(|(_, it)| it.0);
+    let may_sign = constraints.as_ref().map_or(ca.version() == Version::V1, |it| it.ca)
+        && ca.get_extension::<KeyUsage>().ok()?.is_none_or(|(_, usage)| usage.key_cert_sign())
+        && purposes.is_none_or(|all| all.contains(&ID_KP_CLIENT_AUTH) || all.contains(&ANY_EXTENDED_KEY_USAGE))
+        && (ca.validity().not_before.to_system_time()..=ca.validity().not_after.to_system_time()).contains(&now);
+    may_sign.then(|| constraints.and_then(|it| it.path_len_constraint).map_or(usize::MAX, usize::from))
+}
+
+/// Applies the validity and the constraints of the trusted CAs themselves, which rustls ignores.
+pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
+    if chain.len() == 1 && roots.iter().all(|root| intermediates_max(root).is_some()) {
+        return Ok(());
+    }
+    for root in roots {
+        let Some(most) = intermediates_max(root) else { continue };
+        let between = chain.iter().skip(1).filter(|ca| *ca != root && intermediates_max(ca).is_some()).take(most);
+        let path = Vec::from_iter(chain.iter().take(1).chain(between).cloned());
+        let verifier = material::client_verifier(slice::from_ref(root), &Default::default(), true)?;
+        if material::check(verifier.as_ref(), &path).is_ok() {
+            return Ok(());
+        }
+    }
+    Err("its CA has expired, is not valid yet, or may not sign this certificate: check the CA's dates, \
+         basicConstraints and key usages"
+        .into())
+}
+
+/// Refuses a serial number that `file` lists at this moment, whichever CA has issued it. Blocks.
+pub(super) fn check_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
+    let lists = lists_now(file);
+    let mut serials = chain.iter().filter_map(|certificate| Signed::read(certificate).ok()?.serial().ok());
+    if serials.any(|serial| lists.iter().any(|list| list.serials.contains(&serial))) {
+        return Err(format!("its serial number is revoked in {}", file.display()));
+    }
+    Ok(())
+}
+
+/// Refuses a peer whose certificate names only other addresses than the one that it calls `from`.
+/// DNS names are not resolved, so that an outage of the name server cannot partition a cluster.
+pub(super) fn check_source(chain: &Chain, from: IpAddr) -> Result<(), String> {
+    let Some(certificate) = chain.first() else { return Ok(()) };
+    let (Content { names, addresses, .. }, from) = (Content::of(certificate)?, from.to_canonical());
+    if addresses.is_empty()
+        || addresses.iter().any(|address| address.to_canonical() == from)
+        || names.iter().any(|name| name != "localhost" || from.is_loopback())
+    {
+        return Ok(());
+    }
+    Err(format!(
+        "it calls from {from}, and its certificate names {addresses:?}: add that address, or start this member with \
+         --peer-skip-client-san-verification"
+    ))
+}

@@ -1,0 +1,236 @@
+//! Whom `paxos-etcd` keeps out, by its flags.
+
+use paxos::tls::authority::Authority;
+use paxos_harness::{Cluster, program, text, until};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
+use serde_json::{Value, json};
+use std::fs;
+use std::process::Command;
+
+const TLS: &str = "--cert-file=own.pem --key-file=own.pem --trusted-ca-file=ca.pem";
+const ROOT: &str = r#"{"name": "root", "password": "secret", "user": "root", "role": "root"}"#;
+
+/// A member with a CA, whose directory has each certificate with its key as `NAME.pem`.
+struct Member {
+    cluster: Cluster,
+    ca: Issuer<'static, KeyPair>,
+    url: String,
+    peer: String,
+    runs: bool,
+}
+
+/// A self-signed certificate, as a signer and as text.
+fn authority(name: &str, change: impl Fn(&mut CertificateParams)) -> (Issuer<'static, KeyPair>, String) {
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    change(&mut params);
+    let pem = params.self_signed(&key).unwrap().pem();
+    (Issuer::new(params, key), pem)
+}
+
+impl Member {
+    fn new(clients: &str, peers: &str) -> Member {
+        let (mut cluster, (ca, pem)) = (Cluster::new(1, &[]), authority("ca", |_| ()));
+        let (url, peer) = (format!("{clients}://{}", cluster.stores[0]), format!("{peers}://{}", cluster.address()));
+        let member = Member { cluster, ca, url, peer, runs: false };
+        member.write("ca.pem", &pem);
+        member.write("ca.key", &member.ca.key().serialize_pem());
+        member.certify(&member.ca, "own", "127.0.0.1");
+        member
+    }
+
+    fn write(&self, file: &str, content: &str) {
+        fs::write(self.cluster.directory.path().join(file), content).unwrap();
+    }
+
+    /// The name `a-b` gives two common names.
+    fn certify(&self, ca: &Issuer<KeyPair>, name: &str, host: &str) {
+        let (mut params, key) = (CertificateParams::new([host.into()]).unwrap(), KeyPair::generate().unwrap());
+        for (part, kind) in name.split('-').zip([DnType::CommonName, DnType::CustomDnType(vec![2, 5, 4, 3])]) {
+            params.distinguished_name.push(kind, part);
+        }
+        self.write(&format!("{name}.pem"), &(params.signed_by(&key, ca).unwrap().pem() + &key.serialize_pem()));
+    }
+
+    fn restart(&mut self, flags: &str) {
+        if std::mem::replace(&mut self.runs, true) {
+            self.cluster.kill(0);
+        }
+        let mut etcd = Command::new(program("paxos-etcd"));
+        etcd.current_dir(self.cluster.directory.path()).args(flags.split_whitespace());
+        etcd.args(self.options().map(|(name, value)| format!("--{name}={value}")));
+        self.cluster.start_as(0, &mut etcd);
+    }
+
+    fn options(&self) -> [(&str, &str); 6] {
+        [
+            ("listen-client-urls", &self.url),
+            ("listen-peer-urls", &self.peer),
+            ("initial-advertise-peer-urls", &self.peer),
+            ("heartbeat-interval", "20"),
+            ("election-timeout", "200"),
+            ("bcrypt-cost", "4"),
+        ]
+    }
+
+    fn serve(&mut self, flags: &str) {
+        self.restart(flags);
+        until("the member to be ready", || (self.get("own", "/readyz") == "ok\n").then_some(()));
+    }
+
+    fn serve_file(&mut self, yaml: &str) {
+        self.write("etcd.yaml", &(self.options().map(|(name, value)| format!("{name}: {value}\n")).concat() + yaml));
+        self.serve("--config-file=etcd.yaml");
+    }
+
+    fn curl(&self, who: &str, url: &str, more: &[&str]) -> String {
+        let mut curl = Command::new("curl");
+        curl.current_dir(self.cluster.directory.path()).args(["-s", "--noproxy", "*", "--cacert", "ca.pem"]);
+        text(&curl.args(["--cert", &format!("{who}.pem"), url]).args(more).output().unwrap().stdout)
+    }
+
+    fn get(&self, who: &str, path: &str) -> String {
+        self.curl(who, &format!("{}{path}", self.url), &[])
+    }
+
+    fn post(&self, who: &str, path: &str, body: &str) -> String {
+        self.curl(who, &format!("{}/v3/{path}", self.url), &["-d", body])
+    }
+
+    fn enable_auth(&self) {
+        for path in ["auth/user/add", "auth/user/grant", "auth/enable"] {
+            assert!(self.post("own", path, ROOT).contains("header"));
+        }
+    }
+
+    /// Whether `who` is served at `url` by gRPC, by the gateway, and by our own API.
+    fn ways(&self, who: &str, url: &str) -> [bool; 3] {
+        self.write("range", "\0\0\0\0\x03\x0a\x01k");
+        let grpc = [
+            "-D-",
+            "-oanswer",
+            "--http2-prior-knowledge",
+            "-Hcontent-type:application/grpc",
+            "--data-binary",
+            "@range",
+        ];
+        [
+            self.curl(who, &format!("{url}/etcdserverpb.KV/Range"), &grpc).contains("grpc-status: 0"),
+            self.curl(who, &format!("{url}/v3/kv/range"), &["-d", r#"{"key": "aw=="}"#]).contains("revision"),
+            !self.curl(who, &format!("{url}/kvstore/"), &["-f"]).is_empty(),
+        ]
+    }
+
+    fn until_logged(&self, words: &str) {
+        until(words, || fs::read_to_string(self.cluster.log(0)).unwrap().contains(words).then_some(()));
+    }
+}
+
+#[test]
+fn the_last_common_name_logs_in_unless_the_flag_is_false() {
+    let mut member = Member::new("https", "http");
+    ["users-root", "root-ann"].iter().for_each(|name| member.certify(&member.ca, name, "127.0.0.1"));
+    member.serve(TLS);
+    member.enable_auth();
+    member.until_logged("--client-cert-auth is absent");
+    for (flag, finding) in [("", "implicit_certificate_login"), ("--client-cert-auth", "gateway_certificate_login")] {
+        member.serve(&format!("{TLS} {flag}"));
+        assert_eq!(["users-root", "root-ann"].map(|who| member.ways(who, &member.url)), [[true; 3], [false; 3]]);
+        assert!(member.get("users-root", "/diagnosis").contains(&format!(r#""code":"{finding}""#)));
+    }
+    member.serve(&format!("{TLS} --client-cert-auth=false"));
+    assert_eq!(member.ways("users-root", &member.url), [false; 3]);
+    assert!(member.post("users-root", "auth/authenticate", ROOT).contains("token"));
+    let section = "{cert-file: own.pem, key-file: own.pem, trusted-ca-file: ca.pem, client-cert-auth: no}";
+    member.serve_file(&format!("client-transport-security: {section}\nclient-cert-auth: true"));
+    assert_eq!(member.ways("users-root", &member.url), [false; 3]);
+}
+
+#[test]
+fn a_port_serves_keys_only_by_the_protocols_that_etcd_has_there() {
+    const GRPC: [bool; 3] = [true, false, false];
+    let mut member = Member::new("http", "http");
+    let http = format!("http://{}", member.cluster.address());
+    for gateway in [true, false] {
+        member.serve(&format!("--listen-client-http-urls={http} --enable-grpc-gateway={gateway}"));
+        assert_eq!([&member.url, &http].map(|url| member.ways("own", url)), [GRPC, [false, gateway, gateway]]);
+        let is_served = |path| !member.curl("own", &format!("{http}/{path}"), &["-f"]).is_empty();
+        assert_eq!(["health", "metrics", "backup", "members"].map(is_served), [true, true, gateway, gateway]);
+        assert!(member.get("own", "/diagnosis").contains("findings"));
+    }
+    member.serve("--host-whitelist=");
+    assert_eq!(member.ways("own", &member.url), GRPC);
+    member.serve_file("base: &base {Enable-GRPC-Gateway: false}\n<<: *base");
+    assert_eq!(member.ways("own", &member.url), GRPC);
+    member.serve_file("host-whitelist: ''\nenable-grpc-gateway:");
+    assert_eq!(member.ways("own", &member.url), [true; 3]);
+}
+
+#[test]
+fn a_password_is_limited_when_it_is_set_and_needs_a_member_that_issues_tokens() {
+    let mut member = Member::new("http", "http");
+    member.serve("");
+    let ann = |bytes| json!({"name": "ann", "password": "x".repeat(bytes)}).to_string();
+    for path in ["auth/user/add", "auth/user/changepw"] {
+        assert!(member.post("own", path, &ann(73)).contains("exceeds 72 bytes"));
+        assert!(member.post("own", path, &ann(72)).contains("header"));
+    }
+    member.enable_auth();
+    // 0.3.0 has stored the same hash for this password.
+    let login: Value = serde_json::from_str(&member.post("own", "auth/authenticate", &ann(80))).unwrap();
+    let token = format!("-Hauthorization: {}", login["token"].as_str().unwrap());
+    let accepted = |member: &Member| {
+        let user = member.curl("own", &format!("{}/v3/auth/user/get", member.url), &[&token, "-d", &ann(0)]);
+        [member.post("own", "auth/authenticate", ROOT), user].map(|answer| answer.contains("revision"))
+    };
+    member.serve("--auth-token=jwt,pub-key=key.pub,sign-method=RS256");
+    assert_eq!(accepted(&member), [false, true]);
+    member.serve("--auth-token=");
+    assert_eq!(accepted(&member), [false; 2]);
+    member.serve_file("auth-token: ''");
+    assert_eq!(accepted(&member), [false; 2]);
+    member.serve_file("auth-token:");
+    assert_eq!(accepted(&member), [true; 2]);
+}
+
+#[test]
+fn a_client_needs_a_valid_ca_an_allowed_host_and_no_revocation() {
+    let mut member = Member::new("https", "http");
+    let directory = member.cluster.directory.path().to_owned();
+    let mut trusted = fs::read_to_string(directory.join("ca.pem")).unwrap();
+    for (name, (ca, pem)) in [
+        ("good", authority("second", |_| ())),
+        ("late", authority("expired", |ca| ca.not_after = date_time_ymd(2001, 1, 1))),
+        ("below", authority("no CA", |ca| ca.is_ca = IsCa::ExplicitNoCa)),
+    ] {
+        member.certify(&ca, name, "127.0.0.1");
+        trusted += &pem;
+    }
+    member.write("all.pem", &trusted);
+    member.certify(&member.ca, "gone", "127.0.0.1");
+    let revoker = Authority::open(&directory, "test").unwrap();
+    member.serve(&format!("{TLS} --trusted-ca-file=all.pem --client-crl-file=revoked.pem"));
+    assert_eq!(["good", "gone", "late", "below"].map(|who| member.get(who, "/livez")), ["ok\n", "ok\n", "", ""]);
+    revoker.revoke(&directory.join("gone.pem")).unwrap();
+    assert_eq!(member.get("gone", "/livez"), "");
+    member.restart(&format!("{TLS} --client-cert-allowed-hostname="));
+    assert_eq!(member.get("own", "/livez"), "");
+    member.until_logged("none of the allowed hosts");
+}
+
+#[test]
+fn a_peer_needs_an_allowed_name_and_the_address_that_it_calls_from() {
+    for (flags, name, host, refusal) in [
+        ("--peer-cert-allowed-cn=own", "own-other", "127.0.0.1", "none of the allowed common names"),
+        ("--peer-cert-allowed-cn=", "other", "127.0.0.1", "none of the allowed common names"),
+        ("", "other", "127.0.0.2", "it calls from 127.0.0.1"),
+        ("--peer-skip-client-san-verification --peer-cert-allowed-cn=own", "other", "127.0.0.2", "common names"),
+    ] {
+        let mut member = Member::new("http", "https");
+        member.certify(&member.ca, name, host);
+        member.serve(&format!("{} {flags}", TLS.replace("--", "--peer-")));
+        member.curl(name, &member.peer, &[]);
+        member.until_logged(refusal);
+    }
+}
