@@ -1,4 +1,4 @@
-//! etcd's API. The programs that use it are tried by the deep jobs in `tests/etcd/`.
+//! etcd's API. The programs that use it are tested by the scripts in `tests/etcd/`.
 
 mod admission;
 mod bounds;
