@@ -5,53 +5,43 @@
 //! guards against mistakes, not against tampering: anybody who can change the sources can also
 //! change the record.
 
-#[cfg(feature = "checked")]
-fn judged() -> paxos_digest::protocol::Judged {
-    use paxos_digest::protocol;
-
-    println!("cargo::rerun-if-changed={}", protocol::RECORD);
-    // The manifest of the workspace, which says more about the model's dependencies.
-    println!("cargo::rerun-if-changed=Cargo.toml");
-    println!("cargo::rerun-if-env-changed=RUSTC");
-    protocol::judge(&protocol::watched_packages(), protocol::RECORD.as_ref(), std::env::var_os("RUSTC"))
-}
-
-/// How many scopes have passed according to the record, and how many there are.
-#[cfg(feature = "checked")]
-fn scopes() -> Option<(usize, usize)> {
-    use paxos_digest::protocol;
-    protocol::scopes(protocol::RECORD.as_ref()).map(|scopes| (scopes.checked, scopes.total))
-}
-
-#[cfg(not(feature = "checked"))]
-fn scopes() -> Option<(usize, usize)> {
-    None
-}
-
-#[cfg(not(feature = "checked"))]
-fn judged() -> Judged {
-    let verdict = "NOT checked as far as this binary can tell, since it was built without its feature `checked`";
-    Judged { digest: "unknown".into(), checked: false, verdict: verdict.into() }
-}
-
-/// What `paxos-digest` would find out.
-#[cfg(not(feature = "checked"))]
-struct Judged {
+/// The variables for `checked_build.rs`.
+#[derive(Default)]
+struct Build {
     digest: String,
     checked: bool,
     verdict: String,
+    scopes: (String, String),
+    dependencies: String,
+}
+
+#[cfg(feature = "checked")]
+fn build() -> Build {
+    use paxos_digest::protocol::{self, Judged, RECORD};
+
+    println!("cargo::rerun-if-changed={RECORD}");
+    let record = RECORD.as_ref();
+    let Judged { digest, checked, verdict } =
+        protocol::judge(&protocol::watched_packages(), record, std::env::var_os("RUSTC"));
+    let scopes = protocol::scopes(record).map(|it| (it.checked.to_string(), it.total.to_string())).unwrap_or_default();
+    Build { digest, checked, verdict, scopes, dependencies: protocol::dependencies(record).join(",") }
+}
+
+#[cfg(not(feature = "checked"))]
+fn build() -> Build {
+    let verdict = "NOT checked as far as this binary can tell, since it was built without its feature `checked`";
+    Build { digest: "unknown".into(), verdict: verdict.into(), ..Build::default() }
 }
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    let judged = judged();
-    let name = format!("protocol {}", judged.digest.get(..16).unwrap_or(&judged.digest));
-    println!("cargo::rustc-env=PAXOS_PROTOCOL_DIGEST={}", judged.digest);
-    println!("cargo::rustc-env=PAXOS_PROTOCOL_CHECKED={}", judged.checked);
+    let Build { digest, checked, verdict, scopes: (passed, total), dependencies } = build();
+    let name = format!("protocol {}", digest.get(..16).unwrap_or(&digest));
+    println!("cargo::rustc-env=PAXOS_PROTOCOL_DIGEST={digest}");
+    println!("cargo::rustc-env=PAXOS_PROTOCOL_CHECKED={checked}");
     println!("cargo::rustc-env=PAXOS_PROTOCOL_NAME={name}");
-    println!("cargo::rustc-env=PAXOS_PROTOCOL_TOLD={name}: {}", judged.verdict);
-    let (checked, total) =
-        scopes().map(|(checked, total)| (checked.to_string(), total.to_string())).unwrap_or_default();
-    println!("cargo::rustc-env=PAXOS_SCOPES_CHECKED={checked}");
+    println!("cargo::rustc-env=PAXOS_PROTOCOL_TOLD={name}: {verdict}");
+    println!("cargo::rustc-env=PAXOS_SCOPES_CHECKED={passed}");
     println!("cargo::rustc-env=PAXOS_SCOPES_TOTAL={total}");
+    println!("cargo::rustc-env=RECORDED_DEPENDENCIES={dependencies}");
 }

@@ -2,7 +2,7 @@
 //! build script decides that. The tests cover both unchanged and changed sources.
 
 use paxos::checked_build;
-use paxos_digest::protocol::{Judged, RECORD, judge, versions};
+use paxos_digest::protocol::{Judged, RECORD, judge};
 use paxos_digest::{MODEL, protocol};
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
@@ -20,13 +20,12 @@ fn judged_here() -> Judged {
     judged(Path::new(env!("CARGO_MANIFEST_DIR")), Path::new(RECORD))
 }
 
-/// A workspace like this one: the model and the manifests as they are.
+/// A workspace like this one: the model as it is.
 fn copy() -> tempfile::TempDir {
     let (from, to) = (Path::new(env!("CARGO_MANIFEST_DIR")), tempfile::tempdir().expect("a temporary directory"));
     for (_, directory) in MODEL {
         copy_directory(&from.join(directory), &to.path().join(directory));
     }
-    fs::copy(from.join("Cargo.toml"), to.path().join("Cargo.toml")).expect("it can be copied");
     to
 }
 
@@ -58,12 +57,8 @@ fn a_tree_is_checked_exactly_if_its_record_is_of_it() {
         ("model/consensus/src/replica/acceptor.rs", "{\n", "{ /* corrected */\n\n", false),
         ("model/consensus/src/replica/acceptor.rs", "fn ", "const fn ", true),
         ("model/store/src/range.rs", "fn ", "const fn ", true),
-        ("model/store/Cargo.toml", "equivalent = \"1\"", "equivalent = \"1.1\"", true),
         ("model/src/lib.rs", "pub const ", "const ", true),
         ("crates/step/src/lib.rs", "fn ", "const fn ", true),
-        ("model/Cargo.toml", "[dependencies]", "[features]\nother = []\n[dependencies]", true),
-        ("Cargo.toml", "stateright = \"0.31\"", "stateright = { version = \"0.31\", features = [\"other\"] }", true),
-        ("Cargo.toml", "opt-level = 2", "opt-level = 1", false),
     ] {
         let path = root.path().join(file);
         let before = fs::read_to_string(&path).expect("it can be read");
@@ -77,7 +72,7 @@ fn a_tree_is_checked_exactly_if_its_record_is_of_it() {
     }
     fs::write(&file, "{").expect("it can be written");
     assert!(!judged().checked, "a record that cannot be read");
-    fs::remove_file(root.path().join("model/Cargo.toml")).expect("it can be removed");
+    fs::remove_dir_all(root.path().join("model/src")).expect("it can be removed");
     let unknown = judged();
     assert!(!unknown.checked && unknown.digest == "unknown" && unknown.verdict.contains("cannot read"), "{unknown:?}");
 }
@@ -91,7 +86,8 @@ fn each_crate_has_a_digest_of_its_own_and_the_verdict_names_the_one_that_changed
     ] {
         let root = copy();
         let record = root.path().join("record.json");
-        let crates = protocol::crates(&MODEL.map(|(name, directory)| (name, root.path().join(directory))));
+        let packages = MODEL.map(|(name, directory)| (name, root.path().join(directory)));
+        let crates = paxos_digest::sources(&packages, |_| true).and_then(|sources| paxos_digest::crates(&sources));
         fs::write(&record, json!({"crates": crates.expect("they can be read")}).to_string())
             .expect("it can be written");
         fs::write(root.path().join("model").join(file), "fn other() {}").expect("it can be written");
@@ -118,7 +114,7 @@ fn the_verdict_counts_the_scopes_of_the_record() {
 }
 
 #[test]
-fn another_compiler_is_named_as_the_reason() {
+fn another_compiler_is_named_and_the_build_stays_checked() {
     let (root, directory) =
         (Path::new(env!("CARGO_MANIFEST_DIR")), tempfile::tempdir().expect("a temporary directory"));
     let record = directory.path().join("record.json");
@@ -127,32 +123,9 @@ fn another_compiler_is_named_as_the_reason() {
     let content = json!({"protocol": digest, "compiler": "rustc of last year"});
     fs::write(&record, content.to_string()).expect("it can be written");
     let judged = judged(root, &record);
-    assert!(!judged.checked && judged.verdict.starts_with("NOT checked with this compiler"), "{judged:?}");
-}
-
-/// The model must be built with the dependency versions with which it was checked. In a build
-/// without this workspace's lock file, `crates/digest/Cargo.toml` enforces these versions. So that
-/// manifest must pin every external dependency of the model.
-#[test]
-fn the_version_of_every_package_in_the_model_is_demanded() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let manifest = fs::read_to_string(root.join("crates/digest/Cargo.toml")).expect("it can be read");
-    let demanded = versions(&manifest).expect("each has an exact version");
-    let mut tree = Command::new(env!("CARGO"));
-    tree.args(["tree", "--locked", "--offline", "--package", "paxos-model", "--edges", "normal,build"]);
-    let output = tree.args(["--prefix", "none", "--format", "{p}"]).current_dir(root).output().expect("cargo runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let packages = String::from_utf8(output.stdout).expect("it is text");
-    // A line is `name v1.2.3+metadata (remark)`. Packages of this workspace have their path there.
-    let foreign = packages.lines().filter(|line| !line.contains("(/"));
-    let missing: Vec<&str> = foreign
-        .filter(|line| {
-            let (name, version) = line.split_once(" v").expect("a name and a version");
-            let version = version.split([' ', '+']).next().unwrap_or_default();
-            !demanded.contains(&format!("{name} {version}"))
-        })
-        .collect();
-    assert!(missing.is_empty() && packages.contains("imbl v"), "run packaging/versions: {missing:?}");
+    assert!(judged.checked && judged.verdict.contains(", not rustc of last year"), "{judged:?}");
+    let unknown = judge(&packages, &record, Some("false".into()));
+    assert!(unknown.checked && unknown.verdict.ends_with("is unknown"), "{unknown:?}");
 }
 
 #[test]

@@ -3,10 +3,8 @@
 
 #[cfg(feature = "checked")]
 fn digest() -> Option<String> {
-    use paxos_digest::{compiler, protocol};
-
-    let packages = protocol::watched_packages();
-    protocol::protocol(&packages, &compiler(std::env::var_os("RUSTC")).ok()?).ok()
+    use paxos_digest::protocol;
+    protocol::protocol(&protocol::watched_packages(), "").ok()
 }
 
 #[cfg(not(feature = "checked"))]

@@ -61,8 +61,7 @@ def known_bugs(files: set[str]) -> Counter[str]:
 class Search:
     def __init__(self, program: Program, notes: Notes, threads: int, with_store: set[str]) -> None:
         self.program, self.notes, self.threads, self.with_store = program, notes, threads, with_store
-        record = json.loads(Path("spec/record.json").read_text())
-        self._store_scopes = set(record["searched"]["store_scopes"])
+        self._store_scopes = program.store_scopes()
         self.lists_of_cases = {scope for scope, bounds in program.scopes().items() if "fixed cases" in bounds}
 
     def meets(self, name: str, scope: str) -> bool:

@@ -93,6 +93,11 @@ class Program:
         listed = subprocess.check_output([self._check, "--list"], text=True)
         return dict(re.findall(r"^(\S+) +default .*(?:\n +(.*))?", listed, re.M))
 
+    def store_scopes(self) -> set[str]:
+        """The scopes that run the store, or storage."""
+        listed = json.loads(subprocess.check_output([self._check, "--list", "--json", "-"]))
+        return {scope["name"] for scope in listed if scope["store"]}
+
     def probe(self, scope: str, names: Iterable[str]) -> tuple[dict[str, bool], float]:
         """Searches `scope` without a mutant. Returns whether each of `names` could make a
         difference there, and the CPU seconds."""
@@ -113,9 +118,8 @@ class Program:
         with tempfile.TemporaryDirectory() as directory, tempfile.TemporaryFile() as output:
             command = [*limited, scope, *options.split()]
             # The backtrace of a mutant that panics takes longer than its search.
-            # So does the digest of the sources for the page of a counterexample, which is left out
-            # if the compiler does not answer.
-            environment = os.environ | variables | {"RUST_BACKTRACE": "0", "RUSTC": "false"}
+            # So does the digest of the sources for the page of a counterexample.
+            environment = os.environ | variables | {"RUST_BACKTRACE": "0", "CHECK_NO_PAGE_DIGEST": "1"}
             check = subprocess.Popen(command, cwd=directory, env=environment, stdout=subprocess.DEVNULL, stderr=output)
             _, status, usage = os.wait4(check.pid, 0)
             check.returncode = status = os.waitstatus_to_exitcode(status)

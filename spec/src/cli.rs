@@ -40,9 +40,9 @@ use std::{ffi::OsString, io::IsTerminal, path::Path, process::ExitCode};
 
 /// Runs `check` with the arguments, the streams and the working directory of this process.
 ///
-/// With `CHECK_RECORD=renew` in the environment, a run without arguments verifies the record, or
-/// writes it if the sources have changed. So CI needs one search for the README's command and the
-/// record. The record of another compiler is never written that way.
+/// With `CHECK_RECORD=verify` in the environment, a run without arguments is `--verify`: CI needs
+/// one search for the README's command and the record. `CHECK_RECORD=renew` does the same, but
+/// writes the record if the sources have changed.
 pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
     command_manual::write_if_asked::<Arguments>();
     let (mut out, mut err) = (std::io::stdout(), std::io::stderr());
@@ -57,8 +57,12 @@ pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
         err: &mut err,
     };
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
-    if arguments.len() == 1 && std::env::var_os("CHECK_RECORD").is_some_and(|wanted| wanted == "renew") {
-        arguments.extend(check::renewal(console.root).map(Into::into));
+    if arguments.len() == 1 && catalogue.is_recorded() {
+        match std::env::var("CHECK_RECORD").as_deref() {
+            Ok("verify") => arguments.push("--verify".into()),
+            Ok("renew") => arguments.push(check::renewal(console.root).into()),
+            _ => (),
+        }
     }
     ExitCode::from(run(catalogue, arguments, &mut console))
 }

@@ -8,43 +8,42 @@
 //!
 //! A record starts with the default scopes, and grows by one larger scope at a time. It names all
 //! larger scopes, so a node can say how many have passed. A larger scope stays in the record until
-//! the code that it runs changes: see `Searched`.
+//! the code of the model or of its check changes.
 //!
-//! There are two digests ([`Fingerprint`]). One covers everything that a check depends on: the
-//! model, the engine and the rules, their dependencies and features, the build profiles and the
-//! compiler. The other covers the model alone. Comments and layout count in neither.
+//! There are two digests ([`Fingerprint`]). One covers the sources of the model, the engine and the
+//! rules. The other covers the model alone. Comments and layout count in neither. The record also
+//! names the checker's compiler and dependencies, but other ones do not make it stale.
 //!
 //! The tools in this crate are in neither digest: they start a search and show its result, and
 //! `paxos-rules` decides whether it has passed.
 
+pub(crate) mod built;
+
 use crate::report::method::Method;
 use crate::report::{ScopeReport, files};
+use paxos_digest::{MODEL, Package, Sources};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, fs,
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 /// The path of the record, below the workspace.
 pub const FILE: &str = "spec/record.json";
 
-const PACKAGES: [paxos_digest::Package; 4] =
-    [paxos_digest::MODEL[0], paxos_digest::MODEL[1], ("paxos-engine", "spec/engine"), ("paxos-rules", "spec/rules")];
+const CHECK: [Package; 2] = [("paxos-engine", "spec/engine"), ("paxos-rules", "spec/rules")];
+const PACKAGES: [Package; 4] = [MODEL[0], MODEL[1], CHECK[0], CHECK[1]];
 
-/// The store and storage, with their scopes and properties.
-const STORE: [&str; 4] = ["model/store/", "spec/rules/src/store/", "model/storage/", "spec/rules/src/storage/"];
-
-/// Identifies everything that a check depends on.
+/// Identifies the sources of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
-    /// SHA-256 over the code, the dependencies, the features, the profiles and the compiler, in
-    /// hexadecimal.
+    /// SHA-256 over the code of the model, the engine and the rules, in hexadecimal.
     pub digest: String,
     /// The digest of the model alone. A node was built from the checked protocol if the digest of
     /// the model's sources in its build equals this one.
     pub protocol: String,
-    /// The output of `rustc -Vv`, on one line.
+    /// The output of `rustc -Vv` for the checker's compiler, on one line. No digest covers it.
     pub compiler: String,
 }
 
@@ -83,8 +82,9 @@ struct Stored {
     /// The digest of each crate of the model, so that a node can say which one was not checked.
     #[serde(default)]
     crates: BTreeMap<String, String>,
+    /// The crates that the checker's model was compiled with, each as `NAME VERSION`.
     #[serde(default)]
-    searched: Searched,
+    dependencies: Vec<String>,
     /// How many of the default scopes are seeded runs. No larger one is.
     #[serde(default)]
     seeded: usize,
@@ -93,28 +93,20 @@ struct Stored {
     cases: usize,
 }
 
-/// Digests of the code that scopes run, without the wording of messages. The default scopes run
-/// again after any change, and the larger ones only when their digest here changes.
-#[derive(Default, Serialize, Deserialize)]
-struct Searched {
-    /// For the scopes that are not in `store_scopes`: all but the store and its scopes.
-    consensus: String,
-    /// For those that are: everything.
-    store: String,
-    store_scopes: Vec<String>,
+/// A fingerprint, with the digest of each crate of the model.
+#[derive(Clone, Debug)]
+pub(crate) struct Digests {
+    pub(crate) fingerprint: Fingerprint,
+    crates: BTreeMap<String, String>,
 }
 
-impl Searched {
-    fn of(root: &Path, compiler: &str) -> Result<Searched, String> {
-        Ok(Searched {
-            consensus: paxos_digest::digest_without_messages(root, &PACKAGES, &STORE, compiler)?,
-            store: paxos_digest::digest_without_messages(root, &PACKAGES, &[], compiler)?,
-            store_scopes: paxos_rules::store::scope_names().into_iter().map(String::from).collect(),
-        })
-    }
-
-    fn digest_of(&self, scope: &str) -> &str {
-        if self.store_scopes.iter().any(|name| name == scope) { &self.store } else { &self.consensus }
+impl Digests {
+    fn of(sources: &Sources) -> Result<Digests, String> {
+        let mut crates = paxos_digest::crates(sources)?;
+        let digest = paxos_digest::sha256(&crates);
+        crates.retain(|name, _| CHECK.iter().all(|(check, _)| check != name));
+        let protocol = paxos_digest::sha256(&crates);
+        Ok(Digests { fingerprint: Fingerprint { digest, protocol, compiler: built::COMPILER.into() }, crates })
     }
 }
 
@@ -144,33 +136,22 @@ impl fmt::Display for Status {
 
 /// The fingerprint of the workspace at `root`. The error is one line.
 pub fn fingerprint(root: &Path) -> Result<Fingerprint, String> {
+    Ok(Digests::of(&sources(root)?)?.fingerprint)
+}
+
+fn sources(root: &Path) -> Result<Sources, String> {
     // An installed program has only itself.
-    if !root.join(paxos_digest::MODEL[0].1).exists() {
+    if !root.join(MODEL[0].1).exists() {
         return Err(format!("the sources that this binary was built from are not in {}", root.display()));
     }
-    let compiler = paxos_digest::compiler(std::env::var_os("RUSTC"))?;
-    Ok(Fingerprint {
-        digest: paxos_digest::digest(root, &PACKAGES, &[], &compiler)?,
-        protocol: paxos_digest::protocol::protocol(&model(root), &compiler)?,
-        compiler,
-    })
-}
-
-fn model(root: &Path) -> [(&'static str, PathBuf); 2] {
-    paxos_digest::MODEL.map(|(name, directory)| (name, root.join(directory)))
-}
-
-/// The compiler that the record names, if it is not that of `fingerprint`.
-pub(crate) fn other_compiler(root: &Path, fingerprint: &Fingerprint) -> Option<String> {
-    let recorded = read(root).ok()??.record.fingerprint.compiler;
-    (recorded != fingerprint.compiler).then_some(recorded)
+    paxos_digest::sources(&PACKAGES.map(|(name, directory)| (name, root.join(directory))), |_| true)
 }
 
 /// Writes the record after the default `scopes` have passed.
 ///
 /// `larger` has the reports of the additional scopes of `--full`, or is `None` if they did not run.
-/// In that case the old record's counts are kept for those whose code is unchanged, and dropped for
-/// the others. An error is a one-line message.
+/// In that case the old record's counts are kept if it is of the same sources. The caller vouches
+/// that the reports are about the sources of `fingerprint`. An error is a one-line message.
 pub fn write(
     root: &Path,
     fingerprint: &Fingerprint,
@@ -178,32 +159,27 @@ pub fn write(
     larger: Option<&[ScopeReport]>,
 ) -> Result<(), String> {
     let all_larger = larger.map(|larger| larger.iter().map(|scope| scope.name.clone()).collect());
-    write_with_names(root, fingerprint, scopes, larger, all_larger)
+    let digests = Digests { fingerprint: fingerprint.clone(), ..Digests::of(&sources(root)?)? };
+    write_with_names(root, digests, scopes, larger, all_larger)
 }
 
 /// Like [`write()`], with the names of all larger scopes. Without them, those of an old record with
 /// the same fingerprint stay.
 pub(crate) fn write_with_names(
     root: &Path,
-    fingerprint: &Fingerprint,
+    Digests { fingerprint, crates }: Digests,
     scopes: &[ScopeReport],
     larger: Option<&[ScopeReport]>,
     all_larger: Option<Vec<String>>,
 ) -> Result<(), String> {
-    let searched = Searched::of(root, &fingerprint.compiler)?;
     // An old record that cannot be read is replaced.
-    let old = read(root).ok().flatten();
-    let is_current = |old: &Stored, scope: &RecordedScope| {
-        old.searched.digest_of(&scope.name) == searched.digest_of(&scope.name)
-            && all_larger.as_ref().is_none_or(|all| all.contains(&scope.name))
-    };
-    let kept = old.iter().flat_map(|old| old.record.larger.iter().filter(move |scope| is_current(old, scope)));
-    let larger = larger.map_or_else(|| kept.cloned().collect(), counts);
-    let old_names = old.filter(|old| old.record.fingerprint == *fingerprint).and_then(|old| old.all_larger);
-    let record = Record { fingerprint: fingerprint.clone(), scopes: counts(scopes), larger };
-    let crates = paxos_digest::protocol::crates(&model(root))?;
+    let old = read(root).ok().flatten().filter(|old| differences(&old.record.fingerprint, &fingerprint).is_empty());
+    let (mut kept, old_names) = old.map(|old| (old.record.larger, old.all_larger)).unwrap_or_default();
+    kept.retain(|scope| all_larger.as_ref().is_none_or(|all| all.contains(&scope.name)));
+    let record = Record { fingerprint, scopes: counts(scopes), larger: larger.map_or(kept, counts) };
+    let dependencies = built::DEPENDENCIES.split_terminator(',').map(String::from).collect();
     let [seeded, cases] = [Method::Seeded, Method::Cases].map(|method| method.count(scopes));
-    store(root, &Stored { record, all_larger: all_larger.or(old_names), crates, searched, seeded, cases })
+    store(root, &Stored { record, all_larger: all_larger.or(old_names), crates, dependencies, seeded, cases })
 }
 
 /// Adds the `larger` scopes, which have passed like the default `scopes`. Changes nothing if the
@@ -279,13 +255,8 @@ fn judged(what: Vec<String>) -> Status {
 }
 
 fn differences(recorded: &Fingerprint, found: &Fingerprint) -> Vec<String> {
-    if recorded.compiler != found.compiler {
-        vec!["the compiler".into()]
-    } else if recorded.digest != found.digest || recorded.protocol != found.protocol {
-        vec!["sources, dependencies or features".into()]
-    } else {
-        vec![]
-    }
+    let is_same = recorded.digest == found.digest && recorded.protocol == found.protocol;
+    if is_same { vec![] } else { vec!["the sources (`check --record` renews it)".into()] }
 }
 
 fn counts(scopes: &[ScopeReport]) -> Vec<RecordedScope> {

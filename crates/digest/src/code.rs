@@ -10,7 +10,7 @@
 //! runs needlessly. For example, `rustfmt` adds braces when it moves the body of a closure or match
 //! arm to its own line, and this counts as a change.
 
-use proc_macro2::{Delimiter, Group, Literal, Spacing, TokenStream, TokenTree};
+use proc_macro2::{Delimiter, Group, Spacing, TokenStream, TokenTree};
 
 /// Two-character operators, whose meaning changes if a space separates the characters. A
 /// three-character operator is treated as two overlapping pairs.
@@ -22,44 +22,12 @@ const OPERATORS: [&str; 21] = [
 /// Returns `source` without comments and layout, with one space between any two tokens. If `source`
 /// cannot be split into Rust tokens, the error names the offending line.
 pub fn code(source: &str) -> Result<String, String> {
-    code_of(source, |tokens| tokens)
-}
-
-/// Like [`code`], with the text of every message left out: see [`is_message`].
-pub(crate) fn code_without_messages(source: &str) -> Result<String, String> {
-    code_of(source, without_messages)
-}
-
-fn code_of(source: &str, filter: fn(TokenStream) -> TokenStream) -> Result<String, String> {
     let tokens: TokenStream = source
         .parse()
         .map_err(|error: proc_macro2::LexError| format!("line {} is not Rust", error.span().start().line))?;
     let mut code = String::new();
-    append(filter(tokens), Commas::Layout, &mut code);
+    append(tokens, Commas::Layout, &mut code);
     Ok(code)
-}
-
-/// Whether `literal` is text for people: a plain string of several words, one of which is two or
-/// more small letters. `is_message` in `.ci/inputs.py` is the same rule.
-fn is_message(literal: &str) -> bool {
-    let Some(text) = literal.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) else { return false };
-    let is_word = |word: &str| word.len() >= 2 && word.bytes().all(|byte| byte.is_ascii_lowercase());
-    text.trim_matches(' ').contains(' ')
-        && text.split(' ').any(|word| is_word(word.trim_end_matches([',', '.', ':', ';'])))
-}
-
-fn without_messages(tokens: TokenStream) -> TokenStream {
-    let filtered = |token: TokenTree| match token {
-        TokenTree::Literal(literal) if is_message(&literal.to_string()) => Literal::string("a message").into(),
-        TokenTree::Group(group) => {
-            let mut filtered = Group::new(group.delimiter(), without_messages(group.stream()));
-            // `is_tuple_of_one` looks at where a group begins.
-            filtered.set_span(group.span());
-            filtered.into()
-        }
-        token => token,
-    };
-    tokens.into_iter().map(filtered).collect()
 }
 
 /// Whether a comma before a closing delimiter belongs to the code.

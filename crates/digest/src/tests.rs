@@ -1,5 +1,4 @@
-use super::code::{code, code_without_messages};
-use super::{MODEL, resolved};
+use super::code::code;
 
 /// Each line has sources that differ in comments and layout alone.
 const SAME_CODE: [&[&str]; 14] = [
@@ -55,19 +54,10 @@ fn comments_and_layout_are_no_code_and_all_else_is() {
     assert_eq!(code("fn f() {}\n\nfn g( {}"), Err("line 3 is not Rust".into()));
 }
 
-#[test]
-fn the_wording_of_a_message_can_be_left_out_and_other_strings_cannot() {
-    let same = |one: &str, other: &str| code_without_messages(one) == code_without_messages(other);
-    assert!(same(r#"f("{node} is lost", (a,), g(b,))"#, r#"f("No answer: {node} fails.", (a,), g(b))"#));
-    for string in [r#""key ""#, r#""a b""#, r#""{key} {value}""#, r#""S: Value""#, r#"b"is key""#, r#"r"is key""#] {
-        assert!(!same(string, &string.replacen(['k', 'b', 'V'], "c", 1)), "{string}");
-    }
-    assert!(!same(r#"f("is lost", (a,))"#, r#"f("is lost", (a))"#));
-}
-
+#[cfg(feature = "toml")]
 #[test]
 fn a_dependency_that_the_lock_lacks_is_named() {
     let lock = "[[package]]\nname = 'paxos-model'\ndependencies = ['imbl']\n[[package]]\nname = 'actor-step'\n";
     let lock = lock.parse().expect("it is TOML");
-    assert_eq!(resolved(&lock, &MODEL).unwrap_err(), "Cargo.lock lacks imbl: build first");
+    assert_eq!(super::resolved(&lock, &super::MODEL).unwrap_err(), "Cargo.lock lacks imbl: build first");
 }

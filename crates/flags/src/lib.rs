@@ -1,22 +1,47 @@
-//! Tells a crate whether its arithmetic panics at an overflow.
+//! Tells a crate whether its arithmetic panics at an overflow, and which dependencies it has.
 //!
 //! The model checker relies on those panics to detect overflows, but the build profile can turn
 //! them off. `cfg(overflow_checks)` would report the setting, but it needs a nightly compiler. So
 //! this crate provides a procedural macro, which runs inside the compiler and can read the flags
 //! that the calling crate is compiled with.
 
-use proc_macro::TokenStream;
+mod dependencies;
+
+use proc_macro::{Literal, TokenStream, TokenTree};
 
 /// Expands to an `Option<bool>` that says whether integer overflow panics in the calling crate. The
 /// value is `None` if the compiler's flags can't be read.
 #[proc_macro]
 pub fn overflow_checks(_: TokenStream) -> TokenStream {
-    // Not `args`, which panics at an argument that is not Unicode: a path can be one.
-    let flags: Vec<String> = std::env::args_os().map(|flag| flag.to_string_lossy().into_owned()).collect();
-    expression(&flags).parse().expect("it is an expression")
+    expression(&flags()).parse().expect("it is an expression")
 }
 
-/// The macro's expansion when the compiler was started with `flags`.
+/// Expands to a string with the crates that the named direct dependency was compiled with, as in
+/// `"imbl 7.0.2,serde 1.0.229"`. Crates of unknown version are left out.
+#[doc(hidden)]
+#[proc_macro]
+pub fn dependencies(name: TokenStream) -> TokenStream {
+    let linked = dependencies::linked(&flags(), &name.to_string()).unwrap_or_default();
+    let known: Vec<_> = linked.into_iter().filter_map(|(name, version)| Some(format!("{name} {}", version?))).collect();
+    TokenTree::from(Literal::string(&known.join(","))).into()
+}
+
+/// Expands to a clause that says how `dependencies!` differs from the environment variable
+/// `RECORDED_DEPENDENCIES`, or to `""`.
+#[doc(hidden)]
+#[proc_macro]
+pub fn dependency_note(name: TokenStream) -> TokenStream {
+    let linked = dependencies::linked(&flags(), &name.to_string()).unwrap_or_default();
+    let recorded = std::env::var("RECORDED_DEPENDENCIES").unwrap_or_default();
+    TokenTree::from(Literal::string(&dependencies::note(&linked, &recorded))).into()
+}
+
+fn flags() -> Vec<String> {
+    // Not `args`, which panics at an argument that is not Unicode: a path can be one.
+    std::env::args_os().map(|flag| flag.to_string_lossy().into_owned()).collect()
+}
+
+/// The expansion of `overflow_checks!` when the compiler was started with `flags`.
 fn expression(flags: &[String]) -> &'static str {
     // A compiler that reads its flags from a file has `@FILE` here.
     if flags.len() < 2 || flags.iter().any(|flag| flag.starts_with('@')) {

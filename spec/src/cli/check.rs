@@ -9,7 +9,7 @@ use super::relevance;
 use super::runs::{Results, Task, Until, run_all};
 use crate::{
     engine,
-    record::{self, Fingerprint, Status},
+    record::{self, Status, built},
     report::{
         RunReport, ScopeReport, Totals, files,
         summary::{Context, summary},
@@ -64,11 +64,9 @@ pub(super) fn run(
     let mut defaults = scopes.iter().filter(|scope| scope.default).peekable();
     let every_default =
         catalogue.is_recorded() && defaults.peek().is_some() && defaults.all(|scope| chosen.contains(&scope));
-    let comparison = Comparison::prepare(arguments, every_default, console.root)?;
-    if let Some(Comparison { before: Ok(present) }) = &comparison
-        && let Some(recorded) = record::other_compiler(console.root, present)
-    {
-        let _ = writeln!(console.err, "{}", compiler_note(&recorded, &present.compiler, arguments.record));
+    let is_plain = every_default && arguments.scopes.is_empty() && !arguments.no_reductions;
+    if arguments.record {
+        ensure_recordable(arguments, console.root).map_err(|error| format!("--record: {error}"))?;
     }
 
     let is_ordered = arguments.first && catalogue.is_recorded();
@@ -101,11 +99,11 @@ pub(super) fn run(
         _ => 1,
     };
     let mut record = None;
-    if let Some(comparison) = comparison.filter(|_| is_whole) {
+    if is_whole && (is_plain || arguments.verify || arguments.record) {
         let is_default = |report: &ScopeReport| scopes.iter().any(|scope| scope.default && scope.name == report.name);
         let (default, larger) = reports.iter().cloned().partition(is_default);
         let all_larger = scopes.iter().filter(|scope| !scope.default).map(|scope| scope.name.clone()).collect();
-        let (text, fails) = comparison.finish(arguments, console.root, exit_status, default, larger, all_larger);
+        let (text, fails) = compare(arguments, console.root, exit_status, default, larger, all_larger);
         if fails && exit_status == 0 {
             exit_status = 1;
         }
@@ -161,30 +159,11 @@ fn context<'a>(
     }
 }
 
-/// The option that keeps the record current: `--verify` if it is that of the sources at `root`, so
-/// that other counts are a failure, and otherwise `--record`. With another compiler than the
-/// record's there is none, since the record is shared with everybody who has that one.
-pub(super) fn renewal(root: &Path) -> Option<&'static str> {
-    let Ok(fingerprint) = record::fingerprint(root) else { return Some("--record") };
-    if record::other_compiler(root, &fingerprint).is_some() {
-        return None;
-    }
-    Some(if record::status(root, &fingerprint) == Ok(Status::Matches) { "--verify" } else { "--record" })
-}
-
-/// Tells the user that the record is of the compiler `recorded`, and what follows from that.
-fn compiler_note(recorded: &str, present: &str, is_written: bool) -> String {
-    // The version, and the host where only that differs.
-    let named = |compiler: &str| {
-        let host = compiler.split("; ").find_map(|part| part.strip_prefix("host: "));
-        format!("{} on {}", compiler.split("; ").next().unwrap_or_default(), host.unwrap_or("an unknown host"))
-    };
-    let consequence = if is_written {
-        "--record replaces it. Commit the new record only to move the project to your compiler."
-    } else {
-        "The check counts all the same, but the record stays as it is, and nodes that you build say NOT checked."
-    };
-    format!("note: {} was made with {}, and you have {}.\n{consequence}", record::FILE, named(recorded), named(present))
+/// The option that keeps the record at `root` current: `--verify` if it is that of this checker's
+/// sources, so that other counts are a failure, and otherwise `--record`.
+pub(super) fn renewal(root: &Path) -> &'static str {
+    let status = built::digests().and_then(|built| record::status(root, &built.fingerprint));
+    if status == Ok(Status::Matches) { "--verify" } else { "--record" }
 }
 
 /// Says how much of the scopes was searched in a run that has found no violation.
@@ -203,71 +182,42 @@ fn extent(tasks: &[Task], reports: &[ScopeReport]) -> String {
     )
 }
 
-/// Compares this run's sources and state counts with those recorded by the last successful check.
-///
-/// The comparison is made with `--record` or `--verify`. It is also made after every run of all
-/// default scopes, unless `--no-reductions` is given.
-struct Comparison {
-    /// The sources before the run. The error, one line, says why they could not be read.
-    before: Result<Fingerprint, String>,
+/// Fails before the long run if its result could not be recorded.
+fn ensure_recordable(arguments: &CheckArguments, root: &Path) -> Result<(), String> {
+    let built = built::digests_for(root, built::HAS_OVERFLOW_CHECKS)?;
+    if !arguments.scopes.is_empty() && record::status(root, &built.fingerprint) != Ok(Status::Matches) {
+        let why = format!("{} is not the record of these sources", record::FILE);
+        return Err(format!("{why}, so no scope can be added; run `check --record` first"));
+    }
+    files::ensure_writable(&root.join(record::FILE))
 }
 
-impl Comparison {
-    /// Computes the digests of the sources before the run. Returns `None` if the run need not be
-    /// compared with the last successful check. With `--record`, fails if the digests cannot be
-    /// computed, the record file cannot be written, or named scopes have no record to be added to.
-    fn prepare(arguments: &CheckArguments, every_default: bool, root: &Path) -> Result<Option<Comparison>, String> {
-        let is_plain = every_default && arguments.scopes.is_empty() && !arguments.no_reductions;
-        if !is_plain && !arguments.verify && !arguments.record {
-            return Ok(None);
-        }
-        let before = record::fingerprint(root);
-        if arguments.record {
-            let fingerprint = before.as_ref().map_err(|error| format!("--record: {error}"))?;
-            if !arguments.scopes.is_empty() && record::status(root, fingerprint) != Ok(Status::Matches) {
-                let why = format!("{} is not the record of these sources", record::FILE);
-                return Err(format!("--record: {why}, so no scope can be added; run `check --record` first"));
+/// Compares the run with the record, after writing or extending the record if `--record` was given
+/// and the run passed. Returns a description of the result, and whether it makes the run fail.
+fn compare(
+    arguments: &CheckArguments,
+    root: &Path,
+    exit_status: u8,
+    default: Vec<ScopeReport>,
+    larger: Vec<ScopeReport>,
+    all_larger: Vec<String>,
+) -> (String, bool) {
+    let is_whole = arguments.scopes.is_empty();
+    let larger = (arguments.full || !is_whole).then_some(&larger[..]);
+    let status = built::digests_for(root, built::HAS_OVERFLOW_CHECKS).and_then(|built| {
+        if arguments.record && exit_status == 0 {
+            if is_whole {
+                record::write_with_names(root, built.clone(), &default, larger, Some(all_larger))?;
+            } else {
+                record::add(root, &built.fingerprint, &default, larger.unwrap_or_default(), all_larger)?;
             }
-            files::ensure_writable(&root.join(record::FILE)).map_err(|error| format!("--record: {error}"))?;
         }
-        Ok(Some(Comparison { before }))
-    }
-
-    /// Compares the run with the record, after writing or extending the record if `--record` was
-    /// given and the run passed. Returns a description of the result, and whether that result makes
-    /// the run fail.
-    fn finish(
-        self,
-        arguments: &CheckArguments,
-        root: &Path,
-        exit_status: u8,
-        default: Vec<ScopeReport>,
-        larger: Vec<ScopeReport>,
-        all_larger: Vec<String>,
-    ) -> (String, bool) {
-        let is_whole = arguments.scopes.is_empty();
-        let larger = (arguments.full || !is_whole).then_some(&larger[..]);
-        let status = self.before.and_then(|fingerprint| {
-            if arguments.record && exit_status == 0 {
-                if record::fingerprint(root)? != fingerprint {
-                    return Err("the sources changed during the run: run it again".into());
-                }
-                if is_whole {
-                    record::write_with_names(root, &fingerprint, &default, larger, Some(all_larger))?;
-                } else {
-                    record::add(root, &fingerprint, &default, larger.unwrap_or_default(), all_larger)?;
-                }
-            }
-            record::verify(root, &fingerprint, &default, larger, is_whole)
-        });
-        let fails = (arguments.record || arguments.verify) && status != Ok(Status::Matches);
-        let kept = if arguments.record && (exit_status != 0 || fails) {
-            "not written, since the run is not green; the old one "
-        } else {
-            ""
-        };
-        (format!("{kept}{}", status.map_or_else(|error| error, |status| status.to_string())), fails)
-    }
+        record::verify(root, &built.fingerprint, &default, larger, is_whole)
+    });
+    let fails = (arguments.record || arguments.verify) && status != Ok(Status::Matches);
+    let is_kept = arguments.record && (exit_status != 0 || fails);
+    let kept = if is_kept { "not written, since the run is not green; the old one " } else { "" };
+    (status.map_or_else(|error| error, |status| format!("{kept}{status}")), fails)
 }
 
 fn options(arguments: &CheckArguments, scope: &ScopeInfo) -> RunOptions {
@@ -311,9 +261,12 @@ pub(super) fn find<'a>(scopes: &'a [ScopeInfo], name: &str) -> Result<&'a ScopeI
 }
 
 fn list_as_json(catalogue: &dyn Catalogue, scopes: &[&ScopeInfo]) -> String {
+    let of_store = if catalogue.is_recorded() { paxos_rules::store::scope_names() } else { Vec::new() };
     let entry = |ScopeInfo { name, description, default, .. }: &ScopeInfo| {
-        let bounds = catalogue.bounds(name);
-        serde_json::json!({"name": name, "description": description, "default": default, "bounds": bounds})
+        let (bounds, store) = (catalogue.bounds(name), of_store.contains(&name.as_str()));
+        serde_json::json!({
+            "name": name, "description": description, "default": default, "bounds": bounds, "store": store,
+        })
     };
     format!("{:#}", scopes.iter().copied().map(entry).collect::<serde_json::Value>())
 }

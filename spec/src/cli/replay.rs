@@ -29,14 +29,12 @@ pub(super) fn run(paths: &[PathBuf], address: Option<&str>, console: &mut Consol
     drop(line);
     let replayed = replayed?;
     console.say(&summary(&replayed, begin.elapsed().as_secs_f64()));
-    match record::fingerprint(console.root) {
-        Ok(here) if here.protocol == replayed.protocol => (),
-        Ok(_) if replayed.broken.is_empty() => {
-            console.say("The nodes were built from other sources of the protocol than this binary.")
-        }
-        Ok(_) => console.say(
-            "The nodes were built from other sources of the protocol than this binary. That may be why steps differ.",
-        ),
+    match record::built::digests() {
+        Ok(built) if built.fingerprint.protocol == replayed.protocol => (),
+        Ok(_) => console.say(&format!(
+            "The nodes were built from other sources of the protocol than this binary, or are of another release.{}",
+            if replayed.broken.is_empty() { "" } else { " That may be why steps differ." }
+        )),
         Err(why) => console.say(&format!("Whether the nodes were built from the same protocol is not known: {why}.")),
     }
     files::remove(console.directory, NAME)?;

@@ -526,26 +526,28 @@ fn counterexamples_go_below_the_working_directory() {
     assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
 }
 
-/// A workspace with the manifests of this one, and no sources.
-fn manifests() -> tempfile::TempDir {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+/// A workspace with the sources that were compiled into this test.
+fn sources() -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
-    for file in ["Cargo.toml", "Cargo.lock"] {
-        fs::copy(root.join(file), copy.path().join(file)).unwrap();
-    }
-    for package in
-        ["model", "model/consensus", "model/storage", "model/store", "crates/step", "spec/engine", "spec/rules"]
-    {
-        fs::create_dir_all(copy.path().join(package).join("src")).unwrap();
-        let manifest = Path::new(package).join("Cargo.toml");
-        fs::copy(root.join(&manifest), copy.path().join(&manifest)).unwrap();
+    for (file, content) in crate::record::built::FILES {
+        let path = copy.path().join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
     }
     copy
 }
 
+/// Changes a text `field` of the `record`, and returns the new record.
+fn change_field(record: &Path, field: &str) -> String {
+    let start = format!("\"{field}\": \"");
+    let text = fs::read_to_string(record).unwrap().replace(&start, &format!("{start}other "));
+    fs::write(record, &text).unwrap();
+    text
+}
+
 #[test]
 fn a_record_is_written_after_a_green_run_only_and_verified() {
-    let copy = manifests();
+    let copy = sources();
     let record = copy.path().join("spec/record.json");
     let fake = Fake::new();
     *fake.exhausted.lock().unwrap() = false;
@@ -565,16 +567,19 @@ fn a_record_is_written_after_a_green_run_only_and_verified() {
         let (status, out, _) = check_in(copy.path(), &fake, &["--verify", scope]);
         assert!(status == 0 && out.contains("matches spec/record.json"), "{scope}: {out}");
     }
-    fs::write(copy.path().join("model/src/new.rs"), "").unwrap();
+    change_field(&record, "compiler");
+    assert_eq!(check_in(copy.path(), &fake, &["--verify"]).0, 0, "any compiler verifies a record");
+    let stale = change_field(&record, "digest");
     assert_eq!(check_in(copy.path(), &fake, &["--verify", "one-slot"]).0, 1);
     let (status, out, _) = check_in(copy.path(), &fake, &["--verify"]);
-    assert!(status == 1 && out.contains("differs in sources, dependencies or features"), "{out}");
+    assert!(status == 1 && out.contains("differs in the sources"), "{out}");
     assert_eq!(check_in(copy.path(), &fake, &[]).0, 0, "without --verify it is only said");
+    assert_eq!(fs::read_to_string(&record).unwrap(), stale);
 }
 
 #[test]
 fn a_record_grows_by_the_larger_scopes_that_pass_on_its_sources() {
-    let (copy, fake) = (manifests(), Fake::new());
+    let (copy, fake) = (sources(), Fake::new());
     let (root, record) = (copy.path(), copy.path().join("spec/record.json"));
     let counted = || paxos_digest::protocol::scopes(&record).map(|scopes| (scopes.checked, scopes.total));
     let add = || check_in(root, &fake, &["--record", "two-slots-larger"]);
@@ -595,27 +600,28 @@ fn a_record_grows_by_the_larger_scopes_that_pass_on_its_sources() {
     let (status, out, _) = add();
     assert!(status == 1 && out.contains("differs in the counts") && out.contains("of two-slots-larger"), "{out}");
     assert_eq!(fs::read_to_string(&record).unwrap(), other_counts);
-    assert_eq!(super::check::renewal(root), Some("--verify"), "other counts on the same sources are a failure");
+    assert_eq!(super::check::renewal(root), "--verify", "other counts on the same sources are a failure");
 
-    fs::write(root.join("model/src/new.rs"), "").unwrap();
-    assert_eq!((add().0, super::check::renewal(root)), (2, Some("--record")));
+    change_field(&record, "digest");
+    assert_eq!((add().0, super::check::renewal(root)), (2, "--record"));
     assert_eq!((check_in(root, &fake, &["--record"]).0, counted()), (0, Some((2, 3))));
 }
 
 #[test]
-fn the_record_of_another_compiler_is_replaced_only_on_request() {
-    let (copy, fake) = (manifests(), Fake::new());
+fn a_stale_checker_neither_records_nor_verifies() {
+    let (copy, fake) = (sources(), Fake::new());
     let (root, record) = (copy.path(), copy.path().join("spec/record.json"));
     assert_eq!(check_in(root, &fake, &["--record"]).0, 0);
-    let theirs = fs::read_to_string(&record).unwrap().replace("\"compiler\": \"rustc ", "\"compiler\": \"rustc 0.9 ");
-    fs::write(&record, &theirs).unwrap();
-    assert_eq!(super::check::renewal(root), None);
-    let (status, _, err) = check_in(root, &fake, &[]);
-    assert!(status == 0 && err.contains("made with rustc 0.9 ") && err.contains("stays as it is"), "{err}");
-    assert_eq!(fs::read_to_string(&record).unwrap(), theirs);
-    let (status, _, err) = check_in(root, &fake, &["--record"]);
-    assert!(status == 0 && err.contains("--record replaces it"), "{err}");
-    assert_eq!(super::check::renewal(root), Some("--verify"));
+    let before = fs::read_to_string(&record).unwrap();
+    fs::write(root.join("model/consensus/src/lib.rs"), "fn is_quorum() -> bool { true }").unwrap();
+    for (arguments, expected) in
+        [("--record", 2), ("--record two-slots-larger", 2), ("--verify", 1), ("--verify one-slot", 1), ("", 0)]
+    {
+        let (status, out, err) = check_in(root, &fake, &arguments.split_whitespace().collect::<Vec<_>>());
+        let said = out + &err;
+        assert!(status == expected && said.contains("built from other sources"), "{arguments}: {said}");
+        assert_eq!(fs::read_to_string(&record).unwrap(), before);
+    }
 }
 
 #[test]

@@ -15,7 +15,6 @@ use paxos_model::replica::{Role, State as Replica, Timer};
 use paxos_model::trace::Input;
 use serde_json::{Value, json};
 use stateright::actor::Id;
-use std::path::Path;
 
 /// A replica or a client: its state in memory, what it has stored, and its timers.
 pub(super) type Party<'a, M> = (&'a ParticipantStateOf<M>, &'a Option<Stored<AuditOf<M>>>, Vec<&'a Timer>);
@@ -126,8 +125,9 @@ pub(super) fn add_step<'a, M: Specified>(
 
 /// The name and the bounds of a scope, the names of its `nodes`, and the legend of its values.
 pub(super) fn about<M: Specified>(scope: &ScopeOf<M>, words: &Vocabulary<M>, nodes: Vec<String>) -> Value {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new(""));
-    let sources = crate::record::fingerprint(root).map(|all| all.digest[..12].to_owned());
+    // Systematic mutation writes thousands of pages that nobody reads, and saves the digest's time.
+    let built = std::env::var_os("CHECK_NO_PAGE_DIGEST").is_none().then(crate::record::built::digests);
+    let sources = built.and_then(Result::ok).map(|built| built.fingerprint.digest[..12].to_owned());
     json!({
         "scope": scope.name,
         "description": scope.description,

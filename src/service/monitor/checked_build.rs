@@ -1,10 +1,10 @@
 //! Which version of the protocol this program was built from, and whether the model checker has
 //! checked that version.
 //!
-//! `build.rs` computes a digest of the model's sources, the dependency versions and the compiler. A
-//! build counts as checked if this digest is that of the last successful model check, and if
-//! integer overflow panics, as it does in the model checker. A build profile can set overflow
-//! checks per crate, so each crate of a node reports how it was compiled.
+//! A build counts as checked if the digest of the model's sources, which `build.rs` computes, is
+//! that of the last successful model check, and if integer overflow panics, as it does in the model
+//! checker. A build profile can set overflow checks per crate, so each crate of a node reports how
+//! it was compiled. Another compiler or other versions of dependencies are only reported.
 
 use paxos_model::OVERFLOW_CHECKS;
 
@@ -21,13 +21,15 @@ macro_rules! told {
                 $($before,)* env!("PAXOS_PROTOCOL_NAME"),
                 ": NOT checked as far as this binary can tell: it doesn't know whether `overflow-checks` is on"
             ),
+            Some(true) if RECORDED => concat!(
+                $($before,)* env!("PAXOS_PROTOCOL_TOLD"), compiler_flags::dependency_note!(paxos_model)
+            ),
             _ => concat!($($before,)* env!("PAXOS_PROTOCOL_TOLD")),
         }
     };
 }
 
-/// The digest of the protocol. It covers the model's sources, the dependencies with their features
-/// and versions, and the compiler. It is `unknown` if the build could not compute it.
+/// The digest of the model's sources, or `unknown` if the build could not compute it.
 pub const DIGEST: &str = env!("PAXOS_PROTOCOL_DIGEST");
 /// Whether this build has the same protocol code as the last successful model check. That requires
 /// two conditions: [`DIGEST`] equals the digest in `spec/record.json`, and integer overflow panics.

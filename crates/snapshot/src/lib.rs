@@ -1,0 +1,68 @@
+//! Passes the sources that a crate is compiled from to the build scripts of its dependents.
+//!
+//! The working tree cannot tell what was compiled: files change during and after a build. So each
+//! crate of the model and of its check copies its sources in its own build script. Cargo compiles
+//! a crate after every run of that script, so a snapshot is never newer than the compiled code.
+//!
+//! This crate has no dependencies, because cargo would compile them twice. It is internal.
+
+#![forbid(unsafe_code)]
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+
+/// The contents of files, by relative path.
+#[doc(hidden)]
+pub type Files = BTreeMap<String, Vec<u8>>;
+
+/// Exports a snapshot of the calling package's sources and those of its dependencies, laid out like
+/// the workspace, in which the package is at `directory`. Its manifest needs a `links` key.
+#[doc(hidden)]
+pub fn export(directory: &str) -> io::Result<()> {
+    println!("cargo::rerun-if-changed=src");
+    let mut files = of_dependencies()?;
+    read(Path::new("src"), &format!("{directory}/src/"), &mut files)?;
+    let snapshot = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets it")).join("snapshot");
+    if snapshot.exists() {
+        fs::remove_dir_all(&snapshot)?;
+    }
+    for (path, content) in files {
+        let path = snapshot.join(path);
+        fs::create_dir_all(path.parent().unwrap_or(&snapshot))?;
+        fs::write(path, content)?;
+    }
+    println!("cargo::metadata=source_snapshot={}", snapshot.display());
+    Ok(())
+}
+
+/// The files that the dependencies of the calling build script's package export.
+#[doc(hidden)]
+pub fn of_dependencies() -> io::Result<Files> {
+    let mut files = Files::new();
+    for (name, snapshot) in env::vars_os() {
+        if name.to_str().is_some_and(|name| name.starts_with("DEP_") && name.ends_with("_SOURCE_SNAPSHOT")) {
+            read(snapshot.as_ref(), "", &mut files)?;
+        }
+    }
+    Ok(files)
+}
+
+/// Adds the files below `directory`, with `prefix` before their paths. Skips hidden files and
+/// editors' backups.
+#[doc(hidden)]
+pub fn read(directory: &Path, prefix: &str, files: &mut Files) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if name.starts_with(['.', '#']) || name.ends_with('~') {
+            continue;
+        }
+        if path.is_dir() {
+            read(&path, &format!("{prefix}{name}/"), files)?;
+        } else {
+            files.insert(format!("{prefix}{name}"), fs::read(&path)?);
+        }
+    }
+    Ok(())
+}

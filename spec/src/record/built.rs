@@ -1,0 +1,43 @@
+//! What was compiled into this checker. A run is evidence about these sources only, whatever the
+//! working tree holds by now.
+
+use super::{Digests, PACKAGES};
+use paxos_digest::Sources;
+use std::{path::Path, sync::LazyLock};
+
+/// The sources of the model, the engine and the rules, by their paths in the workspace.
+pub(crate) static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/sources.rs"));
+pub(super) const COMPILER: &str = env!("PAXOS_COMPILER");
+pub(super) const DEPENDENCIES: &str = compiler_flags::dependencies!(paxos_model);
+/// Whether integer overflow is known to panic in the model and in this crate.
+pub(crate) const HAS_OVERFLOW_CHECKS: bool =
+    matches!((paxos_model::OVERFLOW_CHECKS, compiler_flags::overflow_checks!()), (Some(true), Some(true)));
+
+fn sources() -> Sources {
+    let mut sources = Sources::new();
+    for (path, content) in FILES {
+        let (directory, file) = path.split_once("/src/").expect("a snapshot has only sources");
+        let package = PACKAGES.iter().find(|(_, known)| *known == directory);
+        let name = package.map_or_else(|| directory.replace("model/", "paxos-"), |(name, _)| (*name).into());
+        sources.entry(name).or_default().insert(format!("src/{file}"), content.to_vec());
+    }
+    sources
+}
+
+pub(crate) fn digests() -> Result<Digests, String> {
+    static DIGESTS: LazyLock<Result<Digests, String>> = LazyLock::new(|| Digests::of(&sources()));
+    DIGESTS.clone()
+}
+
+/// Like [`digests`], but fails unless this checker may write and verify the record at `root`.
+pub(crate) fn digests_for(root: &Path, has_overflow_checks: bool) -> Result<Digests, String> {
+    if !has_overflow_checks {
+        return Err("this checker would miss an overflow: build it with `overflow-checks = true`".into());
+    }
+    let (built, present) = (digests()?, super::sources(root)?);
+    // Comparing bytes is much faster than comparing code.
+    if present != sources() && Digests::of(&present)?.fingerprint != built.fingerprint {
+        return Err("this checker was built from other sources: `cargo run --bin check` rebuilds it".into());
+    }
+    Ok(built)
+}
