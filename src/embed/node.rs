@@ -181,17 +181,7 @@ impl<M: Hosted> Drop for Node<M> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Config, Node, StartError, ensure_short};
-    use paxos_model::kv::Kv;
-
-    #[tokio::test]
-    async fn a_start_error_has_the_kind_of_its_cause() {
-        let data = tempfile::tempdir().unwrap();
-        let taken = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let config = Config::new("orders", [taken.local_addr().unwrap().to_string()]);
-        assert!(matches!(Node::<Kv>::start(&config, 1, data.path()).await, Err(StartError::Config(_))));
-        assert!(matches!(Node::<Kv>::start(&config, 0, data.path()).await, Err(StartError::Listen(_))));
-    }
+    use super::ensure_short;
 
     #[test]
     fn a_name_that_no_datagram_has_room_for_is_refused() {

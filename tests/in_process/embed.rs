@@ -1,6 +1,6 @@
 //! Nodes that run in a program of one's own.
 
-use paxos::embed::{Config, Node};
+use paxos::embed::{Config, Node, StartError};
 use paxos::model::kv::{Answer, Command, Kv, Put, Query};
 use paxos_harness::until;
 use tokio::runtime::Runtime;
@@ -38,4 +38,13 @@ fn an_embedded_cluster_starts_at_its_initial_feature_level() {
         assert_eq!(node.status().borrow().level, level);
         assert_eq!(runtime.block_on(node.stop()), Ok(()));
     }
+}
+
+#[tokio::test]
+async fn a_start_error_has_the_kind_of_its_cause() {
+    let data = tempfile::tempdir().unwrap();
+    let taken = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let config = Config::new("orders", [taken.local_addr().unwrap().to_string()]);
+    assert!(matches!(Node::<Kv>::start(&config, 1, data.path()).await, Err(StartError::Config(_))));
+    assert!(matches!(Node::<Kv>::start(&config, 0, data.path()).await, Err(StartError::Listen(_))));
 }

@@ -47,6 +47,7 @@ pub const TIMEOUT_MS_MAX: u32 = 600_000;
 /// [`Kv`], the key-value store of feature levels 0 and 1, and the default of this crate's type
 /// parameters. The binaries replicate [`Mvcc`](paxos_model::mvcc::Mvcc), which must be named.
 /// [`machine`] says how a node runs a machine of your own.
+// Released functions for this type are `#[inline]`, so only their callers compile a node for it.
 pub type Machine = Kv;
 /// A command of [`Kv`].
 pub type Command = paxos_model::kv::Command;

@@ -346,19 +346,3 @@ fn end_of(thread: JoinHandle<Ended>) -> oneshot::Receiver<Ended> {
     });
     receiver
 }
-
-/// Makes this crate compile the node for the key-value store. Builds without link-time optimisation
-/// then share that code, so an edit in an API does not compile the runtime again.
-#[doc(hidden)]
-#[inline(never)]
-pub fn instantiate_for_kv() {
-    fn instantiate<M: Hosted>() {
-        use std::hint::black_box;
-
-        black_box(Running::<M>::start as fn(_, _, _, _, _) -> _);
-        black_box(open_store::<M> as fn(_, _, _, _) -> _);
-        black_box((|store: DiskStore<M>| Box::new(store) as Box<dyn Store<M>>) as fn(_) -> _);
-    }
-    instantiate::<Kv>();
-    instantiate::<paxos_model::mvcc::Mvcc>();
-}

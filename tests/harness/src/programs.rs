@@ -32,16 +32,21 @@ pub fn program(name: &str) -> PathBuf {
 /// The path of `check`, which replays traces.
 ///
 /// `check` belongs to package `paxos-spec`. Cargo does not build it when only the tests of package
-/// `paxos` are run, so this function does.
+/// `paxos` are run, so this function does. It is always the dev build, which is optimised, and
+/// compiles several times faster than a release build.
 pub fn check() -> PathBuf {
     static BUILT: Once = Once::new();
-    BUILT.call_once(|| build(&["check"]).expect("`check` can be built"));
-    program("check")
+    let directory = directory().with_file_name("debug");
+    BUILT.call_once(|| build_into(&directory, &["check"]).expect("`check` can be built"));
+    directory.join("check")
 }
 
 /// Builds binaries of the workspace into [`directory`], with the profile of the running one.
 pub fn build(binaries: &[&str]) -> Result<(), String> {
-    let directory = directory();
+    build_into(&directory(), binaries)
+}
+
+fn build_into(directory: &Path, binaries: &[&str]) -> Result<(), String> {
     let profile = directory.file_name().and_then(|name| name.to_str()).expect("a directory for each profile");
     let mut cargo = mutant_patch::cargo();
     cargo.args(["build", "--quiet", "--locked", "--profile", if profile == "debug" { "dev" } else { profile }]);

@@ -72,6 +72,7 @@ pub use {
 impl ReplicaDriver {
     /// Now [`ReplicaDriver::take_request`].
     #[deprecated(note = "now `take_request`")]
+    #[inline]
     pub fn take_ask(&mut self, ask: Ask, now: std::time::Instant) {
         self.take_request(ask, now);
     }

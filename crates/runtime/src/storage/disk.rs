@@ -37,6 +37,7 @@ impl DiskStore {
     /// Opens the store of node `node` of `cluster` in the directory `path`. Creates the store if
     /// there is none, and upgrades it if it has an earlier format. `bytes_max` is the limit for its
     /// size.
+    #[inline]
     pub fn open(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
         DiskStore::of_machine(path, cluster, node, bytes_max)
     }
@@ -184,6 +185,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
 /// Reads the identity of the store in `path`, and the replica's last committed durable state.
 /// Another process may have the store open. A commit during the call may be missing from the
 /// answer.
+#[inline]
 pub fn peek(path: &Path) -> Result<(Identity, Option<Stored>), OpenError> {
     peek_of(path)
 }

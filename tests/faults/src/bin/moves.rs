@@ -45,10 +45,10 @@ fn main() -> ExitCode {
     let Cli { times, clients, accidents, .. } = cli;
     let flag = accidents.as_ref().map_or_else(String::new, |only| format!(" --accidents {only:?}"));
     println!("cargo moves --times {times} --seed {seed} --clients {clients}{flag}");
-    let [node, check] = ["node", "check"].map(|program| programs::directory().join(program));
-    let check = (!cli.untraced && accidents.is_none()).then_some(check);
+    let node = programs::program("node");
+    let check = (!cli.untraced && accidents.is_none()).then(programs::check);
     let settings = Settings { seed, times: times as usize, accidents, clients, node, check, tell: !cli.quiet };
-    match programs::build(&["node", "check"]).and_then(|()| moving::run(&settings)) {
+    match programs::build(&["node"]).and_then(|()| moving::run(&settings)) {
         Ok(report) => {
             print!("{report}");
             if report.failures().is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -60,12 +60,12 @@ struct Cli {
 fn main() -> ExitCode {
     let cli = Cli::parse();
     if cli.programs.is_none()
-        && let Err(why) = programs::build(&["node", "logcat", "check"])
+        && let Err(why) = programs::build(&["node", "logcat"])
     {
         eprintln!("soak: {why}");
         return ExitCode::FAILURE;
     }
-    let programs = cli.programs.unwrap_or_else(programs::directory);
+    let programs = cli.programs.clone().unwrap_or_else(programs::directory);
     let settings = Settings {
         seed: cli.seed.unwrap_or_else(|| rand::random::<u32>().into()),
         seconds: cli.seconds,
@@ -73,7 +73,7 @@ fn main() -> ExitCode {
         clients: cli.clients,
         node: programs.join("node"),
         logcat: programs.join("logcat"),
-        check: (!cli.untraced).then(|| programs.join("check")),
+        check: (!cli.untraced).then(|| cli.programs.map_or_else(programs::check, |given| given.join("check"))),
         namespaces: cli.namespaces,
         members: cli.members,
         only: cli.only,

@@ -64,6 +64,7 @@ struct Writer<M: Hosted> {
 impl Trace {
     /// Opens a trace in `directory`, which is created if it is missing. The oldest trace files are
     /// deleted to keep the total size within about `mib` MiB.
+    #[inline]
     pub fn create(directory: &Path, cluster: &str, node: u64, mib: u64) -> Result<Trace, String> {
         Trace::of_machine(directory, cluster, node, mib)
     }

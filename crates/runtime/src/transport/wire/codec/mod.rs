@@ -60,6 +60,7 @@ pub struct Hello {
 }
 
 /// Encodes `message`. Returns none if it takes more than [`MESSAGE_MAX`] bytes.
+#[inline]
 pub fn encode(message: &Msg) -> Option<Vec<u8>> {
     encode_for::<Kv>(message)
 }
@@ -74,6 +75,7 @@ pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
 
 /// Decodes `bytes`, which must be exactly one message. Returns none for a message that nodes do not
 /// exchange, and for one with a key or a value that no client may write.
+#[inline]
 pub fn decode(bytes: &[u8]) -> Option<Msg> {
     decode_for::<Kv>(bytes)
 }
