@@ -175,7 +175,7 @@ fn a_disk_of_another_cluster_leaves_its_peers_ready_and_they_name_it() {
     cluster.start(2);
 
     until("node 2 to refuse both peers", || cluster.status(2).filter(|status| status["refuses"][1].is_object()));
-    for (node, advice) in [(0, "has another store than before"), (1, "start it with an empty one")] {
+    for (node, advice) in [(0, "has another store than before"), (1, "move its data directory aside")] {
         until("the advice", || cluster.status(node)?["refuses"][0]["why"].as_str()?.contains(advice).then_some(()));
         until("the node to hear that it is refused", || {
             std::fs::read_to_string(cluster.log(node)).ok()?.contains("this node was rejected").then_some(())
