@@ -348,6 +348,11 @@ pub(crate) fn revision_in(returned: &Returned) -> Option<Revision> {
     (returned.revision != NO_REVISION).then_some(returned.revision)
 }
 
+/// The highest level up to `supported` that is no draft. Nobody is urged to raise to a draft.
+pub(crate) fn without_draft(supported: u32) -> u32 {
+    supported - u32::from(supported == mvcc::NEWEST_LEVEL && mvcc::DRAFT != 0)
+}
+
 /// The ID of the cluster, if it has one in `state`.
 pub(crate) fn cluster_id_in(state: &State) -> Option<u64> {
     state.settings.as_ref().map(|settings| settings.cluster_id)
@@ -365,7 +370,7 @@ pub(crate) fn require_revisions_in(store: &Mvcc) -> Result<(), Error> {
 
 /// The limits of requests in `store`. Where they are fixed, it refuses to set those with `names`.
 pub(crate) fn require_request_limits(store: &Mvcc, names: &str) -> Result<RequestLimits, Error> {
-    let why = || format!("{names} need feature level {}: run `kv upgrade finish`", mvcc::NEWEST_LEVEL);
+    let why = || format!("{names} need feature level {}: run `kv upgrade finish`", mvcc::LEVEL_3);
     store.request_limits().ok_or_else(|| Rejection::LevelTooLow.because(why()))
 }
 

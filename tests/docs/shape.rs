@@ -39,7 +39,7 @@ fn each_release_in_the_changelog_is_grouped() {
     let changelog = read("CHANGELOG.md");
     for release in changelog.split("\n## ").skip(1) {
         let lines: Vec<&str> = release.trim_end().lines().collect();
-        let mut groups = ["Security", "Breaking", "Added", "Fixed"].into_iter();
+        let mut groups = ["Security", "Lost data", "Breaking", "Added", "Fixed"].into_iter();
         for heading in lines.iter().filter_map(|line| line.strip_prefix("### ")) {
             assert!(groups.any(|group| group == heading), "{}: {heading} is unknown, or out of order", lines[0]);
         }

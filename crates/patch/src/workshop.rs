@@ -16,7 +16,7 @@ use std::{
 };
 
 const DIRECTORY: &str = "target/mutants";
-/// Longer than a run of CI, which builds mutants at idle priority.
+/// Enough for a cold build on a busy machine.
 const BUILD_SECONDS: u64 = 1800;
 
 /// The copy of a workspace. A workspace has one, which one process uses at a time.

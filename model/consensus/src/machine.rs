@@ -94,6 +94,10 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// Tells the machine that the cluster has `level` from the next command on.
     fn raise_level(&mut self, _level: u32) {}
 
+    /// Gives the machine the cluster's random ID, after each raise above feature level 1.
+    #[doc(hidden)]
+    fn seed(&mut self, _cluster_id: u64) {}
+
     /// Whether `reply` ends its operation, so that the session keeps it. After any other reply, the
     /// same operation can be applied with another command. Such a reply must have changed nothing,
     /// and its command must never get another one.

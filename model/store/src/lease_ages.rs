@@ -8,7 +8,7 @@
 
 use super::lease::Lease;
 use super::lease_timers::{Contact, LeaseTimers};
-use super::{Maintenance, Mvcc, NEWEST_LEVEL};
+use super::{LEVEL_3, Maintenance, Mvcc};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ impl LeaseTimers {
     /// Takes a new report from `store`, after a tick that has left `missed_ms` uncounted.
     pub(super) fn exchange_ages(&mut self, missed_ms: u64, contact: Contact, store: &Mvcc) {
         let exchange = &mut self.exchange;
-        exchange.is_enabled = store.head.level >= NEWEST_LEVEL;
+        exchange.is_enabled = store.head.level >= LEVEL_3;
         // The barrier shows that the cluster has no lease whose age the node could lack.
         if contact == Contact::Quorum && store.leases.is_empty() {
             (exchange.slack_ms, exchange.answered_at) = (LAG_MS_MAX, Some(0));
@@ -151,7 +151,7 @@ impl LeaseTimers {
     pub fn is_catching_up(&self, unread_ms: u64, level: u32) -> bool {
         let Exchange { slack_ms, answered_at, .. } = self.exchange;
         let may_have_missed = self.unconfirmed_ms.saturating_add(unread_ms) >= slack_ms.saturating_add(RESOLUTION_MS);
-        level >= NEWEST_LEVEL && (slack_ms == 0 || may_have_missed || answered_at.is_none_or(|at| self.now < at))
+        level >= LEVEL_3 && (slack_ms == 0 || may_have_missed || answered_at.is_none_or(|at| self.now < at))
     }
 }
 

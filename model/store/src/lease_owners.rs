@@ -22,7 +22,7 @@ use super::restore::Restore;
 use super::txn::Operation;
 use super::users::User;
 use super::write::{WithLease, Write};
-use super::{Bytes, Mvcc, NEWEST_LEVEL};
+use super::{Bytes, LEVEL_3, Mvcc};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
@@ -97,7 +97,7 @@ fn attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
 impl Mvcc {
     /// Notes that `caller` was granted this lease.
     pub(super) fn own(&mut self, id: LeaseId, caller: &Caller, origin: Origin) {
-        if self.head.level >= NEWEST_LEVEL {
+        if self.head.level >= LEVEL_3 {
             let owner = self.users.user_of(caller).map(|user| user.serial);
             self.owners.set(id, Ownership { owner, is_lent: false, origin });
         }

@@ -114,15 +114,20 @@ use std::sync::Arc;
 
 /// The feature level from which the store has revisions.
 pub const LEVEL: u32 = 2;
-/// The highest feature level. With it, leases have owners, nodes exchange the ages of leases, an
+/// From this feature level on, leases have owners, nodes exchange the ages of leases, an
 /// unfinished restore serves no client, memory has a quota, requests may be larger, members have
 /// labels, alarms can be raised, and users have roles and passwords.
 #[doc(hidden)]
-pub const NEWEST_LEVEL: u32 = 3;
+pub const LEVEL_3: u32 = 3;
+/// From this feature level on, the IDs that the store chooses for leases depend on the cluster.
+const LEVEL_4: u32 = 4;
+/// The highest feature level.
+#[doc(hidden)]
+pub const NEWEST_LEVEL: u32 = LEVEL_4;
 /// [`StateMachine::draft`]. While [`NEWEST_LEVEL`] is unreleased, raise it with each change of what
 /// that level means or stores.
 #[doc(hidden)]
-pub const DRAFT: u32 = 0;
+pub const DRAFT: u32 = 1;
 /// This crate's share of `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
@@ -282,7 +287,7 @@ impl Mvcc {
         let implicit = records.iter().flat_map(|record| self.implicit_leases(&record.key, record.lease)).collect();
         let before = self.history_bytes();
         self.keyspace.commit(records);
-        if self.head.level >= NEWEST_LEVEL {
+        if self.head.level >= LEVEL_3 {
             self.keyspace.spare(self.history_bytes() - before);
         }
         self.note_abandoned(implicit);
@@ -384,10 +389,8 @@ impl Mvcc {
                 self.keyspace.marks.history_bytes_max = *bytes;
                 Ok(Response::Done)
             }
-            Request::LimitRequests(_) | Request::Alarm { .. } if self.head.level < NEWEST_LEVEL => {
-                Err(Error::LevelTooLow)
-            }
-            Request::Roles { .. } | Request::Restore(Restore::Roles { .. }) if self.head.level < NEWEST_LEVEL => {
+            Request::LimitRequests(_) | Request::Alarm { .. } if self.head.level < LEVEL_3 => Err(Error::LevelTooLow),
+            Request::Roles { .. } | Request::Restore(Restore::Roles { .. }) if self.head.level < LEVEL_3 => {
                 Err(Error::LevelTooLow)
             }
             Request::Roles { change, takes_certificates, is_open, secret } => {
@@ -449,9 +452,7 @@ impl Mvcc {
             Maintenance::Forget(serial) => self.remembered.forget(*serial),
             Maintenance::FirstToken(token) if self.users.has_had(token) => {}
             Maintenance::FirstToken(token) => self.set_users(self.users.with(|users| users.add_first_token(token))?),
-            Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_)
-                if self.head.level < NEWEST_LEVEL =>
-            {
+            Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_) if self.head.level < LEVEL_3 => {
                 return Err(Error::LevelTooLow);
             }
             Maintenance::Declare(node, declaration) => self.declare(*node, *declaration),
@@ -553,9 +554,9 @@ impl StateMachine for Mvcc {
             Command::Maintain(maintenance)
                 if matches!(**maintenance, Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_)) =>
             {
-                NEWEST_LEVEL
+                LEVEL_3
             }
-            Command::Call(call) if call.needs_level_3() => NEWEST_LEVEL,
+            Command::Call(call) if call.needs_level_3() => LEVEL_3,
             Command::Call(_) | Command::Maintain(_) => LEVEL,
             Command::Write { .. } | Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
         }
@@ -573,13 +574,25 @@ impl StateMachine for Mvcc {
             self.keyspace.base.remove("");
             self.head.level = LEVEL;
         }
-        if level >= NEWEST_LEVEL && self.head.level < NEWEST_LEVEL {
+        if level >= LEVEL_3 && self.head.level < LEVEL_3 {
             // Level 2 has served clients during a restore, so the cluster may be in use since.
-            (self.head.level, self.head.is_restoring) = (NEWEST_LEVEL, false);
+            (self.head.level, self.head.is_restoring) = (LEVEL_3, false);
             Arc::make_mut(&mut self.quotas).is_upgraded = self.revision() > 1 || self.keyspace.keys() > 0;
             if self.history_bytes_max() == limits::HISTORY_BYTES {
                 self.keyspace.marks.history_bytes_max = BY_AGE;
             }
+        }
+        if level >= LEVEL_4 {
+            self.head.level = LEVEL_4;
+        }
+    }
+
+    /// Skips a random count of serial numbers, from which the store derives the IDs of leases. A
+    /// client of a lost cluster then finds no lease under its ID in the one that replaces it.
+    fn seed(&mut self, cluster_id: u64) {
+        if self.head.level >= LEVEL_4 {
+            // The IDs of a new cluster keep to 14 digits, which JSON preserves even in Lua.
+            self.head.last_serial = self.head.last_serial.saturating_add(cluster_id % (1 << 46));
         }
     }
 

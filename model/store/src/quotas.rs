@@ -8,7 +8,7 @@
 
 use super::keyspace::weight;
 use super::limits::{OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, REQUEST_BYTES_MAX};
-use super::{Mvcc, NEWEST_LEVEL, Record};
+use super::{LEVEL_3, Mvcc, Record};
 use paxos_consensus::replica::executor::Executor;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -83,7 +83,7 @@ impl Mvcc {
     /// The limits within which requests are applied: see [`super::Request::validate_within`].
     #[doc(hidden)]
     pub fn ceiling(&self) -> Option<RequestLimits> {
-        (self.head.level >= NEWEST_LEVEL).then_some(RequestLimits::CEILING)
+        (self.head.level >= LEVEL_3).then_some(RequestLimits::CEILING)
     }
 
     /// The limits of the nodes that have none of their own. `None` below feature level 3.

@@ -16,8 +16,9 @@ use super::request::{Request, Response};
 use super::roles::Roles;
 use super::txn::check_key;
 use super::users::Account;
-use super::{Bytes, Mvcc, NEWEST_LEVEL};
+use super::{Bytes, LEVEL_3, Mvcc};
 use paxos_consensus::kv::{Entry, VERSION_MAX};
+use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::executor::Executor;
 use serde::{Deserialize, Serialize};
@@ -172,7 +173,7 @@ impl Mvcc {
     /// Does nothing below feature level 2.
     pub fn leave_revisions_behind(&mut self, known: Revision, clock: i64) {
         // Level 2 is released with a jump that ignores a clock less than `GAP` ahead.
-        let to = if self.head.level >= NEWEST_LEVEL { beyond(known, clock) } else { with_gap(known, clock) };
+        let to = if self.head.level >= LEVEL_3 { beyond(known, clock) } else { with_gap(known, clock) };
         self.jump(to);
     }
 
@@ -191,6 +192,10 @@ impl Mvcc {
         let Executor { settings, machine, .. } = &mut recovered.snapshot;
         settings.iter_mut().for_each(|settings| Arc::make_mut(settings).begin_again(cluster_id, added));
         machine.jump(beyond(machine.revision(), clock));
+        // The serial numbers start at the clock, unless that is wrong.
+        if machine.last_serial() != clock.unsigned_abs() {
+            machine.seed(cluster_id);
+        }
     }
 
     /// Whether a restore has begun in this store while it had no keys, and has not ended.
@@ -202,7 +207,7 @@ impl Mvcc {
     /// Fails while the store has only a part of a backup, which no client must take for its data.
     #[doc(hidden)]
     pub fn check_restored(&self) -> Result<(), Error> {
-        if self.head.is_restoring && self.head.level >= NEWEST_LEVEL { Err(Error::RestoreUnfinished) } else { Ok(()) }
+        if self.head.is_restoring && self.head.level >= LEVEL_3 { Err(Error::RestoreUnfinished) } else { Ok(()) }
     }
 
     /// The same, unless `request` is one that a restore needs.

@@ -32,3 +32,7 @@ pub mod store;
 pub mod verdict;
 
 use paxos_engine as engine;
+
+/// Whether an overflow panics in this crate, which compiles the model's generic code for the check.
+#[doc(hidden)]
+pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();

@@ -96,6 +96,7 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "delete-is-answered" => {
             "Whichever disks are full, local reads go on, and a delete is answered once faults end."
         }
+        "lease-ids-differ" => "A cluster that replaces another gives out none of its lease IDs.",
         "revisions-rise" => "After a lost majority, no revision and no fencing token is given out again.",
         "old-cluster-ends" => "An old node that meets its cluster's successor is fenced, and a drill fences nobody.",
         "storage-as-specified" => "In each listed case, storage takes exactly the actions that the case describes.",

@@ -12,8 +12,7 @@ use std::{
 
 /// The programs of a run and their reports. They are kept until the next run begins.
 const CHECKS: &str = "target/mutants/checks";
-/// The time in which a scope must refute a mutant. CI runs mutants at idle priority, so this is
-/// longer than a run of CI: a check that found no free CPU has not failed.
+/// The time in which a scope must refute a mutant, also on a busy machine.
 const CHECK_SECONDS: u64 = 1800;
 /// The additional time after which a check that ignores its limit is killed.
 const GRACE_SECONDS: u64 = 60;

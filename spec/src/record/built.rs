@@ -9,9 +9,9 @@ use std::{path::Path, sync::LazyLock};
 pub(crate) static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/sources.rs"));
 pub(super) const COMPILER: &str = env!("PAXOS_COMPILER");
 pub(super) const DEPENDENCIES: &str = compiler_flags::dependencies!(paxos_model);
-/// Whether integer overflow is known to panic in the model and in this crate.
+/// Whether integer overflow is known to panic in the model and in the rules.
 pub(crate) const HAS_OVERFLOW_CHECKS: bool =
-    matches!((paxos_model::OVERFLOW_CHECKS, compiler_flags::overflow_checks!()), (Some(true), Some(true)));
+    matches!((paxos_model::OVERFLOW_CHECKS, paxos_rules::OVERFLOW_CHECKS), (Some(true), Some(true)));
 
 fn sources() -> Sources {
     let mut sources = Sources::new();

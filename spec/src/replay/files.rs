@@ -114,7 +114,7 @@ impl Lines {
             if level_of::<M>(self.format).is_none() {
                 let (path, format) = (self.path.display(), self.format);
                 return Err(format!(
-                    "{path}: the trace has format {format}, and this binary reads either format {FORMAT}, or the formats {FORMAT_OF_LEVEL_2} and {}, at a time",
+                    "{path}: the trace has format {format}, and this binary reads either format {FORMAT}, or the formats 2, 3 and {}, at a time",
                     format_of::<Mvcc>()
                 ));
             }
@@ -131,13 +131,11 @@ impl Lines {
     }
 }
 
-/// The format of the traces of `d5599a87`, whose highest feature level is 2.
-const FORMAT_OF_LEVEL_2: u32 = 2;
-
 /// The highest feature level of a node whose trace has `format`, if `M` can replay that trace.
 pub(super) fn level_of<M: Traced>(format: u32) -> Option<u32> {
-    let is_earlier = format == FORMAT_OF_LEVEL_2 && M::highest_level() > 2;
-    if format == format_of::<M>() { Some(M::highest_level()) } else { is_earlier.then_some(2) }
+    // From level 2 on, a release's format is its highest level.
+    let is_earlier = (2..M::highest_level()).contains(&format);
+    if format == format_of::<M>() { Some(M::highest_level()) } else { is_earlier.then_some(format) }
 }
 
 /// No cluster has more members than this.

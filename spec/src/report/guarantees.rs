@@ -155,7 +155,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         topic: "recovery",
         sentence: "A cluster that is rebuilt from one node has that node's state.",
         property: "recovery",
-        supporting: &["revisions-rise", "old-cluster-ends"],
+        supporting: &["revisions-rise", "lease-ids-differ", "old-cluster-ends"],
     },
     Guarantee {
         topic: "state machine",

@@ -51,7 +51,7 @@ mod tests {
         let cases = "member-roles promotions upgrades replica-cases identity-cases storage-cases store-role-cases \
                      store-bulk store-cases store-capacity store-quotas store-listings store-operators store-rewrites";
         assert_eq!(with(Method::Cases).join(" "), cases);
-        // Four scopes have full disks, and two a lost majority.
-        assert_eq!(with(Method::CoarseSteps).len(), identity::scopes().len() + level_2::scopes().len() + 6);
+        // Four scopes have full disks, and three a lost majority.
+        assert_eq!(with(Method::CoarseSteps).len(), identity::scopes().len() + level_2::scopes().len() + 7);
     }
 }

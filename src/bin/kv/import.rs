@@ -14,7 +14,7 @@ use super::resume::Origin;
 use super::saved::Saved;
 use paxos::backup::format2::{Beginning, Writer};
 use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX};
-use paxos::model::mvcc::{Account, Holder, LeaseId, NEWEST_LEVEL, Record, RequestLimits, Revision, Roles};
+use paxos::model::mvcc::{Account, Holder, LEVEL_3, LeaseId, Record, RequestLimits, Revision, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::json;
@@ -75,8 +75,8 @@ fn roles(client: &Client, etcd: &mut Etcd) -> Result<Roles, String> {
     if roles == Roles::default() {
         return Ok(roles);
     }
-    if restore::is_below_level(client, NEWEST_LEVEL) {
-        return Err(format!("they need feature level {NEWEST_LEVEL}"));
+    if restore::is_below_level(client, LEVEL_3) {
+        return Err(format!("they need feature level {LEVEL_3}"));
     }
     // They would count at once there, and `root` with any certificate of that name.
     let is_unused = restore::users_of(client).is_ok_and(|users| users["users"].as_array().is_some_and(Vec::is_empty));

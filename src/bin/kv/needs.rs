@@ -4,7 +4,7 @@ use super::output;
 use super::restore::{is_below_level, users_of};
 use super::status::every_node;
 use paxos::backup::format2::Line;
-use paxos::model::mvcc::{Account, NEWEST_LEVEL, Required, Roles};
+use paxos::model::mvcc::{Account, LEVEL_3, Required, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::Value;
@@ -48,8 +48,8 @@ impl Needs {
         let statuses: Vec<Value> = every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
         let mut lacking: Vec<String> = statuses.iter().filter_map(|status| self.lacking_space(status)).collect();
         lacking.extend(self.lacking_together(&statuses).filter(|_| lacking.is_empty()));
-        if self.roles != Roles::default() && is_below_level(client, NEWEST_LEVEL) {
-            lacking.push(format!("roles and passwords need feature level {NEWEST_LEVEL}: run `kv upgrade finish`"));
+        if self.roles != Roles::default() && is_below_level(client, LEVEL_3) {
+            lacking.push(format!("roles and passwords need feature level {LEVEL_3}: run `kv upgrade finish`"));
         }
         if !self.accounts.is_empty() {
             // The releases don't tell.

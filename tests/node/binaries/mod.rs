@@ -241,7 +241,7 @@ fn a_whole_cluster_runs_in_one_process() {
 
 #[test]
 fn a_cluster_in_one_process_keeps_the_feature_level_of_its_first_start() {
-    for (first, level) in [(&[][..], 3), (&["--initial-feature-level=0"], 0), (&["--initial-feature-level=1"], 1)] {
+    for (first, level) in [(&[][..], 4), (&["--initial-feature-level=0"], 0), (&["--initial-feature-level=1"], 1)] {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let data = format!("--data={}", directory.path().join("dev").display());
         // The second start has other ports.
@@ -256,7 +256,7 @@ fn a_cluster_in_one_process_keeps_the_feature_level_of_its_first_start() {
         }
     }
     let mut unknown = Command::new(env!("CARGO_BIN_EXE_node"));
-    let unknown = unknown.args(["dev", "--initial-feature-level=4"]).output().expect("the program runs");
+    let unknown = unknown.args(["dev", "--initial-feature-level=5"]).output().expect("the program runs");
     assert_eq!(unknown.status.code(), Some(2), "{unknown:?}");
 }
 

@@ -166,8 +166,12 @@ fn assert_sessions_are_apart(client: &Client<'_>, old: &[Value]) {
 fn a_rebuilt_cluster_knows_no_lease_or_session_of_the_old_one() {
     let clusters = [(); 2].map(|()| Cluster::started(1, &[]));
     let [old, new] = clusters.each_ref().map(Client::anonymous);
-    let [lease, _] = [&old, &new].map(|client| client.done("POST", "/leases", r#"{"ttl": 600}"#)["lease"].clone());
-    assert_eq!(new.ask("PUT", &format!("/leases/{lease}"), "").status, 404);
+    for (method, path, body) in
+        [("POST", "/leases", r#"{"ttl": 600}"#), ("PUT", "/kvstore/t?ttl=600", r#"{"val": "v"}"#)]
+    {
+        let [lease, _] = [&old, &new].map(|client| client.done(method, path, body)["lease"].as_i64().expect("an ID"));
+        assert_eq!(new.ask("PUT", &format!("/leases/{lease}"), "").status, 404);
+    }
     assert_sessions_are_apart(&new, &sessions(&old, 20));
 }
 

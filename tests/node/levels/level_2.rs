@@ -6,7 +6,7 @@
 use super::released::send;
 use crate::levels::until_ready;
 use paxos::storage::disk;
-use paxos::storage::identity::FORMAT;
+use paxos::storage::identity::FORMAT_DRAFT;
 use paxos_harness::{Cluster, program, programs, text, until};
 use paxos_model::mvcc::Mvcc;
 use serde_json::{Value, json};
@@ -110,13 +110,17 @@ fn a_recovered_cluster_has_higher_revisions() {
     cluster.kill(0);
     let printed = Command::new(program("logcat")).arg("--words").arg(cluster.data(0)).output().expect("logcat runs");
     let printed = text(&printed.stdout);
-    assert!(printed.contains(r#"put "k"="v""#) && printed.contains("grant a lease for 700 s"), "{printed}");
+    assert!(
+        printed.contains(r#"put "k"="v""#)
+            && printed.lines().any(|line| line.contains("grant ") && line.contains(" for 700 s")),
+        "{printed}"
+    );
 
     let made = cluster.node(&["recover", "config.json", "0", "--into", "new", "--accept-lost-writes"]);
     assert!(made.status.success(), "{}", text(&made.stderr));
     let (identity, stored) = disk::peek_of::<Mvcc>(&cluster.directory.path().join("new")).expect("a store");
     let store = &stored.expect("it is saved").snapshot.machine;
-    assert!(identity.format == FORMAT && store.revision() > 1 << 30 && store.compacted() == store.revision());
+    assert!(identity.format == FORMAT_DRAFT && store.revision() > 1 << 30 && store.compacted() == store.revision());
     let record = store.get(&"k".into());
     assert!(*record.value == *b"v" && store.lease(record.lease).is_some(), "{record:?}");
 }

@@ -45,12 +45,12 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
     );
 
     let (status, said, why) = kv(&cluster.stores, &["upgrade", "finish"]);
-    assert_eq!((status, said.trim()), (0, r#"{"level":3}"#), "{why}");
+    assert_eq!((status, said.trim()), (0, r#"{"level":4}"#), "{why}");
     until_registered(&cluster);
     assert_eq!(change().expect("an answer").status, 200);
     for node in 0..3 {
         let config = config(&cluster, node);
-        assert_eq!((config["level"].as_u64(), config["settings"]["window"].as_u64()), (Some(3), Some(16)), "{config}");
+        assert_eq!((config["level"].as_u64(), config["settings"]["window"].as_u64()), (Some(4), Some(16)), "{config}");
         assert_eq!(config["differs_in_file"], json!({"window": 8, "snapshot_every": 256}));
     }
     for (wrong, why) in [(json!({"window": 99}), "between 1 and 32"), (json!({"pipeline": 1}), "there is no setting")] {
@@ -72,7 +72,7 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
     assert_eq!(config(&cluster, 1)["settings"]["window"], 16);
     let status = cluster.status(1).expect("an answer");
     assert!(
-        status["snapshot"].as_u64() > Some(0) && status["level"] == json!({"present": 3, "supported": 3}),
+        status["snapshot"].as_u64() > Some(0) && status["level"] == json!({"present": 4, "supported": 4}),
         "{status}"
     );
     let (status, said, _) = kv(&cluster.stores, &["config", "set", "replies-max=2048"]);
@@ -230,5 +230,5 @@ fn nodes_that_do_not_answer_are_listed_among_the_versions() {
 #[test]
 fn the_level_is_raised_by_itself_if_the_configuration_says_when() {
     let cluster = Cluster::started(3, &[("raise_level_after_ms", json!(200)), ("initial_feature_level", json!(0))]);
-    until("the level to be raised", || (cluster.status(2)?["level"]["present"] == 3).then_some(()));
+    until("the level to be raised", || (cluster.status(2)?["level"]["present"] == 4).then_some(()));
 }

@@ -8,7 +8,7 @@ use crate::machine::Hosted;
 use crate::memory::{self, Pressure};
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle;
-use paxos_model::mvcc::{AutoCompaction, Declaration, Kept, Maintenance, Mvcc, NEWEST_LEVEL, Retention};
+use paxos_model::mvcc::{AutoCompaction, Declaration, Kept, LEVEL_3, Maintenance, Mvcc, Retention};
 use paxos_model::replica::message::Act;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -32,7 +32,7 @@ fn reserve_for_leases(store: &Mvcc) {
 /// Runs for the node with this `number` until the task is aborted.
 pub async fn run(node: NodeHandle<Mvcc>, number: u64, own: OwnLimits, kept: Option<Kept>) {
     let mut common = node.common();
-    if common.wait_for(|it| it.settings.as_ref().is_some_and(|it| it.level >= NEWEST_LEVEL)).await.is_err() {
+    if common.wait_for(|it| it.settings.as_ref().is_some_and(|it| it.level >= LEVEL_3)).await.is_err() {
         return;
     }
     let (begin, mut compaction) = (Instant::now(), kept.map(AutoCompaction::new));

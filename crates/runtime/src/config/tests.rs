@@ -45,12 +45,12 @@ fn a_time_may_have_units() {
 fn a_new_cluster_starts_at_the_newest_feature_level_or_at_a_lower_one() {
     let with = |level: &str| object(ORIGINAL, &format!(r#", "initial_feature_level": {level}"#));
     let (plain, lower) = (Config::parse(ORIGINAL).unwrap(), Config::parse(&with("0")).unwrap());
-    assert_eq!((plain.initial_feature_level(), lower.initial_feature_level()), (3, 0));
+    assert_eq!((plain.initial_feature_level(), lower.initial_feature_level()), (4, 0));
     assert!(plain.is_of_first_release() && !lower.is_of_first_release());
     assert_eq!(Config::parse(&serde_json::to_string(&lower).unwrap()).unwrap(), lower);
     assert!(!serde_json::to_string(&plain).unwrap().contains("initial_feature_level"), "the releases refuse it");
     assert_eq!(plain.with_initial_feature_level(0), lower);
-    assert_eq!(refused(&with("4")), "initial_feature_level: must be between 0 and 3");
+    assert_eq!(refused(&with("5")), "initial_feature_level: must be between 0 and 4");
     for wrong in ["-1", "null", "\"1\"", "[]"] {
         assert!(refused(&with(wrong)).starts_with("initial_feature_level: "), "{wrong}");
     }

@@ -18,6 +18,9 @@ use std::fmt;
 pub const FORMAT: u32 = 8;
 /// The format of a draft is this many times its later number, plus the draft: 8007 became 8.
 pub(super) const DRAFT_FACTOR: u32 = 1000;
+/// The format at the unreleased feature level 4. It has the layout of format 8.
+#[doc(hidden)]
+pub const FORMAT_DRAFT: u32 = 9 * DRAFT_FACTOR + DRAFT;
 /// Versions between two releases wrote this format. Its settings have another layout.
 pub(super) const FORMAT_UNRELEASED: u32 = 5;
 /// The format of a store until the feature level is raised. Programs of the first release read it.
@@ -29,7 +32,8 @@ pub(super) const fn format_at(level: u32) -> u32 {
         0 => FORMAT_AT_LEVEL_0,
         1 => 6,
         2 => 7,
-        3.. => 8,
+        3 => 8,
+        4.. => FORMAT_DRAFT,
     }
 }
 
@@ -42,7 +46,7 @@ const _: () = {
 
 /// Whether this program knows the layout of a store with this format.
 pub(super) fn is_known(format: u32) -> bool {
-    format <= FORMAT
+    format <= FORMAT || format == FORMAT_DRAFT
 }
 
 /// A random number that a store gets when it is created. If a node's disk is wiped or swapped, the

@@ -8,22 +8,25 @@ use crate::properties::effect::digest;
 use crate::scopes::coarse::{Coarse, CoarseScope};
 use crate::scopes::identity::Findings;
 use crate::scopes::standalone::Alone;
-use Step::{Dial, Force, Grow, Recover, RecoverNew, Restore, StartOld, WriteNew, WriteOld};
+use Step::{
+    Dial, Force, Grow, Rebuild, Recover, RecoverNew, RecoverWithoutClock, Restore, StartOld, WriteNew, WriteOld,
+};
 use paxos_model::identity::succession::{self, Predecessor, Predecessors};
 use paxos_model::identity::{Holder, Identity, Origin, Participation, Pin, Record, View};
-use paxos_model::mvcc::{self, Call, Caller, Mvcc, Put, Reply, Revision, Txn};
+use paxos_model::mvcc::{self, Call, Caller, LeaseId, Mvcc, Reply, Response, Revision, WithLease, Write};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Done, Message, MessageOf, Outcome, Request};
 use paxos_model::replica::{Options, Replica, State, Timer};
 use stateright::actor::{Actor, Command as Output, Id, Out};
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
 const REVISIONS_RISE: &str = "revisions-rise";
 const OLD_CLUSTER_ENDS: &str = "old-cluster-ends";
+const LEASE_IDS_DIFFER: &str = "lease-ids-differ";
 const LOST_WRITE: &str = "sometimes a new cluster answers a write after the old one has lost some";
 const OLD_FENCED: &str = "sometimes an old node is fenced";
 const RETIRED: &str = "sometimes the survivor's old disk does not start";
@@ -37,7 +40,7 @@ const PAUSE: i64 = 1000;
 /// The time of the first command.
 const CLOCK: i64 = 1 << 50;
 
-pub(crate) const SCOPES: [Alone; 2] = [
+pub(crate) const SCOPES: [Alone; 3] = [
     Alone {
         name: "lost-majority",
         description: "After each way back from a lost majority, also twice, no revision is given out again.",
@@ -62,6 +65,17 @@ pub(crate) const SCOPES: [Alone; 2] = [
             scope(moves, &[OLD_FENCED, RETIRED, DRILL]).found()
         },
     },
+    Alone {
+        name: "cluster-rebuilt",
+        description: "A cluster that is rebuilt empty, restored or recovered gives out no lease ID of an earlier one.",
+        bounds: "3 replicas, a scripted beginning, then 2 new clusters, 1 write before and 2 after, in coarse steps",
+        default: true,
+        property: LEASE_IDS_DIFFER,
+        explore: || {
+            let ways = vec![Rebuild, Restore, Recover(0), RecoverWithoutClock];
+            scope(vec![(1, vec![WriteOld("12")]), (2, ways), (2, vec![WriteNew])], &[LOST_WRITE]).found()
+        },
+    },
 ];
 
 fn scope(moves: Vec<(u8, Vec<Step>)>, witnesses: &[&'static str]) -> CoarseScope<World> {
@@ -84,6 +98,8 @@ enum Step {
     WriteNew,
     Recover(usize),
     RecoverNew,
+    RecoverWithoutClock,
+    Rebuild,
     Restore,
     Force,
     Grow,
@@ -100,6 +116,8 @@ impl fmt::Display for Step {
                 write!(f, "`node recover` on the disk of node 0; the new node starts at address {address}")
             }
             RecoverNew => write!(f, "`node recover` on the disk of the new cluster's first node"),
+            RecoverWithoutClock => write!(f, "`node recover` on the disk of node 0, whose clock is not set"),
+            Rebuild => write!(f, "an empty cluster takes the place of the old one"),
             Restore => write!(f, "a backup of the disk of node 0 is restored into an empty cluster"),
             Force => write!(f, "`node replace --accept-lost-writes` at node 0, for both others"),
             Grow => write!(f, "the new cluster's only node moves away, and a node that has joined takes its address"),
@@ -128,9 +146,9 @@ impl Replicas {
         self.0.insert(node, (replica.on_start(node.into(), &Some(stored.clone()), &mut Out::new()), stored));
     }
 
-    /// Asks the first of `group`, which tries to lead. Returns the revision of the answer.
-    fn ask(&mut self, replica: &Replica<Mvcc>, group: &[usize], request: mvcc::Request) -> Option<Revision> {
-        let (first, mut revision) = (*group.first()?, None);
+    /// Asks the first of `group`, which tries to lead. Returns the revision and the lease of the answer.
+    fn ask(&mut self, replica: &Replica<Mvcc>, group: &[usize], request: mvcc::Request) -> Option<(Revision, LeaseId)> {
+        let (first, mut answer) = (*group.first()?, None);
         let request = Request::Write { session: None, act: Act::Apply(Call::new(Caller::Anonymous, request).into()) };
         let message = Message::Request { number: 0, timeout_ms: 1, request };
         let timers = [Timer::Election, Timer::Resend, Timer::Resend].into_iter().cycle().take(12).map(Input::Timer);
@@ -152,23 +170,26 @@ impl Replicas {
                             _,
                             Message::Reply { outcome: Outcome::Done(Done::Applied(Reply::Returned(returned))), .. },
                         ) => {
-                            revision = returned.result.is_ok().then_some(returned.revision);
+                            answer = returned.result.as_ref().ok().map(|response| match response {
+                                Response::Written(record) => (returned.revision, record.lease),
+                                _ => (returned.revision, 0),
+                            });
                         }
                         Output::Send(to, message) => inputs.push_back((to.into(), Input::Message(at.into(), message))),
                         _ => {}
                     }
                 }
             }
-            if revision.is_some() {
+            if answer.is_some() {
                 break;
             }
         }
-        revision
+        answer
     }
 }
 
 fn put() -> mvcc::Request {
-    mvcc::Request::Txn(Txn::of(vec![mvcc::Operation::Put(Put { key: "k".into(), ..Put::default() })]))
+    mvcc::Request::Write(Write { key: "k".into(), value: "v".into(), lease: WithLease::New(5), ..Write::default() })
 }
 
 /// The cluster that the operator has made last.
@@ -192,6 +213,8 @@ struct World {
     clock: i64,
     /// The judge's own: the highest revision that a client was told.
     highest: Revision,
+    /// The judge's own: the lease IDs that clients were told.
+    leases: BTreeSet<LeaseId>,
     /// The judge's own: the old nodes that a successor has answered, or whose address it has taken.
     replaced: Vec<usize>,
     /// The judge's own: whether the old cluster has answered a write that node 0 lacks.
@@ -211,7 +234,8 @@ impl World {
     fn write_old(&mut self, group: &str, found: &mut Findings) {
         let group = group.bytes().map(|digit| usize::from(digit - b'0'));
         let group: Vec<usize> = group.filter(|node| self.takes_part(*node)).collect();
-        let Some(revision) = self.old.ask(&replica(3), &group, put()) else { return };
+        let Some((revision, lease)) = self.old.ask(&replica(3), &group, put()) else { return };
+        self.note_lease(lease, found);
         self.has_lost |= !group.contains(&0);
         // What the old cluster answers after it was given up is lost in any case.
         if self.new.is_none() {
@@ -226,12 +250,25 @@ impl World {
 
     fn write_new(&mut self, found: &mut Findings) {
         let Some(new) = &mut self.new else { return };
-        let revision = new.replicas.ask(&replica(new.file), &[0, 1, 2], put());
+        let (revision, lease) = new.replicas.ask(&replica(new.file), &[0, 1, 2], put()).unzip();
+        lease.into_iter().for_each(|lease| self.note_lease(lease, found));
         found.require(REVISIONS_RISE, revision > Some(self.highest), || {
             format!("a write gets the revision {revision:?}, and a client was told {} before", self.highest)
         });
         found.seen.extend(self.has_lost.then_some(LOST_WRITE));
         self.highest = revision.unwrap_or(self.highest);
+    }
+
+    fn note_lease(&mut self, lease: LeaseId, found: &mut Findings) {
+        found.require(LEASE_IDS_DIFFER, self.leases.insert(lease), || format!("two clients get the lease ID {lease}"));
+    }
+
+    /// Nothing tells this cluster of earlier revisions, so it may repeat them.
+    fn start_unaware(&mut self, file: usize, stored: Durable<Mvcc>) {
+        let mut replicas = Replicas::default();
+        replicas.start(&replica(file), 0, stored);
+        self.new = Some(Successor { replicas, file, address: 0, predecessors: Predecessors::default() });
+        self.highest = 0;
     }
 
     /// Stops node 0, and returns what it has saved.
@@ -315,7 +352,7 @@ impl Coarse for World {
     const STEPS: &'static str = "coarse steps";
 
     fn properties() -> Vec<&'static str> {
-        vec![REVISIONS_RISE, OLD_CLUSTER_ENDS]
+        vec![REVISIONS_RISE, OLD_CLUSTER_ENDS, LEASE_IDS_DIFFER]
     }
 
     fn new(_: &[()]) -> World {
@@ -328,10 +365,20 @@ impl Coarse for World {
         };
         let mut old = Replicas::default();
         (0..3)
-            .for_each(|node| old.start(&replica(3), node, Durable::of_founder_at(7 << node << 8, mvcc::NEWEST_LEVEL)));
+            .for_each(|node| old.start(&replica(3), node, Durable::of_founder_at(7 << node << 40, mvcc::NEWEST_LEVEL)));
         let identities = (0..3).map(|node| (node, Identity::start(node.into(), record(node), None))).collect();
         let (survivor, replaced) = ((record(0), false), Vec::new());
-        World { old, identities, survivor, new: None, clock: CLOCK, highest: 0, replaced, has_lost: false }
+        World {
+            old,
+            identities,
+            survivor,
+            new: None,
+            clock: CLOCK,
+            highest: 0,
+            leases: BTreeSet::new(),
+            replaced,
+            has_lost: false,
+        }
     }
 
     fn apply(&mut self, step: &Step) -> Findings {
@@ -341,6 +388,15 @@ impl Coarse for World {
             WriteNew => self.write_new(&mut found),
             Recover(address) => self.recover(address, &mut found),
             RecoverNew => self.recover_new(),
+            RecoverWithoutClock => {
+                let mut recovered = replica(3).recover(0.into(), self.stop_survivor());
+                Mvcc::begin_again(&mut recovered, self.clock as u64, &[], 0);
+                self.start_unaware(0, recovered);
+            }
+            Rebuild => {
+                self.stop_survivor();
+                self.start_unaware(1, Durable::of_founder_at(self.clock as u64, mvcc::NEWEST_LEVEL));
+            }
             Restore => self.restore(),
             Force => self.force(),
             Grow => self.new.iter_mut().for_each(|new| {

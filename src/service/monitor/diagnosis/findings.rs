@@ -2,6 +2,7 @@
 
 use super::status::{Expiry, Memory, Status, Vitals};
 use super::{Member, Overview};
+use crate::service::level::without_draft;
 use Severity::{Critical, Note, Warning};
 use paxos_runtime::node::vitals::{EventKind, LAG_TIME, SLOW_SYNC, in_ms};
 use paxos_runtime::tls::WARN_DAYS;
@@ -548,7 +549,9 @@ impl Rules<'_> {
         let all = || self.overview.statuses();
         let level = all().filter(|it| it.applied > 0 || it.leader.is_some()).map(|it| it.level.present).max();
         let versions: BTreeSet<_> = all().map(|it| (&it.version, it.level.supported)).collect();
-        if let Some(level) = level.filter(|level| versions.len() > 1 || all().any(|it| it.level.supported > *level)) {
+        if let Some(level) =
+            level.filter(|level| versions.len() > 1 || all().any(|it| without_draft(it.level.supported) > *level))
+        {
             let each = versions.iter().map(|(version, supported)| {
                 let same = all().filter(|it| (&it.version, it.level.supported) == (*version, *supported));
                 let nodes = named(&same.map(|it| it.node).collect::<Vec<_>>());

@@ -251,7 +251,7 @@ impl Life {
         let (messages, requests, local_reads) = Default::default();
         node.processes += 1;
         if driver.applied().level() < node.level {
-            self.record.count(if node.level == NEWEST_LEVEL && driver.applied().level() == LEVEL {
+            self.record.count(if node.level > LEVEL && driver.applied().level() == LEVEL {
                 "restarts that go back to level 2"
             } else if node.level >= LEVEL {
                 level_2::WENT_BACK

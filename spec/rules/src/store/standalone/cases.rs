@@ -382,7 +382,7 @@ fn history() -> Check {
     for most in [185, 186] {
         let [a, b] = ["a", "b"].map(|key| txn([put(key, "x")]));
         let commands = [call(Request::SetHistory(most)), a.clone(), a, b, Maintenance::Sweep.into()];
-        for level in [LEVEL, NEWEST_LEVEL] {
+        for level in LEVEL..=NEWEST_LEVEL {
             script_at(level, &commands, &Questions::default())?;
         }
     }

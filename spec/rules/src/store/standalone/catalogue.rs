@@ -127,7 +127,7 @@ pub(crate) const SCOPES: &[Alone] = &[
         "store-owners",
         "Other users attach keys to a user's lease, and revoke it, exactly if a naive store allows it.",
         OWNERS,
-        || owners::as_specified(NEWEST_LEVEL),
+        || owners::as_specified(3),
     ),
     scope("store-at-level-2", "As store-owners at feature level 2, where leases have no owners.", OWNERS, || {
         owners::as_specified(2)

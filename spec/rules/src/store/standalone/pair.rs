@@ -103,11 +103,13 @@ impl Pair {
             machine.changes(&before).find(|(place, _)| matches!(place, ItemKey::Key(key) if !key.is_empty()));
         ensure!(rewritten.is_none(), "the raise rewrites `{}`", brief(&rewritten));
         ensure!(machine.permissions().0 > before.permissions().0, "the raise keeps the version of the users");
-        same!([machine.level(), Mvcc::highest_level()], [level, 3], "the level, and the highest one");
+        same!([machine.level(), Mvcc::highest_level()], [level, 4], "the level, and the highest one");
         same!(Mvcc::draft(), mvcc::DRAFT, "the draft of the highest level");
         let mut again = machine.clone();
         again.raise_level(mvcc::LEVEL);
         ensure!(again == machine, "a second raise changes the machine");
+        again.seed(u64::MAX);
+        same!(again.last_serial(), if level < 4 { 0 } else { (1 << 46) - 1 }, "the serial number after the seed");
         Ok(Pair { machine, reference })
     }
 

@@ -10,9 +10,9 @@ use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::dispatcher::{PAGE_EVENTS, Poll};
 use paxos_model::mvcc::limits::{HISTORY_BYTES, KEYS_MAX, REPLY_BYTES_MAX};
 use paxos_model::mvcc::{
-    BY_AGE, Bytes, Call, Caller, Command, Compare, Declaration, Delete, Error, IdempotencyKey, KeyRange, Maintenance,
-    Mvcc, NEWEST_LEVEL, Operation, OperationResponse, Put, Range, Read, Record, Relation, Reply, Request,
-    RequestLimits, Response, Restore, Retention, Returned, Revision, SortOrder, Target, Txn, TxnResponse,
+    BY_AGE, Bytes, Call, Caller, Command, Compare, Declaration, Delete, Error, IdempotencyKey, KeyRange, LEVEL_3,
+    Maintenance, Mvcc, Operation, OperationResponse, Put, Range, Read, Record, Relation, Reply, Request, RequestLimits,
+    Response, Restore, Retention, Returned, Revision, SortOrder, Target, Txn, TxnResponse,
 };
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};
@@ -123,7 +123,9 @@ fn upgrades() -> Check {
     ] {
         same!(store.request_limits(), None, "the limits of requests below level 3");
         let before = store.clone();
-        store.raise_level(NEWEST_LEVEL);
+        store.raise_level(LEVEL_3);
+        store.seed(1);
+        same!((store.level(), store.last_serial()), (3, before.last_serial()), "the level and the serial number");
         same!(
             (store.is_upgraded(), store.history_bytes_max()),
             (is_upgraded, history),
