@@ -69,7 +69,8 @@ pub fn judge(status: u16, body: Value, expected: fn(&Value) -> bool) -> Result<V
     }
     // Another node may know the path.
     if status == 404 && body.get("code").is_none_or(|code| code == "not_found") {
-        return Err(Failure::Refused(format!("{why}, since this node runs another version")));
+        let cause = if why.starts_with("this port") { "" } else { ", since this node runs another version" };
+        return Err(Failure::Refused(format!("{why}{cause}")));
     }
     if body["code"] == "wrong_address" {
         return Err(Failure::Declined(why));

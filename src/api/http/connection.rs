@@ -70,7 +70,7 @@ pub(super) async fn serve(
             *request.uri_mut() = Uri::from_static("*");
         }
         let path = request.uri().path();
-        if !is_served_to(audience, path) {
+        if !is_served_to(audience, request.method(), path) {
             return std::future::ready(not_served(audience).into_response()).boxed();
         }
         if !lacks_tls && gateway::below_prefix(path).is_some() {

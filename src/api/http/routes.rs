@@ -115,16 +115,17 @@ pub(super) fn is_served_beyond_limit(path: &str) -> bool {
     ROUTES.iter().any(|route| matches!(route.kind, "operator" | "session") && route.matches(path).is_some())
 }
 
-/// Whether requests for `path` are served at a port for this `audience`. The operator's routes
-/// come with gRPC, since peers and `kv doctor` know only a member's advertised address.
-pub(super) fn is_served_to(audience: Audience, path: &str) -> bool {
+/// Whether a request is served at a port for this `audience`. The operator's reads come with gRPC,
+/// since peers and `kv doctor` know only a member's advertised address. So does `kv upgrade`.
+pub(super) fn is_served_to(audience: Audience, method: &Method, path: &str) -> bool {
     audience.has_gateway()
         || match path.split('/').nth(1) {
             Some("health" | "healthz" | "livez" | "readyz") => true,
             Some("metrics") => !matches!(audience, Audience::Clients { metrics: false, .. }),
             Some("version") => audience != Audience::Probes,
-            Some("compact") => false,
-            _ => audience.has_grpc() && is_served_beyond_limit(path),
+            Some("users") => false,
+            Some("session" | "upgrade") => audience.has_grpc(),
+            _ => audience.has_grpc() && method.is_safe() && is_served_beyond_limit(path),
         }
 }
 

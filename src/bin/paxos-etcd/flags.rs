@@ -84,7 +84,9 @@ pub(crate) fn parse(
         values.retain(|name, _| *name == "client-cert-auth");
         values.extend(of_file);
     }
-    for flag in table::all().filter(|flag| values.get(flag.name).is_some_and(|value| !value.is_empty())) {
+    // The default of a switch for access is the open one, so an unset variable must not select it.
+    let guards = |flag: &Flag| flag.is_switch() && (flag.row.protects || flag.name == "enable-grpc-gateway");
+    for flag in table::all().filter(|flag| values.get(flag.name).is_some_and(|it| !it.is_empty() || guards(flag))) {
         if flag.is_switch() && truth(&values[flag.name]).is_none() {
             return Err(format!("--{} is {:?}, and must be true or false", flag.name, values[flag.name]));
         }

@@ -150,7 +150,7 @@ pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
     serving.tls.asks_in_plain = !client_urls[0].is_https;
     serving.password_login = password_login(flags);
     if serving.has_gateway_certificate_login() {
-        tracing::warn!("unlike in etcd, certificates also log in over HTTP: --enable-grpc-gateway=false prevents that");
+        tracing::warn!("unlike in etcd, certificates log in at the gateway: --enable-grpc-gateway=false closes it");
     }
 
     let bootstrap = match (directory.remembered(flags)?, &directory.restored) {

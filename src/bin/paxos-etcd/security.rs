@@ -65,7 +65,7 @@ fn certificate_login(flags: &Flags) -> CertificateLogin {
     let Names { demands, ca, .. } = CLIENTS;
     if flags.is_set(demands) {
         CertificateLogin::On
-    } else if flags.given(demands).is_some() || flags.is_blank(demands) || flags.given(ca).is_none() {
+    } else if flags.given(demands).is_some() || flags.given(ca).is_none() {
         CertificateLogin::Off
     } else {
         tracing::warn!(

@@ -158,6 +158,9 @@ fn a_port_serves_keys_only_by_the_protocols_that_etcd_has_there() {
         let is_served = |path| !member.curl("own", &format!("{http}/{path}"), &["-f"]).is_empty();
         assert_eq!(["health", "metrics", "backup", "members"].map(is_served), [true, true, gateway, gateway]);
         assert!(member.get("own", "/diagnosis").contains("findings"));
+        for (method, path) in [("-XDELETE", "users"), ("-XPUT", "config"), ("-XPOST", "members")] {
+            assert!(member.curl("own", &format!("{}/{path}", member.url), &[method]).contains("this port is for gRPC"));
+        }
     }
     member.serve("--host-whitelist=");
     assert_eq!(member.ways("own", &member.url), GRPC);
@@ -233,4 +236,40 @@ fn a_peer_needs_an_allowed_name_and_the_address_that_it_calls_from() {
         member.curl(name, &member.peer, &[]);
         member.until_logged(refusal);
     }
+}
+
+#[test]
+fn the_path_length_of_a_ca_counts_only_the_issuers() {
+    let mut member = Member::new("https", "http");
+    let (root, pem) = authority("limited", |ca| ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(1)));
+    let below = |name: &str, parent: &Issuer<KeyPair>| {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let pem = params.signed_by(&key, parent).unwrap().pem();
+        (Issuer::new(params, key), pem)
+    };
+    let read = |file: &str| fs::read_to_string(member.cluster.directory.path().join(file)).unwrap();
+    let first = below("first", &root);
+    let second = below("second", &first.0);
+    for (name, ca) in [("near", &first.0), ("far", &second.0)] {
+        member.certify(ca, name, "127.0.0.1");
+        let file = format!("{name}.pem");
+        member.write(&file, &(read(&file) + &second.1 + &first.1));
+    }
+    member.write("all.pem", &(read("ca.pem") + &pem));
+    member.serve(&format!("{TLS} --trusted-ca-file=all.pem"));
+    assert_eq!(["near", "far"].map(|who| member.get(who, "/livez")), ["ok\n", ""]);
+}
+
+#[test]
+fn a_member_folder_that_was_moved_aside_shows_its_keys() {
+    let mut member = Member::new("http", "http");
+    member.serve("--data-dir=data");
+    assert!(member.post("own", "kv/put", r#"{"key": "a2VwdA==", "value": "dg=="}"#).contains("header"));
+    assert!(member.cluster.terminate(0).success());
+    let [folder, aside] = ["data/member", "aside"].map(|name| member.cluster.directory.path().join(name));
+    fs::rename(folder, &aside).unwrap();
+    let backup = Command::new(program("kv")).args(["backup", "-", "--data"]).arg(aside).output().unwrap();
+    assert!(text(&backup.stdout).contains("kept"), "{backup:?}");
 }

@@ -340,6 +340,8 @@ fn a_flag_that_would_not_protect_ends_the_start() {
         ("--peer-trusted-ca-file=ca.pem", "has no effect"),
         ("--cors=http://localhost", "is refused"),
         ("--force-new-cluster", "node recover"),
+        ("--client-cert-auth=", "must be true or false"),
+        ("--enable-grpc-gateway=", "must be true or false"),
         ("--config-file=empty.yaml --client-cert-auth", "would be ignored"),
         ("--client-cert-auth false", "is not a valid flag"),
         ("--client-cert-auth=maybe", "true or false"),

@@ -99,7 +99,7 @@ pub enum Audience {
     Peers,
     /// Clients.
     Clients {
-        /// Whether gRPC is served. The operator's routes come with it.
+        /// Whether gRPC is served. The operator's reads come with it.
         grpc: bool,
         /// Whether keys are served over HTTP, by the gateway and by our own routes.
         gateway: bool,

@@ -31,8 +31,10 @@ pub const BELOW_ETCD: &str = "member/paxos";
 /// The data directory that `path` means: itself, or the one of `paxos-etcd` below it.
 #[doc(hidden)]
 pub fn data_directory(path: &Path) -> PathBuf {
-    let below = path.join(BELOW_ETCD);
-    if below.is_dir() && !path.join(file_names::FILE).exists() { below } else { path.into() }
+    // `path` may also be the folder `member`, which operators move aside.
+    let below = Some(path.join(BELOW_ETCD)).filter(|it| it.is_dir());
+    let below = below.or_else(|| Some(path.join("paxos")).filter(|it| it.join(BOOTSTRAP_FILE).exists()));
+    below.filter(|_| !path.join(file_names::FILE).exists()).unwrap_or_else(|| path.into())
 }
 
 /// The files in the directory of a store. The last two belong to the connections with other nodes.

@@ -29,6 +29,11 @@ fn intermediates_max(ca: &[u8]) -> Option<usize> {
     may_sign.then(|| constraints.and_then(|it| it.path_len_constraint).map_or(usize::MAX, usize::from))
 }
 
+fn names_issuer(certificate: &[u8], ca: &[u8]) -> bool {
+    let issuer = Signed::read(certificate).and_then(|it| it.issuer());
+    issuer.is_ok_and(|issuer| Signed::read(ca).and_then(|ca| ca.subject()).is_ok_and(|subject| subject == issuer))
+}
+
 /// Applies the validity and the constraints of the trusted CAs themselves, which rustls ignores.
 pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
     if chain.len() == 1 && roots.iter().all(|root| intermediates_max(root).is_some()) {
@@ -36,8 +41,18 @@ pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
     }
     for root in roots {
         let Some(most) = intermediates_max(root) else { continue };
-        let between = chain.iter().skip(1).filter(|ca| *ca != root && intermediates_max(ca).is_some()).take(most);
-        let path = Vec::from_iter(chain.iter().take(1).chain(between).cloned());
+        // A client may send further CAs, and in any order.
+        let mut unused =
+            Vec::from_iter(chain.iter().skip(1).filter(|ca| *ca != root && intermediates_max(ca).is_some()));
+        let mut path = Vec::from_iter(chain.first().cloned());
+        if unused.len() <= most {
+            path.extend(unused.drain(..).cloned());
+        }
+        while path.len() <= most
+            && let Some(at) = unused.iter().position(|ca| path.last().is_some_and(|last| names_issuer(last, ca)))
+        {
+            path.push(unused.remove(at).clone());
+        }
         let verifier = material::client_verifier(slice::from_ref(root), &Default::default(), true)?;
         if material::check(verifier.as_ref(), &path).is_ok() {
             return Ok(());
