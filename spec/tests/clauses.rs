@@ -126,6 +126,7 @@ fn judge(scope: &str) {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn each_is_broken_in_as_many_states_as_in_the_module() {
     judge("changes-one-slot");
     judge("changes-two-slots");

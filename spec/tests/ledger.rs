@@ -198,6 +198,7 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_property_is_judged_where_its_row_says() {
     let text = read(GUARANTEES);
     let scopes = Scopes.scopes();

@@ -8,6 +8,7 @@ use paxos_harness::programs;
 use std::time::Duration;
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_cluster_moves_to_other_nodes_under_load_and_kills() {
     let node = env!("CARGO_BIN_EXE_node").into();
     let check = Some(programs::check());

@@ -117,6 +117,7 @@ fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can()
 /// TCP waits longer and longer between retransmissions, so after a long outage it is slow to notice
 /// that the network is back. The nodes must not wait for that.
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_network_that_was_gone_for_long_is_used_as_soon_as_it_is_back() {
     /// The length of the outage. TCP retransmits lost data after about 13 s, and next after 26 s.
     /// So a node that relied on TCP alone would resume long after the network is back.

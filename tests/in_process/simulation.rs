@@ -58,6 +58,7 @@ fn seeds_of_lives_that_failed_mean_the_same_lives() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_life_is_a_function_of_its_seed() {
     let mut on_disk = 0;
     for seed in 1..=20 {

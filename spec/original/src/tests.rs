@@ -159,6 +159,7 @@ fn an_answer_after_its_call_has_failed_is_not_counted() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn the_original_chooses_two_values_in_both_ways() {
     let exhibits = exhibits();
     let found: Vec<_> = exhibits

@@ -132,6 +132,7 @@ fn search(name: &str) {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn every_field_of_messages_and_of_the_durable_state_is_varied() {
     let mut fields = Fields::new(&LAYOUT);
     OF_REPLICAS.iter().for_each(|name| fields.add(name, || search(name)));

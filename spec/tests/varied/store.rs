@@ -52,6 +52,7 @@ const EXCUSED: &[(&str, &str)] = &[
 ];
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn every_field_of_requests_and_of_stored_items_is_varied() {
     let mut fields = Fields::new(&LAYOUT);
     let scopes = standalone::all().into_iter().filter(|scope| scope.property == "store-as-specified");

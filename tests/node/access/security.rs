@@ -106,6 +106,7 @@ fn an_encrypted_cluster_serves_its_users_while_all_authorities_are_replaced() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_running_cluster_changes_to_encrypted_connections_and_back() {
     let mut cluster = Cluster::new(3, &[]);
     certify(&cluster);

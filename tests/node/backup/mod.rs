@@ -226,6 +226,7 @@ fn breaks_off(bytes: &[u8]) -> String {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn who_reads_a_backup_slowly_holds_up_nobody_but_further_backups() {
     let mut from = Cluster::started(1, &[]);
     let large =

@@ -44,6 +44,7 @@ fn assert_changes_nothing(caller: &Caller, file: &str, status: i32) -> String {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_resume_is_refused_once_a_client_has_written() {
     for (from_level, to_level) in [(0, 0), (1, 1), (1, 2), (2, 2)] {
         let (from, lines) = backed_up(from_level);

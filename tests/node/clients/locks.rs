@@ -44,6 +44,7 @@ fn increment(store: &Store, lock: &Lock) -> bool {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_counter_is_exact_although_holders_and_the_leader_are_paused() {
     const PYTHON: &str = include_str!("python/paused_holder.py");
     let cluster = started(3);

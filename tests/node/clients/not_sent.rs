@@ -65,6 +65,7 @@ fn a_refused_handshake_is_not_done() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_failure_before_the_request_is_not_done() {
     let cluster = Cluster::new(1, &[]);
     certify(&cluster);

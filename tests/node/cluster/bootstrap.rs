@@ -151,6 +151,7 @@ fn a_file_is_refused_whose_added_nodes_would_found_a_second_cluster() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_survivor_keeps_its_data_apart_from_a_cluster_that_lost_disks_have_founded() {
     for initial in [0, 1] {
         let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(initial))]);

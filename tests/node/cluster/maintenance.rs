@@ -70,6 +70,7 @@ fn rewrite(cluster: &Cluster, node: usize, key: &str, val: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn deleted_keys_are_forgotten_and_no_old_write_comes_back() {
     const MOST: u64 = 20;
     let mut cluster = Cluster::started(3, &[("tombstones_max", json!(MOST))]);

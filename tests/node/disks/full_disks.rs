@@ -218,6 +218,7 @@ fn one_follower_misses_values(tail: u64, is_paused: bool) {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_full_follower_catches_up_from_the_log() {
     one_follower_misses_values(1024, false);
 }

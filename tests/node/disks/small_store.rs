@@ -107,11 +107,13 @@ fn more_under_way_than_fits_waits_for_space() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn rewriting_one_key_never_fills_a_store() {
     goes_on(3, 1, 40, 8);
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_store_far_above_a_lowered_limit_is_emptied() {
     let mut cluster = Cluster::started(1, &[]);
     let value = "v".repeat(1 << 20);

@@ -105,6 +105,7 @@ fn requests_reach_the_default_limits() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_write_visits_and_an_answer_sorts_so_many_keys() {
     let _alone = alone();
     let (_cluster, client) = capped(&[64], &[], &["--max-txn-ops", "1000"]);
@@ -126,6 +127,7 @@ fn a_write_visits_and_an_answer_sorts_so_many_keys() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn messages_reach_the_limits_on_the_wire() {
     let _alone = alone();
     let (cluster, client) = capped(&[64], &[], &[]);
@@ -153,6 +155,7 @@ fn messages_reach_the_limits_on_the_wire() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
     let _alone = alone();
     let (mut cluster, client) = capped(&[QUOTA_MIB; 3], &[], &[]);
@@ -190,6 +193,7 @@ fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_stream_of_the_largest_requests_stays_within_the_quota() {
     const MIB: u64 = 300;
     let _alone = alone();
@@ -211,6 +215,7 @@ fn a_stream_of_the_largest_requests_stays_within_the_quota() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_large_deletion_returns_its_previous_values_and_its_watchers_outlast_a_small_history() {
     const KEYS: usize = 130_000;
     let _alone = alone();
@@ -247,6 +252,7 @@ fn a_large_deletion_returns_its_previous_values_and_its_watchers_outlast_a_small
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn an_answer_has_up_to_2_gib_and_those_who_do_not_read_theirs_cost_little() {
     let _alone = alone();
     let (cluster, client) = capped(&[QUOTA_MIB], &[], &[]);
@@ -265,6 +271,7 @@ fn an_answer_has_up_to_2_gib_and_those_who_do_not_read_theirs_cost_little() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn the_smallest_voter_limits_the_data_also_while_it_is_down_and_starts_again() {
     let _alone = alone();
     let (mut cluster, client) = capped(&[QUOTA_MIB, QUOTA_MIB, 64], &[], &[]);
@@ -291,6 +298,7 @@ fn the_smallest_voter_limits_the_data_also_while_it_is_down_and_starts_again() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_key_can_be_rewritten_with_many_times_the_quota() {
     let _alone = alone();
     let (cluster, client) = capped(&[64], &[], &[]);
@@ -309,6 +317,7 @@ fn a_key_can_be_rewritten_with_many_times_the_quota() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn only_the_connection_that_opens_too_many_streams_is_refused() {
     let _alone = alone();
     let (cluster, greedy) = capped(&[64], &[], &[]);
@@ -343,6 +352,7 @@ fn a_burst_of_more_requests_than_the_loop_takes_waits_and_is_served() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn the_operator_gets_in_beyond_the_last_connection() {
     let _alone = alone();
     let (cluster, mut holder) = capped(&[QUOTA_MIB], &[("connections_max", json!(1))], &[]);
@@ -359,6 +369,7 @@ fn the_operator_gets_in_beyond_the_last_connection() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn watches_at_the_gateway_that_nobody_reads_cost_little_and_refuse_no_neighbour() {
     let _alone = alone();
     let (cluster, client) = capped(&[128], &[], &[]);
@@ -385,6 +396,7 @@ fn watches_at_the_gateway_that_nobody_reads_cost_little_and_refuse_no_neighbour(
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn watches_over_grpc_that_nobody_reads_cost_little_and_refuse_no_neighbour() {
     let _alone = alone();
     let (cluster, client) = capped(&[128], &[], &[]);
@@ -402,6 +414,7 @@ fn watches_over_grpc_that_nobody_reads_cost_little_and_refuse_no_neighbour() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_write_whose_answer_cannot_be_sorted_is_refused_and_not_done() {
     let _alone = alone();
     let (_cluster, client) = capped(&[64], &[], &[]);
@@ -413,6 +426,7 @@ fn a_write_whose_answer_cannot_be_sorted_is_refused_and_not_done() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn an_upgraded_store_refuses_a_delete_that_would_end_its_node() {
     let _alone = alone();
     let (mut cluster, client) = capped(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);

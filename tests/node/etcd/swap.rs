@@ -308,6 +308,7 @@ fn a_member_is_added_although_its_likely_client_port_is_taken() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn founders_with_different_lists_form_no_cluster() {
     let mut members = Members::new(3);
     members.start(0, &members.list(0..2), &[]);

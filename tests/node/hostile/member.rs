@@ -234,6 +234,7 @@ fn a_key_that_no_client_may_write_is_not_forwarded_either() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn messages_that_would_unfold_are_given_up() {
     let mut attacked = Attacked::new(&[0], &[]);
     let hello = hello(1, 0, 1);

@@ -143,6 +143,7 @@ fn answers_that_nobody_takes() {
 /// An answer that is not read costs a window, so nobody else is refused for it. The large value
 /// consists of control characters, each of which takes six bytes in JSON.
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn answers_that_nobody_takes_cost_little() {
     let (attacked, leader) = Attacked::served(&[]);
     let put = attacked.cluster.put(leader, "large", &"\u{1}".repeat(1 << 20), None);

@@ -133,6 +133,7 @@ fn every_kind_of_page_is_repaired() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn every_kind_of_record_is_repaired() {
     repairs_each(&[
         |data| flip_after(data, b"a value: "),
@@ -204,6 +205,7 @@ fn a_damaged_old_copy_is_not_repaired() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn the_scrub_reports_damage_and_the_commit_that_meets_it_begins_the_repair() {
     let cluster = three(&[("snapshot_every", json!(64))]);
     until("a scrub", || metric(&cluster, 1, "paxos_scrubs_total").filter(|scrubs| *scrubs > 0.0));

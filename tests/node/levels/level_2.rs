@@ -52,6 +52,7 @@ fn a_lease_ends_after_its_leader_was_killed_and_the_traces_replay() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn an_outage_does_not_count_against_a_lease_while_the_leader_has_not_noticed_it() {
     let cluster = Cluster::started(3, &[("election_timeout_ms", json!([5000, 6000]))]);
     let leader = cluster.leader(0);

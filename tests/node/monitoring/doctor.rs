@@ -81,6 +81,7 @@ fn a_node_asks_its_peers_with_tls_and_only_for_those_who_may() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_leader_with_a_slow_disk_says_so_and_hands_over() {
     let mut cluster = Cluster::new(3, &[("election_timeout_ms", json!([3000, 4000]))]);
     let library = Shim::build(cluster.directory.path()).unwrap();

@@ -4,6 +4,7 @@ use paxos_harness::{Cluster, until};
 use serde_json::json;
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn an_idle_node_returns_the_memory_of_deleted_values() {
     const VALUES: u64 = 60;
     let cluster = Cluster::started(1, &[("snapshot_every", json!(16)), ("tail", json!(4))]);

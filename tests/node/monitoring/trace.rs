@@ -125,6 +125,7 @@ fn limited(directory: &Path) -> String {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn what_is_not_told_is_not_judged_and_said() {
     for node in 0..3 {
         let copy = copied();
@@ -144,6 +145,7 @@ fn what_is_not_told_is_not_judged_and_said() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_trace_that_could_not_be_written_on_is_judged_as_far_as_it_goes() {
     for (name, before_end) in [("node0-life000000-file0001", 0), ("node2-life000000-file0000", 30)] {
         let copy = copied();
@@ -221,6 +223,7 @@ fn a_message_that_nobody_sent_is_refuted() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_node_that_starts_from_something_else_than_it_saved_is_refuted() {
     let copy = copied();
     altered(&file_of(copy.path(), "node2-life000001-file0000.ndjson"), |line| {
@@ -264,6 +267,7 @@ fn what_is_no_trace_is_said_with_its_place() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_trace_is_bounded_and_goes_on_after_a_start() {
     let traces = tempfile::tempdir().unwrap();
     let at = traces.path().to_str().unwrap().to_owned();

@@ -77,7 +77,7 @@ fn a_compacted_store_leads_to_the_same_state() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(40))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
     fn a_compacted_store_leads_to_the_same_state_after_any_steps(

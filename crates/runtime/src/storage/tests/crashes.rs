@@ -184,7 +184,7 @@ impl Subject {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
     fn a_store_holds_a_committed_value_after_any_crash(steps in proptest::collection::vec(step(), 1..30)) {

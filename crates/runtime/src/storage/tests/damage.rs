@@ -105,6 +105,7 @@ impl Subject {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_flipped_bit_anywhere_is_found_or_does_no_harm() {
     let subject = Subject::new();
     let pages = subject.bytes.len() / PAGE;
@@ -146,6 +147,7 @@ fn damage_is_found_while_a_node_starts() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn no_change_of_a_meta_page_brings_back_an_earlier_value() {
     let subject = Subject::new();
     for page in 0..2 {
@@ -221,6 +223,7 @@ fn a_missing_table_is_not_created_anew() {
 
 /// The verification must accept every file that LMDB wrote by itself.
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_store_that_lives_long_is_never_called_damaged() {
     let directory = tempfile::tempdir().unwrap();
     let mut store = open_lmdb(directory.path());

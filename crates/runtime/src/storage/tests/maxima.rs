@@ -137,6 +137,7 @@ impl Subject {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn every_commit_opens_again_and_passes_the_scrub() {
     let first: u64 = std::env::var("TEST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
     for seed in first..first + std::env::var("STORAGE_SEEDS").map_or(1, |seeds| seeds.parse().unwrap()) {

@@ -54,6 +54,7 @@ fn overwrite(file: &Path, at: usize, bytes: &[u8]) {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_running_store_finds_exactly_the_damage_that_a_restart_would() {
     let [directory, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let (store, _) = filled(directory.path());

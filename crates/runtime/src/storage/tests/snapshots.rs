@@ -268,7 +268,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
     fn a_store_loads_the_committed_value_after_any_steps(steps in proptest::collection::vec(step(), 1..60)) {

@@ -387,6 +387,7 @@ fn keys_and_values_that_no_client_may_write_are_not_accepted() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_message_with_too_many_elements_is_not_accepted() {
     let decided = |count: usize| -> Msg { Message::Decided { from: 1, entries: vec![Entry::Noop; count] } };
     for (count, expected) in [(ELEMENTS_MAX, true), (ELEMENTS_MAX + 1, false)] {
