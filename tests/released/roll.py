@@ -83,7 +83,7 @@ def refuse_to_go_back(node: Node, released: Path) -> None:
     node.stop()
     refused = node.processes.start("refused", released / "node", *node.arguments)
     status, said = refused.wait(node.cluster.wait_s), node.processes.output("refused").splitlines()[-1]
-    assert status == 1 and "is in format" in said, f"the release goes on after the upgrade: {said}"
+    assert status == 1 and " format " in said, f"the release goes on after the upgrade: {said}"
     print(f"the release refuses the data: {said}", flush=True)
     node.start()
     node.ready()

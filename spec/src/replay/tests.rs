@@ -1,5 +1,5 @@
-//! Tests the rules of a replay with histories that break them. `tests/node/monitoring/trace.rs` tests the
-//! reading of traces, with traces of real nodes.
+//! Tests the rules of a replay with histories that break them. `tests/node/monitoring/trace.rs`
+//! tests the reading of traces, with traces of real nodes.
 
 use super::history::History;
 use super::life::Life;

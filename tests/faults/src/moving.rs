@@ -2,7 +2,7 @@
 //! and nodes are killed. The old nodes are switched off as soon as the cluster needs them no more.
 //!
 //! Half of the moves replace one node after the other, and half replace all at once. Afterwards the
-//! history of the clients is judged, as after any other run under fire.
+//! history of the clients is judged, as after any other run with faults.
 //!
 //! With [`Settings::accidents`], each round is an accident of `accidents.rs` in place of a move.
 

@@ -8,25 +8,26 @@
 //!
 //! # The way of a request
 //!
-//! 1. `requests/pending_requests.rs` numbers the request and keeps its client waiting; `handle.rs` queues
-//!    the request for the actor thread.
+//! 1. `requests/pending_requests.rs` numbers the request and keeps its client waiting; `handle.rs`
+//!    queues the request for the actor thread.
 //! 2. `run.rs`: the actor thread takes the request from the queue.
 //! 3. `driver/mod.rs` hands it to the replica, as it does with messages and timers, and puts the
 //!    outputs of each step into the present batch.
 //! 4. `driver/batch.rs` holds each message back until the saves before it are synced.
-//! 5. `driver/disk.rs`: the disk thread commits the batch's save, and then releases the messages after it.
-//! 6. `driver/output_router.rs` sends released messages to other nodes, back to this replica, or to the
-//!    waiting client.
+//! 5. `driver/disk.rs`: the disk thread commits the batch's save, and then releases the messages
+//!    after it.
+//! 6. `driver/output_router.rs` sends released messages to other nodes, back to this replica, or to
+//!    the waiting client.
 //!
-//! A read of many keys does not run in the loop. It passes a barrier (`requests/barrier.rs`), and then reads
-//! the state that the loop publishes (`requests/applied_state.rs`).
+//! A read of many keys does not run in the loop. It passes a barrier (`requests/barrier.rs`), and
+//! then reads the state that the loop publishes (`requests/applied_state.rs`).
 //!
 //! # When may a PUT be answered?
 //!
 //! As soon as its entry is decided and applied here, and all that this node saved up to then is
 //! synced. An entry is decided once a majority has voted for it, and a vote is an output, too: it
-//! leaves its node only after it is synced there. So the write survives any crash. `driver/batch.rs` holds
-//! the answer back until then.
+//! leaves its node only after it is synced there. So the write survives any crash.
+//! `driver/batch.rs` holds the answer back until then.
 //!
 //! Neither the driver nor the code that carries out its orders to the disk depends on threads or a
 //! clock. So tests run the same loop with a simulated time, network and disk.

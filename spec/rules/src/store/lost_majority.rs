@@ -146,7 +146,8 @@ impl Replicas {
         self.0.insert(node, (replica.on_start(node.into(), &Some(stored.clone()), &mut Out::new()), stored));
     }
 
-    /// Asks the first of `group`, which tries to lead. Returns the revision and the lease of the answer.
+    /// Asks the first of `group`, which tries to lead. Returns the revision and the lease of the
+    /// answer.
     fn ask(&mut self, replica: &Replica<Mvcc>, group: &[usize], request: mvcc::Request) -> Option<(Revision, LeaseId)> {
         let (first, mut answer) = (*group.first()?, None);
         let request = Request::Write { session: None, act: Act::Apply(Call::new(Caller::Anonymous, request).into()) };

@@ -5,8 +5,8 @@
 //! 1. *There is room.* Everything is accepted.
 //! 2. *Tight:* nine tenths of the store's limit are in use, or its reserve is spent. The node frees
 //!    its history and its log. If that cannot be enough, clients' writes that store values are
-//!    refused with [`ClientAnswer::Full`](crate::node::ClientAnswer::Full), which is status 503 over
-//!    HTTP. Reads and deletes go on.
+//!    refused with [`ClientAnswer::Full`](crate::node::ClientAnswer::Full), which is status 503
+//!    over HTTP. Reads and deletes go on.
 //! 3. *Full:* a commit failed because there was no room. The driver drops every step that was not
 //!    committed, and restarts the replica from the stored value, as after a crash. Clients whose
 //!    request the replica had are told that the outcome is unknown. From then on the driver also

@@ -14,8 +14,8 @@ use paxos_model::mvcc::limits::{
 };
 use paxos_model::mvcc::{
     Account, Bytes, Call, Caller, Command, Error, Expiry, FirstToken, IdempotencyKey, ItemKey, KeyRange, LEVEL,
-    Maintenance, Mvcc, NEWEST_LEVEL, Operation, Permission, Put, Range, Read, Record, Reply, Request, Restore, Target,
-    TokenChange, Txn, UserChange, Versions, WithLease, Write,
+    LEVEL_3, Maintenance, Mvcc, NEWEST_LEVEL, Operation, Permission, Put, Range, Read, Record, Reply, Request, Restore,
+    Target, TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
 
 /// The quick ones come first, since the first violation ends the scope.
@@ -59,7 +59,7 @@ fn the_limits() -> Check {
 
 /// Applies `commands` to new stores, and compares them after each.
 fn script(commands: &[Command], questions: &Questions) -> Result<Pair, String> {
-    script_at(NEWEST_LEVEL, commands, questions)
+    script_at(LEVEL_3, commands, questions)
 }
 
 fn script_at(level: u32, commands: &[Command], questions: &Questions) -> Result<Pair, String> {

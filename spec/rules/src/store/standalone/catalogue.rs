@@ -13,7 +13,7 @@ use paxos_model::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{JUMP_MAX, REQUEST_BYTES_MAX, TTL_MAX};
 use paxos_model::mvcc::{
-    Account, Call, Caller, Command, Compare, Delete, Expiry, IdempotencyKey, KeyRange, Maintenance, Mvcc, NEWEST_LEVEL,
+    Account, Call, Caller, Command, Compare, Delete, Expiry, IdempotencyKey, KeyRange, LEVEL_3, Maintenance, Mvcc,
     Operation, Permission, Put, Range, Read, Record, Relation, Request, Restore, SortOrder, SortTarget, Target,
     TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
@@ -127,7 +127,7 @@ pub(crate) const SCOPES: &[Alone] = &[
         "store-owners",
         "Other users attach keys to a user's lease, and revoke it, exactly if a naive store allows it.",
         OWNERS,
-        || owners::as_specified(3),
+        || owners::as_specified(LEVEL_3),
     ),
     scope("store-at-level-2", "As store-owners at feature level 2, where leases have no owners.", OWNERS, || {
         owners::as_specified(2)
@@ -271,10 +271,10 @@ pub(crate) const SCOPES: &[Alone] = &[
 
 /// Searches from each of `starts`. Their released commands come before the raise of the level.
 pub(super) fn explore(starts: &[Vec<Command>], commands: &Commands, questions: &Questions) -> Found {
-    explore_at(NEWEST_LEVEL, starts, commands, questions)
+    explore_at(LEVEL_3, starts, commands, questions)
 }
 
-/// The same at another feature `level` than the newest.
+/// The same at another feature `level` than 3.
 pub(super) fn explore_at(level: u32, starts: &[Vec<Command>], commands: &Commands, questions: &Questions) -> Found {
     let start = |script: &Vec<Command>| {
         let (early, late): (Vec<_>, Vec<_>) = script.iter().partition(|command| command.released().is_some());

@@ -55,7 +55,7 @@ pub(super) use reference::Reference;
 
 use crate::scopes::standalone::scope::{Found, time_is_up};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Command, LEVEL, Mvcc, NEWEST_LEVEL};
+use paxos_model::mvcc::{Command, LEVEL, LEVEL_3, Mvcc};
 use rustc_hash::FxHashSet;
 use serde::Serialize;
 use serde_json::Value;
@@ -90,10 +90,10 @@ fn differs(what: Arguments<'_>, found: &impl Serialize, wanted: &impl Serialize)
     format!("{what}: the machine has `{}` instead of `{}`", brief(found), brief(wanted))
 }
 
-/// An empty machine at the newest feature level.
+/// An empty machine at feature level 3.
 pub(super) fn raised() -> Mvcc {
     let mut machine = Mvcc::default();
-    machine.raise_level(NEWEST_LEVEL);
+    machine.raise_level(LEVEL_3);
     machine
 }
 

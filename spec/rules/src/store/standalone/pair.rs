@@ -84,9 +84,9 @@ pub(super) fn filled(mut txn: TxnResponse, listings: &mut impl Iterator<Item = L
 }
 
 impl Pair {
-    /// Raises `base` to the newest level.
+    /// Raises `base` to level 3. [`Pair::apply`] shows that the next level answers alike.
     pub fn raised(base: &Kv) -> Result<Pair, String> {
-        Pair::raised_to(mvcc::NEWEST_LEVEL, base)
+        Pair::raised_to(mvcc::LEVEL_3, base)
     }
 
     pub(super) fn raised_to(level: u32, base: &Kv) -> Result<Pair, String> {
@@ -117,6 +117,11 @@ impl Pair {
     pub fn apply(&mut self, command: &Command) -> Result<Reply, String> {
         let before = self.machine.clone();
         let reply = self.machine.apply(command);
+        if before.level() == mvcc::LEVEL_3 {
+            let mut newest = before.clone();
+            newest.raise_level(mvcc::NEWEST_LEVEL);
+            ensure!(newest.apply(command) == reply, "the newest level gives another reply than level 3");
+        }
         let wanted = self.reference.apply(command);
         fields::note("Command", || command);
         let needs = match command {

@@ -1,6 +1,6 @@
 //! Shows that the fault tests can find bugs. This program builds nodes with one known bug each,
-//! called mutants. It runs them in the simulator, or as real processes with injected faults ("under
-//! fire"). Each bug must be detected.
+//! called mutants. It runs them in the simulator, or as real processes with injected faults.
+//! Each bug must be detected.
 //!
 //! ```bash
 //! cargo must-fail                        # all mutants, in about half an hour
@@ -11,7 +11,7 @@
 //!
 //! A mutant is an entry of a table. Those in `tests/faults/mutants/` name the check that must catch
 //! them. Some of `spec/mutants/` are used too. A mutant changes only the copy of the workspace in
-//! `target/mutants/`, which is built with the profile `dev`. Under fire, a mutant is run with
+//! `target/mutants/`, which is built with the profile `dev`. With real nodes, a mutant is run with
 //! several seeds, until one run detects it. The exit status is 1 if a mutant goes undetected, if
 //! it does not apply, or if it does not build.
 
