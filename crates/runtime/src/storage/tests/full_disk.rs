@@ -114,12 +114,19 @@ impl Disk {
         filler.resize(4096, 0);
         let mut file = fs::OpenOptions::new().create(true).append(true).open(self.0.path().join("filler")).unwrap();
         while file.write_all(&filler).is_ok() {}
-        fs::remove_file(spare).unwrap();
+        release(&spare);
     }
 
     pub(super) fn free(&self) {
-        fs::remove_file(self.0.path().join("filler")).unwrap();
+        release(&self.0.path().join("filler"));
     }
+}
+
+/// Truncates the file first. A child that another test is starting may still have it open, and then
+/// removing it would free nothing.
+fn release(file: &Path) {
+    fs::File::create(file).unwrap();
+    fs::remove_file(file).unwrap();
 }
 
 fn run(command: &mut std::process::Command) -> Result<(), String> {
