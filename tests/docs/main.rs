@@ -21,7 +21,7 @@ use std::process::Command;
 
 /// What pages say of other programs than those of this workspace.
 const OPTIONS_OF_OTHERS: &str = "--all-targets --bin --cacert --example --features --git --help --ignored --include-ignored \
-    --lib --nocapture --path --release --retry --retry-all-errors --root --test --test-threads --tries --version --workspace";
+    --lib --nocapture --path --release --retry --retry-all-errors --root --test --test-threads --timings --tries --version --workspace";
 /// The same for etcd's programs and Kubernetes.
 const OPTIONS_OF_ETCD: &str = "--advertise-client-urls --bump-revision --data-dir --endpoints --etcd-cafile \
     --etcd-certfile --etcd-keyfile --etcd-servers --listen-client-urls --listen-peer-urls --load --mark-compacted --rev";

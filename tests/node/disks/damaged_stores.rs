@@ -1,6 +1,7 @@
 //! Damaged stores: `node` and `logcat` refuse each with a clear error, do not crash, and leave the
 //! store as it is.
 
+use paxos::private_files::is_unfinished;
 use paxos::storage::disk::DiskStore;
 use paxos_harness::{Cluster, until};
 use std::fs::Permissions;
@@ -132,7 +133,9 @@ fn nobody_but_the_owner_of_a_data_directory_can_read_its_files() {
     let is_root = std::os::unix::fs::chown(&data, Some(NOBODY), Some(NOBODY)).is_ok();
     let paths = || {
         let files = [&data, &trace].into_iter().filter_map(|directory| std::fs::read_dir(directory).ok()).flatten();
-        files.map(|file| file.expect("a file").path()).chain([data.clone()])
+        // The kill may have left a temporary file, which was private from its creation.
+        let files = files.map(|file| file.expect("a file")).filter(|file| !is_unfinished(&file.file_name()));
+        files.map(|file| file.path()).chain([data.clone()])
     };
     paths().for_each(|path| std::fs::set_permissions(path, Permissions::from_mode(0o755)).expect("it is ours"));
     cluster.start_with(0, &["--trace", trace.to_str().expect("text")]);
