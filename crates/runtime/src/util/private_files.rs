@@ -228,7 +228,7 @@ mod tests {
     use std::os::unix::fs::{chown, symlink};
     use std::process::Command;
 
-    const NOBODY: u32 = 65534;
+    const OTHER_USER: u32 = 54321;
 
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).unwrap().mode() & 0o777
@@ -263,7 +263,7 @@ mod tests {
     #[test]
     fn files_of_root_belong_to_the_owner_of_the_directory_and_links_are_left_alone() {
         let place = tempfile::tempdir().unwrap();
-        if chown(place.path(), Some(NOBODY), Some(NOBODY)).is_err() {
+        if chown(place.path(), Some(OTHER_USER), Some(OTHER_USER)).is_err() {
             let _ = writeln!(io::stderr(), "SKIPPED: only root can give files away");
             return;
         }
@@ -279,7 +279,7 @@ mod tests {
         let mut replaced = NewFile::in_data_directory(&directory.join("new")).unwrap();
         replaced.write_all(b"x").unwrap();
         replaced.finish(true).unwrap();
-        assert_eq!((owner(&directory), owner(&directory.join("new")), owner(&elsewhere)), (NOBODY, NOBODY, 0));
+        assert_eq!((owner(&directory), owner(&directory.join("new")), owner(&elsewhere)), (OTHER_USER, OTHER_USER, 0));
     }
 
     #[test]

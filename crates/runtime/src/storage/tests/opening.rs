@@ -57,7 +57,7 @@ fn a_file_of_another_user_is_named() {
     drop(open(directory.path()));
     let denied = || OpenError::from_io(directory.path(), &ErrorKind::PermissionDenied.into()).to_string();
     assert!(!denied().contains("another user"), "{}", denied());
-    if chown(directory.path().join("journal"), Some(65534), None).is_err() {
+    if chown(directory.path().join("journal"), Some(54321), None).is_err() {
         let _ = writeln!(std::io::stderr(), "SKIPPED: only root can give files away");
         return;
     }
