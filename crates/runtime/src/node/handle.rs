@@ -204,6 +204,12 @@ impl<M: Hosted> NodeHandle<M> {
         self.vitals.clone()
     }
 
+    /// The timeouts in force.
+    #[doc(hidden)]
+    pub fn timeouts(&self) -> super::Timeouts {
+        self.vitals.timeouts()
+    }
+
     /// Whether the node has stopped, or failed.
     #[doc(hidden)]
     pub fn has_ended(&self) -> bool {

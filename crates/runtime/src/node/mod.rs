@@ -55,6 +55,8 @@ pub use health::differing_state;
 #[doc(hidden)]
 pub use health::gauges;
 #[doc(hidden)]
+pub use health::timeouts::Timeouts;
+#[doc(hidden)]
 pub use health::vitals;
 #[doc(hidden)]
 pub use requests::applied_state::AppliedStates;

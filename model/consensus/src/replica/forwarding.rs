@@ -1,11 +1,12 @@
 //! How requests reach the leader. A node forwards its clients' requests to the leader that it
-//! follows. When its resend timer fires, it sends the unanswered ones to every other member, in
-//! case it cannot reach the leader directly. A follower that receives them relays them to its
-//! leader. No message is relayed twice, so none can circulate.
+//! follows, or to one peer if it cannot reach the leader directly: see [`super::flow`]. A follower
+//! that receives them relays them to its leader. No message is relayed twice, so none can
+//! circulate.
 
-use super::client_requests::{NodeSession, ReadStage};
+use super::client_requests::{NodeSession, PendingWrite, ReadStage};
+use super::flow::Flow;
 use super::message::{Message, ReadId};
-use super::operation::{Operation, OperationId, fitting, operation_bytes};
+use super::operation::{Act, Operation, OperationId, fitting, operation_bytes};
 use super::{Handler, Role};
 use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
@@ -18,26 +19,46 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if self.state.following.is_none() || !self.state.gateway.waiting() {
             return;
         }
+        let leader = self.state.following.map(|leader| leader.node);
+        let Some(route) = self.forwarding_flow().map_or(leader, |flow| flow.route) else { return };
         let operations = self.operations(false, usize::MAX);
         let reads = self.read_rounds(false);
         if let Role::Leading(_) = &self.state.role {
             self.enqueue_own(operations, reads);
-        } else if let Some(leader) = self.state.following {
-            self.forward_to(leader.node, operations, reads);
+        } else {
+            self.forward_to(route, operations, reads);
         }
     }
 
+    /// The flow that limits forwarding. A leader's own requests cross no link.
+    fn forwarding_flow(&self) -> Option<Flow> {
+        self.replica.allowance.flow.filter(|_| !matches!(self.state.role, Role::Leading(_)))
+    }
+
+    /// Whether a resend tick repeats the request with this local number.
+    fn is_due(&self, number: u64) -> bool {
+        self.forwarding_flow().is_none_or(|flow| number < flow.requests_below)
+    }
+
     /// Resends the unanswered requests of this node's clients. A leader puts them into its own
-    /// queue. Any other replica sends them to the leader and to all other members, which relay them
-    /// in case the leader cannot be reached from here. It sends the oldest operations first, up to
-    /// [`super::Options::bytes_max`] bytes in one call.
+    /// queue. Any other replica sends those that are due along the route of its [`Flow`]. Without
+    /// a flow, it sends the oldest [`super::Options::bytes_max`] bytes to all other members.
     ///
-    /// A replica that does not lead also sends each of these nodes a `Fetch` for decided entries,
-    /// because it must apply the log before it can answer its clients. Asking only the leader would
-    /// not be enough: the link may fail in one direction, so that heartbeats arrive here but no
-    /// `Fetch` reaches the leader.
+    /// A peer that relays is also sent a `Fetch` for decided entries, because this replica must
+    /// apply the log before it can answer its clients. Asking only the leader would not be enough:
+    /// the link may fail in one direction, so that heartbeats arrive here but no `Fetch` reaches
+    /// the leader.
     pub(super) fn resend_requests(&mut self) {
         if self.state.gateway.idle() {
+            return;
+        }
+        if let Some(flow) = self.forwarding_flow() {
+            let Some(route) = flow.route else { return };
+            let (operations, reads) = (self.operations(true, usize::MAX), self.read_rounds(true));
+            self.forward_to(route, operations, reads);
+            if self.state.following.is_none_or(|leader| leader.node != route) {
+                self.fetch(route);
+            }
             return;
         }
         let leads = matches!(self.state.role, Role::Leading(_));
@@ -87,8 +108,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Returns the client writes to forward to the leader, as operations, and marks them as sent
-    /// (`handed_on`). Returns all unanswered writes if `again` is true, and otherwise only those
-    /// not sent yet. The returned list is cut off at `bytes_max` bytes, but its first operation may
+    /// (`handed_on`). Returns those not sent yet and, if `again` is true, the unanswered ones that
+    /// are due. The returned list is cut off at `bytes_max` bytes, but its first operation may
     /// be of any size.
     ///
     /// A write whose client has no session uses this node's session, and needs an operation id from
@@ -104,7 +125,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         {
             operations.push((None, Operation::Open { node: self.id, incarnation }));
         }
-        for (number, write) in gateway.writes.iter().filter(|(_, write)| again || !write.handed_on) {
+        // The leader drops these acts until the members have answered it, and soon forgets the
+        // answers. They are small, so every tick repeats them.
+        let polls = |write: &PendingWrite<S>| matches!(write.act, Act::RaiseLevel(_) | Act::ChangeMembers { .. });
+        let repeats = |number: u64, write: &PendingWrite<S>| again && (self.is_due(number) || polls(write));
+        for (number, write) in gateway.writes.iter().filter(|(n, write)| repeats(**n, write) || !write.handed_on) {
             if let Some((id, acknowledged_below)) = write.id {
                 let (by_node, act) = (write.by_node, write.act.clone());
                 operations.push((Some(*number), Operation::InSession { id, by_node, acknowledged_below, act }));
@@ -191,7 +216,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let incarnation = self.state.durable.incarnation;
         let mut numbers = Vec::new();
         if again {
-            numbers.extend(self.state.gateway.reads.values().filter_map(|read| match read.stage {
+            let due = self.state.gateway.reads.iter().filter(|(number, _)| self.is_due(**number));
+            numbers.extend(due.filter_map(|(_, read)| match read.stage {
                 ReadStage::Asked(number) | ReadStage::From(number, _) => Some(number),
                 ReadStage::Waiting => None,
             }));

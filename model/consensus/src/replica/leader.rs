@@ -12,6 +12,7 @@
 
 use super::ballot::{Ballot, Slot};
 use super::configuration::{Configuration, Configurations};
+use super::flow::Proposals;
 use super::message::{Message, ReadId};
 use super::operation::{Entry, Operation, OperationKey, entry_bytes, fitting, operation_bytes};
 use super::{Handler, Role, Timer};
@@ -194,6 +195,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let sizes = leader.queue.iter().take(gathered).map(operation_bytes::<S>);
             let count = fitting(sizes, self.replica.options.bytes_max);
             let is_full = count == most || count < waiting;
+            let is_large = |least| leader.queue.iter().map(operation_bytes::<S>).sum::<usize>() >= least;
+            let is_full = is_full || allowance.flow.and_then(|flow| flow.batch_bytes).is_some_and(is_large);
             if !is_full && leader.proposals.len() as u64 >= self.replica.options.pipeline {
                 CoveragePoint::BatchWaits.hit();
                 break;
@@ -364,9 +367,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Sends heartbeats, and resends the `Accept` of undecided proposals to the voters that have
     /// not voted for them.
     ///
-    /// Only the oldest proposals are resent, up to [`super::Options::bytes_max`] bytes, because
-    /// resending all of them on every tick would flood a voter that is slow or catching up. Later
-    /// proposals are resent once the earlier ones are decided.
+    /// The [`Flow`](super::flow::Flow) chooses among them for the other voters. Without one, and
+    /// for this node's own vote, the oldest are resent, up to [`super::Options::bytes_max`] bytes.
     pub(super) fn resend_leader(&mut self) {
         self.send_heartbeats();
         if let Role::Leading(leader) = &self.state.role {
@@ -376,9 +378,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             if count < leader.proposals.len() {
                 CoveragePoint::AcceptsAgainFullOfBytes.hit();
             }
-            for (slot, proposal) in leader.proposals.iter().take(count) {
+            for (index, (slot, proposal)) in leader.proposals.iter().enumerate() {
                 for voter in self.all_configurations().clone().at(*slot).voters() {
-                    if !proposal.votes.contains(&voter) {
+                    let is_named = |it: Proposals| it.voter == voter && (it.from..it.below).contains(slot);
+                    let is_due = match self.replica.allowance.flow {
+                        Some(flow) if voter != self.id => flow.proposals.is_some_and(is_named),
+                        _ => index < count,
+                    };
+                    if is_due && !proposal.votes.contains(&voter) {
                         let message = Message::Accept { ballot, slot: *slot, entry: proposal.entry.clone() };
                         self.out.send(voter, message);
                     }

@@ -6,6 +6,7 @@
 //! ([`super::snapshot`]).
 
 use super::ballot::{Ballot, Slot};
+use super::flow::Window;
 use super::leader::Leader;
 use super::message::{Arrived, Message};
 use super::operation::{Entry, entry_bytes, fitting};
@@ -100,28 +101,39 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Sends `dst` the decided entries from slot `from` on, as many as one message may carry. If
+    /// Sends `dst` the decided entries from slot `from` on, as many as the [`Window`] allows. If
     /// this replica has truncated slot `from` from its log, or if `dst` joins the cluster, sends a
     /// chunk of a snapshot instead. `arriving` says how much of a snapshot `dst` has received.
     pub(super) fn send_decided(&mut self, dst: Id, from: Slot, arriving: Option<Arrived<S::Place>>) {
-        if dst == self.id {
+        let window = self.window();
+        if dst == self.id || window.chunks == 0 {
             return;
         }
-        let durable = &self.state.durable;
+        let (durable, mut from) = (&self.state.durable, from.max(window.next));
         if from < self.first_for(dst) {
             self.send_snapshot_chunk(dst, arriving);
             return;
         }
-        let end = durable.decided.min(from.saturating_add(self.replica.options.fetch_max));
-        if from < end {
+        for _ in 0..window.chunks {
+            let end = durable.decided.min(from.saturating_add(self.replica.options.fetch_max));
+            if from >= end {
+                break;
+            }
             let sizes = (from..end).map(|slot| entry_bytes::<S>(&durable.log[&slot]));
-            let count = fitting(sizes, self.replica.options.bytes_max);
+            let count = fitting(sizes, window.chunk_bytes);
             if (count as u64) < end - from {
                 CoveragePoint::DecidedFullOfBytes.hit();
             }
             let entries = (from..end).take(count).map(|slot| durable.log[&slot].clone()).collect();
             self.out.send(dst, Message::Decided { from, entries });
+            from += count as u64;
         }
+    }
+
+    /// The chunks that this step may send to a member that is behind.
+    pub(super) fn window(&self) -> Window {
+        let one_chunk = Window { chunks: 1, chunk_bytes: self.replica.options.bytes_max, ..Window::default() };
+        self.replica.allowance.window.unwrap_or(one_chunk)
     }
 
     /// Learns decided entries that were missing here. As long as new ones arrive, fetches the next

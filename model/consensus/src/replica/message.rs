@@ -148,8 +148,8 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
         /// How the request ended.
         outcome: Outcome<R, A>,
     },
-    /// A node hands operations on to the leader, which proposes them. When its resend timer fires,
-    /// the node sends the operations that still have no result to every other member, and a
+    /// A node hands operations on to the leader, which proposes them. If the node cannot reach the
+    /// leader, it sends the operations that still have no result to another member, and a
     /// follower passes them on to its leader. No message answers a `Forward`: the node sees the
     /// operations in the log.
     ///

@@ -33,6 +33,8 @@
 //!    [`client_requests`]).
 
 pub mod acceptor;
+#[doc(hidden)]
+pub mod backoff;
 pub mod ballot;
 #[doc(hidden)]
 pub mod catching_up;
@@ -42,6 +44,8 @@ pub mod configuration;
 pub mod durable;
 pub mod election;
 pub mod executor;
+#[doc(hidden)]
+pub mod flow;
 pub mod forwarding;
 pub mod founding;
 pub mod handover;
@@ -110,7 +114,7 @@ pub struct Replica<S: StateMachine> {
     pub options: Options,
     /// The highest feature level that this replica supports; see [`settings`].
     pub level: u32,
-    /// What the space on the disks allows.
+    /// What the disks, the memory and the links allow.
     allowance: room::Allowance,
     machine: PhantomData<S>,
 }
@@ -328,7 +332,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.out.set_timer(Timer::Resend, resend..resend);
     }
 
-    /// Sends again whatever may have been lost. The state alone tells what that is.
+    /// Sends again what may have been lost, as far as the [`flow::Flow`] allows.
     fn on_resend(&mut self) {
         self.arm_resend();
         self.age_transfers();

@@ -18,6 +18,7 @@
 use super::ballot::{Ballot, Slot};
 use super::configuration::Configuration;
 use super::durable::Durable;
+use super::flow::{Flow, Window};
 use super::message::{Message, MessageOf};
 use super::operation::{Act, Entry, Operation, entry_bytes, operation_bytes};
 use super::{Handler, Replica, Role, State};
@@ -142,6 +143,12 @@ pub struct Allowance {
     /// member would wait for it: [`super::Options::source_patience`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_memory: bool,
+    /// What a flush or a resend tick sends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flow: Option<Flow>,
+    /// What a member that is behind is sent. Without a window, it is sent one chunk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<Window>,
 }
 
 /// The latest report of each node that was heard lately, this one included.

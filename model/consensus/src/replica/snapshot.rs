@@ -9,7 +9,7 @@
 //!
 //! 1. It asks for the entries with a `Fetch`, and is sent the first chunk of a snapshot in a
 //!    `Part`.
-//! 2. It saves each chunk and asks for the next one.
+//! 2. It saves each chunk and asks for more. The sender keeps a [`Window`] of chunks under way.
 //! 3. With the last chunk, the snapshot takes the place of its applied state and of its log up to
 //!    that slot, in one step (`install`).
 //! 4. It fetches the entries after the snapshot.
@@ -23,7 +23,8 @@ pub use crate::released_names::snapshot::Serving;
 use super::ballot::Slot;
 use super::client_requests::NodeSession;
 use super::executor::{Executor, Verdict};
-use super::message::{Arrived, Message, Outcome, Uncertainty};
+use super::flow::Window;
+use super::message::{Arrived, Message, MessageOf, Outcome, Uncertainty};
 use super::operation::{Done, Entry, OperationId, OperationKey, entry_bytes};
 use super::room::Allowance;
 use super::snapshot_items::{SnapshotItemOf, SnapshotKeyOf};
@@ -87,6 +88,33 @@ fn bytes_between<S: StateMachine>(
 ) -> usize {
     let pieces = snapshot.pieces(after).take_while(|(key, _)| to.is_some_and(|to| key <= to));
     pieces.map(|(key, item)| Executor::<S>::piece_bytes(&key, &item)).fold(0, usize::saturating_add)
+}
+
+/// The chunks of `snapshot` that `window` allows, for a member that has the items up to `received`.
+fn chunks_of<S: StateMachine>(
+    snapshot: &Executor<S>,
+    received: Option<&SnapshotKeyOf<S>>,
+    window: Window,
+) -> Vec<MessageOf<S>> {
+    let mut rest = snapshot.pieces(received).peekable();
+    let under_way = if window.snapshot == snapshot.applied { window.items } else { 0 };
+    let mut sent = rest.by_ref().take(under_way).last().map(|(key, _)| key).or_else(|| received.cloned());
+    let (mut chunks, mut last) = (Vec::new(), under_way > 0 && rest.peek().is_none());
+    while !last && chunks.len() < window.chunks {
+        let (mut pieces, mut bytes) = (Vec::new(), 0usize);
+        while let Some((key, item)) = rest.peek() {
+            bytes = bytes.saturating_add(Executor::<S>::piece_bytes(key, item));
+            if !pieces.is_empty() && bytes > window.chunk_bytes {
+                CoveragePoint::PartFullOfBytes.hit();
+                break;
+            }
+            pieces.extend(rest.next());
+        }
+        last = rest.peek().is_none();
+        let after = std::mem::replace(&mut sent, pieces.last().map(|(key, _)| key.clone()));
+        chunks.push(Message::Part { slot: snapshot.applied, after, pieces, last });
+    }
+    chunks
 }
 
 /// The pause before a chunk is sent again doubles up to this many resend ticks.
@@ -241,6 +269,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if self.state.fetching {
             self.state.to_mut().fetching = false;
         }
+        if self.replica.allowance.flow.is_some_and(|flow| flow.awaits_chunk) {
+            return;
+        }
         if self.state.durable.arriving.is_some() && self.state.stalled < self.replica.options.source_patience {
             self.state.to_mut().stalled += 1;
         }
@@ -296,8 +327,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// from this replica's latest snapshot instead if no snapshot is being sent to `dst`, or if
     /// `dst` already has a part of the latest one.
     ///
-    /// A chunk that was sent before may still be on its way. It is sent again after pauses that
-    /// double, up to [`AGAIN_MAX`] resend ticks.
+    /// A chunk that was sent before may still be on its way. The [`Window`] knows that. Without
+    /// one, it is sent again after pauses that double, up to [`AGAIN_MAX`] resend ticks.
     pub(super) fn send_snapshot_chunk(&mut self, dst: Id, arriving: Option<Arrived<S::Place>>) {
         let latest = self.snapshot_for(dst);
         let has_latest = arriving.as_ref().is_some_and(|arrived| arrived.slot == latest.applied);
@@ -309,22 +340,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let snapshot = kept.map_or(latest, |(snapshot, ..)| snapshot);
         let after = arriving.filter(|arrived| arrived.slot == snapshot.applied).and_then(|arrived| arrived.after);
         let sent_before = kept.filter(|(_, before, _)| after <= **before);
-        if sent_before.is_some_and(|(.., served)| served.silent < served.again) {
+        let has_window = self.replica.allowance.window.is_some();
+        if !has_window && sent_before.is_some_and(|(.., served)| served.silent < served.again) {
             CoveragePoint::PartSentBefore.hit();
             return;
         }
-        let mut rest = snapshot.pieces(after.as_ref()).peekable();
-        let (mut pieces, mut bytes) = (Vec::new(), 0usize);
-        while let Some((key, item)) = rest.peek() {
-            bytes = bytes.saturating_add(Executor::<S>::piece_bytes(key, item));
-            if !pieces.is_empty() && bytes > self.replica.options.bytes_max {
-                CoveragePoint::PartFullOfBytes.hit();
-                break;
-            }
-            pieces.extend(rest.next());
-        }
-        let last = rest.peek().is_none();
-        drop(rest);
+        let chunks = chunks_of(snapshot, after.as_ref(), self.window());
         let served = match sent_before {
             Some((.., served)) => {
                 OutgoingTransfer { again: served.silent + served.silent.min(AGAIN_MAX), ..served.clone() }
@@ -343,9 +364,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 OutgoingTransfer { sent, silent: 0, again: 1, behind, given }
             }
         };
-        let message = Message::Part { slot: snapshot.applied, after, pieces, last };
         self.state.to_mut().serving.insert(dst, served);
-        self.out.send(dst, message);
+        chunks.into_iter().for_each(|chunk| self.out.send(dst, chunk));
     }
 
     /// Saves a received snapshot chunk and asks for the next one. After the last chunk, installs

@@ -139,6 +139,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         seed: u64,
         now: Instant,
     ) -> ReplicaDriver<M> {
+        router.vitals.set_timeouts(super::Timeouts::configured(&settings.options), Default::default());
         router.granted().follow(usage);
         let granted = *router.granted();
         let mut driver = ReplicaDriver {

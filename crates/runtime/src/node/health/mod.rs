@@ -10,5 +10,6 @@ pub(crate) mod leadership;
 pub(crate) mod member_events;
 pub(crate) mod peer_contact;
 pub(crate) mod round_trips;
+pub(crate) mod timeouts;
 #[doc(hidden)]
 pub mod vitals;

@@ -1,6 +1,7 @@
 //! What a node measures about itself for operators: its syncs, its contact with peers, and recent
 //! events. No guarantee depends on it. It can be read while the loop or the disk hangs.
 
+use super::timeouts::Timeouts;
 use crate::machine::Intake;
 use crate::node::driver::timers::now;
 use crate::storage::Usage;
@@ -45,6 +46,8 @@ struct Measured {
     damage: Option<String>,
     has_files_aside: bool,
     intake: Intake,
+    timeouts: Timeouts,
+    links: BTreeMap<Id, LinkReading>,
     is_too_full_to_vote: bool,
     space: Option<(Usage, Option<Room>)>,
     round_trips: BTreeMap<(Id, Trip), Samples>,
@@ -113,6 +116,20 @@ pub struct Contact {
     pub silent: bool,
     pub round_trip_ms: Option<f64>,
     pub heartbeat_ms: Option<f64>,
+    /// `None` for a peer of release 0.3.0 or earlier.
+    pub link: Option<LinkReading>,
+}
+
+/// The link from this node to a peer.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LinkReading {
+    /// It includes the time in queues, but no sync.
+    pub round_trip_ms: f64,
+    /// The rate at which large messages arrive. It is the link's capacity while the link is busy.
+    pub bytes_per_second: u64,
+    /// The part of the last seconds in which a large message was arriving, from 0 to 1.
+    pub utilization: f64,
 }
 
 /// All nodes have the same text for the same event.
@@ -195,6 +212,16 @@ impl Vitals {
         self.lock().intake
     }
 
+    pub(crate) fn set_timeouts(&self, timeouts: Timeouts, links: BTreeMap<Id, LinkReading>) {
+        let mut measured = self.lock();
+        (measured.timeouts, measured.links) = (timeouts, links);
+    }
+
+    /// The timeouts in force, as of the last resend tick.
+    pub fn timeouts(&self) -> Timeouts {
+        self.lock().timeouts
+    }
+
     pub(crate) fn set_too_full_to_vote(&self, is_too_full: bool) {
         self.lock().is_too_full_to_vote = is_too_full;
     }
@@ -258,6 +285,7 @@ impl Vitals {
             silent: *heard + measured.of_loop.silent_time <= now,
             round_trip_ms: trip_ms((*peer, Trip::Vote)),
             heartbeat_ms: trip_ms((*peer, Trip::Heartbeat)),
+            link: measured.links.get(peer).copied(),
         };
         let earlier = measured.decided.front().filter(|(at, _)| *at + LAG_TIME <= now);
         Reading {
