@@ -217,7 +217,7 @@ impl<M: Hosted> Running<M> {
         let in_file = Arc::new(CommonSettings::of_file(&configuration, &options));
         let id = Id::from(number as usize);
         let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };
-        let (node, thread) = node::start_boxed(settings, store, (peers, true), trace, pins.admission.subscribe())?;
+        let (node, thread) = node::start_boxed(settings, store, peers, trace, pins.admission.subscribe())?;
         pins.follow(node.view.clone());
         let scrubbing = scrub.map(|scrub| Scrubbing::start(scrub, node.vitals(), number)).transpose()?;
         let members = Members::new(&file, &node);

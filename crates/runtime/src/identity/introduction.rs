@@ -72,6 +72,7 @@ impl AddressBook {
             draft: pins.versions.own_draft(),
             successor: greeting.successor,
             reads_reports: true,
+            reads_probes: true,
             predecessors: pins.predecessors(),
             founders: pins.roster.founders(),
         }

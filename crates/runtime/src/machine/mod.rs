@@ -127,6 +127,12 @@ pub trait Hosted: StateMachine {
         true
     }
 
+    /// Whether `command` keeps the cluster alive, and so goes before the writes that wait.
+    #[doc(hidden)]
+    fn is_urgent(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// It is asked for often, so it must be cheap.
     #[doc(hidden)]
     fn intake(_state: &Executor<Self>) -> Intake {

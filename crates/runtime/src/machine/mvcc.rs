@@ -41,6 +41,13 @@ impl Hosted for Mvcc {
         Mvcc::adds_data(command)
     }
 
+    fn is_urgent(command: &Command) -> bool {
+        match command {
+            Command::Call(call) => matches!(call.request, paxos_model::mvcc::Request::Renew(_)),
+            command => matches!(command, Command::Maintain(_)),
+        }
+    }
+
     fn intake(state: &Executor<Mvcc>) -> Intake {
         Intake {
             awaits_restore: state.machine.check_restored().is_err(),

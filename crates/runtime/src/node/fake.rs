@@ -35,7 +35,7 @@ impl Default for FakeLoop {
         let handle = NodeHandle {
             peers,
             inbox_bytes,
-            local_reads: requests.clone(),
+            urgent: requests.clone(),
             requests,
             wake,
             states: publisher.channel.clone(),
@@ -48,6 +48,7 @@ impl Default for FakeLoop {
             view,
             admission,
             vitals,
+            links: Default::default(),
         };
         FakeLoop { handle, inbox, asked, publisher: Mutex::new(publisher) }
     }

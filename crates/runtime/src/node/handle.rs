@@ -7,7 +7,7 @@ use super::doorbell::Doorbell;
 use super::driver::timers::now;
 use super::health::vitals::Vitals;
 use super::requests::applied_state::{AppliedStates, StateChannel};
-use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
+use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, is_urgent};
 use super::requests::sizes;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::{MessageOf, RequestOf, memory};
@@ -101,10 +101,9 @@ pub struct NodeHandle<M: Hosted = Kv> {
     pub(super) peers: Sender<Delivered<M>>,
     pub(super) inbox_bytes: Arc<AtomicUsize>,
     pub(super) requests: Sender<NumberedRequest<M>>,
-    /// Local reads have a queue of their own: most of them need no quorum, and should not wait
-    /// behind requests that do.
-    pub(super) local_reads: Sender<NumberedRequest<M>>,
-    /// Wakes the loop for `requests` and `local_reads`. The queue holds a single signal, which is
+    /// Reads and what keeps the cluster alive do not wait behind writes: see [`is_urgent`].
+    pub(super) urgent: Sender<NumberedRequest<M>>,
+    /// Wakes the loop for `requests` and `urgent`. The queue holds a single signal, which is
     /// enough for any number of requests.
     pub(super) wake: Doorbell,
     pub(super) states: StateChannel<M>,
@@ -119,6 +118,7 @@ pub struct NodeHandle<M: Hosted = Kv> {
     pub(crate) view: watch::Receiver<View>,
     pub(super) admission: watch::Receiver<Admission>,
     pub(super) vitals: Arc<Vitals>,
+    pub(crate) links: Arc<super::Links>,
 }
 
 impl<M: Hosted> NodeHandle<M> {
@@ -162,7 +162,7 @@ impl<M: Hosted> NodeHandle<M> {
         timeout_ms: u32,
     ) -> Result<oneshot::Receiver<ClientAnswer<M>>, Overloaded> {
         let (number, answer) = self.clients.begin(&request, timeout_ms, now())?;
-        let requests = if matches!(request, RequestOf::<M>::LocalRead(_)) { &self.local_reads } else { &self.requests };
+        let requests = if is_urgent::<M>(&request) { &self.urgent } else { &self.requests };
         if requests.try_send((number, request)).is_err() {
             self.clients.forget(number);
             return Err(Overloaded);
@@ -190,7 +190,7 @@ impl<M: Hosted> NodeHandle<M> {
 
     /// The number of inputs that wait for the loop, by their source.
     pub fn queued(&self) -> [(&'static str, usize); 2] {
-        [("peers", self.peers.len()), ("clients", self.requests.len() + self.local_reads.len())]
+        [("peers", self.peers.len()), ("clients", self.requests.len() + self.urgent.len())]
     }
 
     /// What the node reports about itself. The receiver is told of each change.

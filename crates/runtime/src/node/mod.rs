@@ -12,7 +12,7 @@
 //!    queues the request for the actor thread.
 //! 2. `run.rs`: the actor thread takes the request from the queue.
 //! 3. `driver/mod.rs` hands it to the replica, as it does with messages and timers, and puts the
-//!    outputs of each step into the present batch.
+//!    outputs of each step into the present batch. `flow/` decides what is sent again, and when.
 //! 4. `driver/batch.rs` holds each message back until the saves before it are synced.
 //! 5. `driver/disk.rs`: the disk thread commits the batch's save, and then releases the messages
 //!    after it.
@@ -36,6 +36,7 @@ mod doorbell;
 mod driver;
 #[doc(hidden)]
 pub mod fake;
+mod flow;
 mod handle;
 pub(crate) mod health;
 pub(crate) mod requests;
@@ -46,6 +47,8 @@ pub use driver::disk::{Order, Report};
 pub use driver::output_router::Envelope;
 pub use driver::output_router::{OutputRouter, Peers};
 pub use driver::{ReplicaDriver, Settings};
+#[doc(hidden)]
+pub use flow::Links;
 pub(crate) use handle::Admission;
 pub use handle::{Common, NodeHandle, NumberedRequest, Status};
 #[doc(hidden)]
@@ -62,6 +65,8 @@ pub use health::vitals;
 pub use requests::applied_state::AppliedStates;
 #[doc(hidden)]
 pub use requests::barrier::{BarrierError, Consistency};
+#[doc(hidden)]
+pub use requests::pending_requests::is_urgent;
 pub use requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 pub use run::{Ended, start};
 pub(crate) use run::{Loaded, no_thread, start_boxed};

@@ -9,7 +9,6 @@ use super::doorbell::Doorbell;
 use super::driver::disk::{self, Order, Report};
 use super::driver::keepalive;
 use super::driver::output_router::{OutputRouter, Peers};
-use super::driver::pacing::Paced;
 use super::driver::timers::now;
 use super::driver::{ReplicaDriver, Settings};
 use super::handle::{Admission, Common, Delivered, NodeHandle, NumberedRequest, Status};
@@ -66,7 +65,7 @@ pub fn start<M: Hosted, S: Store<M>>(
     peers: Arc<dyn Peers<M>>,
     trace: Option<Trace<M>>,
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
-    start_boxed(settings, Loaded::of(Box::new(store))?, (peers, false), trace, watch::channel(Admission::default()).1)
+    start_boxed(settings, Loaded::of(Box::new(store))?, peers, trace, watch::channel(Admission::default()).1)
 }
 
 /// A store, and the value that was read from it.
@@ -83,11 +82,11 @@ impl<M: Hosted> Loaded<M> {
 }
 
 /// [`start`] without a type parameter, so that it is compiled once, and not with each program.
-/// `admission` says how far the node takes part. Unless it `is_paced`, `peers` get every message.
+/// `admission` says how far the node takes part.
 pub(crate) fn start_boxed<M: Hosted>(
     settings: Settings,
     Loaded { mut store, stored }: Loaded<M>,
-    (peers, is_paced): (Arc<dyn Peers<M>>, bool),
+    peers: Arc<dyn Peers<M>>,
     trace: Option<Trace<M>>,
     admission: watch::Receiver<Admission>,
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
@@ -95,8 +94,7 @@ pub(crate) fn start_boxed<M: Hosted>(
     let differences = DifferenceLog::new(CommonSettings::of_file(&settings.configuration, &settings.options));
     store.allow_compaction(Configurations::new(settings.configuration.clone()));
     let usage = store.usage();
-    let paced = Arc::new(Paced::new(peers.clone(), settings.options.resend));
-    let router = Arc::new(OutputRouter::new(settings.id, if is_paced { paced.clone() } else { peers }, trace));
+    let router = Arc::new(OutputRouter::new(settings.id, peers, trace));
     router.start_granting(&mut store, stored.as_ref());
     let store_router = router.clone();
     store.0.on_long_commit(Box::new(move || store_router.keepalive().set_writes_snapshot(true)));
@@ -115,7 +113,7 @@ pub(crate) fn start_boxed<M: Hosted>(
     keepalive.spawn(move || keepalive::work(&keepalive_router, pause, &ended)).map_err(|error| no_thread(&error))?;
     let (peer_sender, peers) = bounded(settings.inputs_max);
     let (request_sender, requests) = bounded(settings.inputs_max);
-    let (local_read_sender, local_reads) = bounded(settings.inputs_max);
+    let (urgent_sender, urgent) = bounded(settings.inputs_max);
     let publish_state = StatePublisher::new(bell.clone());
     let (hand_over_sender, hand_overs) = bounded(1);
     let (stop, stopping) = bounded(1);
@@ -128,7 +126,7 @@ pub(crate) fn start_boxed<M: Hosted>(
         peers: peer_sender,
         inbox_bytes: inbox_bytes.clone(),
         requests: request_sender,
-        local_reads: local_read_sender,
+        urgent: urgent_sender,
         wake: bell.clone(),
         states: publish_state.channel.clone(),
         hand_overs: hand_over_sender,
@@ -140,6 +138,7 @@ pub(crate) fn start_boxed<M: Hosted>(
         view,
         admission: admission.clone(),
         vitals: router.vitals.clone(),
+        links: router.peers.links().unwrap_or_default(),
     };
     let (id, members, begin) = (settings.id, settings.configuration.members.keys().copied(), now());
     let leadership = Leadership::new(id, begin);
@@ -151,7 +150,6 @@ pub(crate) fn start_boxed<M: Hosted>(
         let mut running = ActorThread {
             driver,
             router,
-            paced,
             _keeps_alive: keeps_alive,
             turns: 0,
             clients,
@@ -160,7 +158,7 @@ pub(crate) fn start_boxed<M: Hosted>(
             peers,
             inbox_bytes,
             requests,
-            local_reads,
+            urgent,
             bell,
             disk_bell: disk_bell.clone(),
             hand_overs,
@@ -269,7 +267,6 @@ impl<M: Hosted> Drop for CloseOnDrop<M> {
 struct ActorThread<M: Hosted> {
     driver: ReplicaDriver<M>,
     router: Arc<OutputRouter<M>>,
-    paced: Arc<Paced<M>>,
     /// The keepalive thread ends when this is dropped.
     _keeps_alive: Sender<()>,
     /// The number of turns of the loop so far.
@@ -281,7 +278,7 @@ struct ActorThread<M: Hosted> {
     inbox_bytes: Arc<AtomicUsize>,
     requests: Receiver<NumberedRequest<M>>,
     /// Taken even when the driver admits no further request.
-    local_reads: Receiver<NumberedRequest<M>>,
+    urgent: Receiver<NumberedRequest<M>>,
     /// Rings for every input.
     bell: Doorbell,
     disk_bell: Doorbell,
@@ -331,9 +328,8 @@ impl<M: Hosted> ActorThread<M> {
                 return Err(differing_state::why(slot));
             }
             self.log_changes();
-            let held_until = self.paced.flush(now());
             if !self.has_more() {
-                self.wait(held_until);
+                self.wait();
             }
         }
     }
@@ -361,7 +357,7 @@ impl<M: Hosted> ActorThread<M> {
 
     /// Whether there is an input that no signal will announce again.
     fn has_more(&self) -> bool {
-        let asked = || !self.local_reads.is_empty() || self.driver.admits() && !self.requests.is_empty();
+        let asked = || !self.urgent.is_empty() || self.driver.admits() && !self.requests.is_empty();
         !self.driver.is_stalled() && (self.driver.has_own() || !self.peers.is_empty() || asked())
     }
 
@@ -373,15 +369,15 @@ impl<M: Hosted> ActorThread<M> {
                 return;
             }
             let peer = self.peers.try_recv();
-            let local_read = self.local_reads.try_recv();
+            let urgent = self.urgent.try_recv();
             let request = if self.driver.admits() { self.requests.try_recv().ok() } else { None };
-            if peer.is_err() && local_read.is_err() && request.is_none() {
+            if peer.is_err() && urgent.is_err() && request.is_none() {
                 return;
             }
             if let Ok(delivered) = peer {
                 self.take_delivered(delivered);
             }
-            for request in local_read.into_iter().chain(request) {
+            for request in urgent.into_iter().chain(request) {
                 self.driver.take_request(request, now());
             }
         }
@@ -391,7 +387,6 @@ impl<M: Hosted> ActorThread<M> {
         self.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let now = now();
         self.contact.heard(src, now);
-        self.paced.received(&envelope.0, now);
         // The old state stays until the whole snapshot is here.
         if let Message::Part { pieces, .. } = &mut envelope.0 {
             if memory::is_at_last_limit() {
@@ -443,14 +438,14 @@ impl<M: Hosted> ActorThread<M> {
         self.publish_common();
     }
 
-    /// Sleeps until there may be something to do, and `until` a time at most.
-    fn wait(&mut self, until: Option<Instant>) {
+    /// Sleeps until there may be something to do.
+    fn wait(&mut self) {
         // The disk thread sends its report before it swaps the flag, so one sees the other.
         self.router.awaits_report.swap(self.driver.has_outputs(), Ordering::SeqCst);
         if !self.reports.is_empty() {
             return;
         }
-        let next = self.driver.next_wake().into_iter().chain(until).min();
+        let next = self.driver.next_wake();
         let pause = next.map(|at| at.saturating_duration_since(now()));
         self.router.keepalive().begin_turn(0);
         self.bell.wait(pause.map_or(CHECK_INTERVAL, |pause| pause.min(CHECK_INTERVAL)));
@@ -464,7 +459,7 @@ impl<M: Hosted> ActorThread<M> {
             self.order_disk();
             self.driver.drop_own();
             if !self.driver.awaits_disk() {
-                self.paced.flush(end);
+                self.router.send_to_peers(Vec::new(), end);
                 return Ok(());
             }
             // Requests that arrive meanwhile do not wake this thread, but have deadlines, too.

@@ -170,6 +170,13 @@ pub(crate) enum WritingHalf {
 }
 
 impl Secured<TcpStream> {
+    pub(crate) fn socket(&self) -> &TcpStream {
+        match self {
+            Secured::Plain(begun) => &begun.stream,
+            Secured::Encrypted(stream) => &stream.get_ref().0.stream,
+        }
+    }
+
     /// Both halves of a connection from which nothing was read ahead.
     pub(crate) fn into_halves(self) -> (ReadingHalf, WritingHalf) {
         match self {

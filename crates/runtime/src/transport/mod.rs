@@ -8,8 +8,7 @@
 //!
 //! 1. `network.rs` encodes the message, and chooses TCP or UDP.
 //! 2. `peers/peer_queue.rs` writes the message to the peer's connection at once, if it can
-//!    (`peers/direct_writer.rs`), or else queues it. A message that is queued already is not queued
-//!    twice (`peers/queued_messages.rs`).
+//!    (`peers/direct_writer.rs`), or else queues it.
 //! 3. `tcp.rs` and `udp.rs`: the peer's queue task takes the message out of the queue and sends it.
 //! 4. At the peer, a task of `tcp.rs` or `udp.rs` receives the message; over TCP it is a frame
 //!    (`wire/tcp_frames.rs`). `wire/codec/mod.rs` decodes it within a bounded amount of memory

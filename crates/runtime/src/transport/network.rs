@@ -8,7 +8,7 @@ use crate::MessageOf;
 use crate::config::Kind;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
-use crate::node::Peers;
+use crate::node::{Links, Peers};
 use crate::telemetry::log_throttle::dropped;
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::Message;
@@ -61,6 +61,14 @@ impl<M: Hosted> Peers<M> for Network<M> {
     fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Report) {
         self.queue(messages, Some(report));
     }
+
+    fn links(&self) -> Option<Arc<Links>> {
+        Some(self.tcp.links.clone())
+    }
+
+    fn send_probe(&self, dst: Id, body: Vec<u8>) {
+        self.tcp.push(dst, &[body.into()]);
+    }
 }
 
 impl<M: Hosted> Network<M> {
@@ -80,7 +88,8 @@ impl<M: Hosted> Network<M> {
             let bare: Encoded = encoded.into();
             for dst in to.into_iter().filter(|dst| self.versions.can_read(*dst, &message)) {
                 let encoded = reported.as_ref().filter(|_| self.versions.reads_reports(dst)).unwrap_or(&bare);
-                let by_udp = self.kind == Kind::Udp && !is_promise && encoded.len() <= udp::BODY_MAX;
+                let fits = !is_promise && encoded.len() <= udp::BODY_MAX;
+                let by_udp = self.kind == Kind::Udp && self.tcp.links.takes_datagram(dst, fits);
                 let reached = by_udp.then(|| self.tcp.reached(dst)).flatten();
                 if by_udp && (reached.is_some() || !self.awaits_handshake) {
                     self.udp.set_reached(dst, reached);

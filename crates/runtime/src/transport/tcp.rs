@@ -9,11 +9,11 @@
 use super::joining;
 use super::peers::address_book::AddressBook;
 use super::peers::peer_queue::{PeerQueueEnd, PeerQueues};
-use super::peers::reach::{Call, NotReached, Reached, reach};
+use super::peers::reach::{Call, NotReached, Reached, limit_stalls, reach};
 use super::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
 use super::wire::handshake::Handshake;
 use super::wire::rejection::Rejection;
-use super::wire::tcp_frames::{HELLO_MAX, read, write};
+use super::wire::tcp_frames::{HELLO_MAX, SILENT, read, read_observed, write};
 use super::wire::versions::{NEWEST, Versions};
 use crate::addresses::{Listeners, Name};
 use crate::config::cluster_name::descends_from;
@@ -44,15 +44,12 @@ const HELLO_TIME: Duration = Duration::from_secs(5);
 /// lost reply leads to a quick retry. It doubles after each attempt that times out, up to
 /// [`HELLO_TIME`], so that a slow peer is still reached. Any other outcome resets it.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
+/// So many round trips of the last connection add to that timeout.
+const HANDSHAKE_ROUND_TRIPS: u32 = 3;
 /// The first and the longest pause between two attempts to connect.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 /// After this time without a message, an empty frame shows the peer that the connection is alive.
 const IDLE: Duration = Duration::from_secs(10);
-/// A connection on which nothing arrives for this long is closed.
-const SILENT: Duration = Duration::from_secs(60);
-/// A connection is given up if one write takes longer than this. On Linux, the system
-/// ends it sooner (see `reach.rs`).
-const WRITE_TIME: Duration = Duration::from_secs(10);
 /// The most incoming connections that may be open before their handshake is complete. When another
 /// one arrives, the oldest of them is closed.
 pub const STRANGERS_MAX: usize = 32;
@@ -76,13 +73,14 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
     let mut reasons = LossReasons::default();
     let arrived = pins.arrivals.of(node);
     pins.roster.started().await;
-    let mut reached_at = None;
+    let (mut reached_at, links) = (None, queue.links.clone());
     let [own, peer] = [book.me.from, node].map(|number| number.to_string());
     let failures = metrics::counter!("paxos_peer_connect_failures_total", "node" => own, "peer" => peer);
     failures.increment(0);
     loop {
         let call = Call { node, address: &address, is_probe: false };
-        let (why, moved_to) = match reach(call, &mut name, reached_at, patience, &book, &pins).await {
+        let time = patience + HANDSHAKE_ROUND_TRIPS * links.round_trip(id(node));
+        let (why, moved_to) = match reach(call, &mut name, reached_at, time, &book, &pins).await {
             Ok(Reached { stream, peer, at, failed }) => {
                 patience = ANSWER_TIME;
                 reasons.connected();
@@ -103,6 +101,8 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                         None => std::future::pending().await,
                     }
                 };
+                let connection = links.connected(id(node), peer.reads_probes);
+                let stalls = limit_stalls(stream.socket(), id(node), links.clone());
                 // Senders write to the connection while `pump` sleeps, so it cannot do this check.
                 let ended = tokio::select! {
                     biased;
@@ -111,7 +111,9 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                         Err(io::Error::other(book.explain(&refused, &peer.hello, &pins)))
                     }
                     ended = pump(stream, seal, &mut queue) => ended,
+                    never = stalls => match never {},
                 };
+                links.disconnected(id(node), connection);
                 queue.reached.set(None);
                 drop(queue.take_back());
                 match ended {
@@ -193,10 +195,8 @@ async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd) 
         }
         metrics::counter!("paxos_peer_sent_bytes_total").increment((buffer.len() + large.len()) as u64);
         let to_peer = mine.as_mut().expect("the queue task has the connection back");
-        for bytes in [&buffer, &*large].into_iter().filter(|bytes| !bytes.is_empty()) {
-            timeout(WRITE_TIME, to_peer.write_all(bytes))
-                .await
-                .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        for bytes in buffer.chunks(2 * WRITE_BYTES).chain(large.chunks(2 * WRITE_BYTES)) {
+            timeout(SILENT, to_peer.write_all(bytes)).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         }
     }
 }
@@ -370,14 +370,14 @@ async fn receive_frames<M: Hosted>(
     let (peer, seal) = (handshake.hello.from, Seal::of(&handshake.hello));
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
     let shown = Shown::of(pins.tls.as_ref(), &stream);
+    let links = to.upgrade()?.node.links.clone();
     let mut stream = BufReader::with_capacity(WRITE_BYTES, stream);
     loop {
-        let body = match timeout(SILENT, read(&mut stream, seal, MESSAGE_MAX)).await {
-            Ok(Ok(body)) => body,
-            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                return Some(Ok(("frame", error.to_string())));
-            }
-            Ok(Err(_)) | Err(_) => return None,
+        let observe = |sizes, waited, now| links.arrived(id(peer), sizes, waited, now);
+        let body = match read_observed(&mut stream, seal, MESSAGE_MAX, observe).await {
+            Ok(body) => body,
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Some(Ok(("frame", error.to_string()))),
+            Err(_) => return None,
         };
         // No answer to a step that applied new settings may be judged by the old ones.
         if log.has_changed().unwrap_or(false) {
@@ -393,6 +393,9 @@ async fn receive_frames<M: Hosted>(
             continue;
         }
         metrics::counter!("paxos_peer_received_bytes_total").increment(body.len() as u64);
+        if links.take_probe(id(peer), &body, Instant::now().into_std()) {
+            continue;
+        }
         let Some(envelope) = codec::decode_envelope::<M>(&body) else {
             return Some(Ok(("undecodable", format!("{} bytes are no message", body.len()))));
         };

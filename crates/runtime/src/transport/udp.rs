@@ -32,7 +32,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// bytes, and the numeric fields take up to 56.
 const HELLO_MAX: usize = 128;
 /// The largest message that is sent in a datagram, in bytes.
-pub(super) const BODY_MAX: usize = SENT_MAX - HEADER - HELLO_MAX;
+#[doc(hidden)]
+pub const BODY_MAX: usize = SENT_MAX - HEADER - HELLO_MAX;
 
 /// The sockets from which datagrams are sent.
 #[derive(Clone, Debug)]
@@ -140,6 +141,7 @@ fn take<M: Hosted>(datagram: &[u8], book: &AddressBook, pins: &Pins, node: &Node
     metrics::counter!("paxos_peer_received_bytes_total").increment(message.len() as u64);
     let envelope =
         codec::decode_envelope::<M>(message).ok_or_else(fault("undecodable", "its message cannot be decoded"))?;
+    node.links.arrived(src, (message.len(), message.len()), Duration::ZERO, Instant::now().into_std());
     if node.deliver_envelope(src, envelope) {
         Ok(())
     } else {

@@ -20,7 +20,8 @@ pub struct Flow {
     pub requests_below: u64,
     /// A leader's tick sends these proposals again.
     pub proposals: Option<Proposals>,
-    /// A batch of this many bytes does not wait for earlier proposals to be decided.
+    /// A batch is full at this many bytes. A message is passed on only when all of it has arrived,
+    /// so on slow links smaller ones keep more links busy at once.
     pub batch_bytes: Option<usize>,
     /// Whether a chunk is still under way. The tick then does not count against the patience for
     /// snapshot transfers.

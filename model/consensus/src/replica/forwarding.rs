@@ -30,6 +30,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
+    /// The most bytes of operations in a `Forward` or a proposal, unless it has only one.
+    pub(super) fn batch_bytes(&self) -> usize {
+        let of_flow = self.replica.allowance.flow.and_then(|flow| flow.batch_bytes);
+        of_flow.unwrap_or(usize::MAX).min(self.replica.options.bytes_max)
+    }
+
     /// The flow that limits forwarding. A leader's own requests cross no link.
     fn forwarding_flow(&self) -> Option<Flow> {
         self.replica.allowance.flow.filter(|_| !matches!(self.state.role, Role::Leading(_)))
@@ -84,7 +90,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Sends operations and rounds of reads to `peer`, in as many messages as they need.
     fn forward_to(&mut self, peer: Id, mut operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
         while !operations.is_empty() {
-            let count = fitting(operations.iter().map(operation_bytes::<S>), self.replica.options.bytes_max);
+            let count = fitting(operations.iter().map(operation_bytes::<S>), self.batch_bytes());
             let rest = operations.split_off(count);
             if !rest.is_empty() {
                 CoveragePoint::ForwardFullOfBytes.hit();

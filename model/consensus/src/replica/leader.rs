@@ -193,7 +193,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let (waiting, most) = (leader.queue.len(), self.replica.options.batch_max);
             let gathered = waiting.min(most);
             let sizes = leader.queue.iter().take(gathered).map(operation_bytes::<S>);
-            let count = fitting(sizes, self.replica.options.bytes_max);
+            let count = fitting(sizes, self.batch_bytes());
             let is_full = count == most || count < waiting;
             let is_large = |least| leader.queue.iter().map(operation_bytes::<S>).sum::<usize>() >= least;
             let is_full = is_full || allowance.flow.and_then(|flow| flow.batch_bytes).is_some_and(is_large);

@@ -15,7 +15,7 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError};
 use paxos_model::kv::Kv;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// After this time without an order, the store is idle.
 const IDLE: Duration = Duration::from_millis(500);
@@ -64,6 +64,17 @@ impl<M: Hosted> Order<M> {
     /// Commits a batch to `store`, or probes `store` for free space. The messages that wait for the
     /// commit leave through `router`, and only after `store` has synced it.
     pub fn carry_out<S: Store<M> + ?Sized>(self, store: &mut S, router: &OutputRouter<M>) -> Report<M> {
+        self.carry_out_with(store, router, &now)
+    }
+
+    /// The same with the `clock` of a simulation.
+    #[doc(hidden)]
+    pub fn carry_out_with<S: Store<M> + ?Sized>(
+        self,
+        store: &mut S,
+        router: &OutputRouter<M>,
+        clock: &dyn Fn() -> Instant,
+    ) -> Report<M> {
         let batch = match self {
             Order::Commit(batch) => batch,
             Order::Probe => {
@@ -81,9 +92,10 @@ impl<M: Hosted> Order<M> {
         if let Some(applied) = batch.applied {
             store.offer_applied(*applied);
         }
-        let begin = now();
+        let begin = clock();
         let committed = store.commit(&value);
-        metrics::histogram!("paxos_commit_seconds").record(begin.elapsed());
+        let end = *router.disk_done().insert(clock());
+        metrics::histogram!("paxos_commit_seconds").record(end - begin);
         router.store_wants_applied.store(store.wants_applied(), Relaxed);
         match committed {
             Ok(()) => {
@@ -91,7 +103,7 @@ impl<M: Hosted> Order<M> {
                     trace.committed();
                 }
                 router.granted().renew(store, Some(&*value));
-                Report::Committed(router.release(batch.after_save), value, store.usage())
+                Report::Committed(router.release(batch.after_save, end), value, store.usage())
             }
             Err(CommitError::Full(why)) => match store.load() {
                 Ok(stored) => {

@@ -1,17 +1,17 @@
 //! Keeps peers from taking a node for dead while it does a long piece of work.
 //!
-//! No message leaves while the replica is in one step, or while the disk commits. Applying a large
-//! command or writing a snapshot can take longer than an election timeout, and all nodes do that
-//! work at the same slot, so another leader would be no help. Meanwhile a thread of its own repeats
-//! the last heartbeat, or the last acknowledgement of one.
+//! No message leaves while the replica is in one step, or while the disk commits. A large command, a
+//! snapshot or a slow disk can make that take longer than an election timeout. Meanwhile a thread
+//! of its own repeats the last heartbeat, or the last acknowledgement of one.
 //!
-//! That is safe, since the network of the check may duplicate any message, too. An ordinary commit
-//! that takes long is no such work: a leader whose disk hangs falls silent at once.
+//! That is safe, since the network of the check may duplicate any message, too. The repeats end
+//! after a while, so that a leader whose disk hangs is replaced.
 
 use super::output_router::OutputRouter;
 use super::timers::now;
 use crate::MessageOf;
 use crate::machine::Hosted;
+use crate::node::flow::COMMIT_TIME_MAX;
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::message::Message;
@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A message is repeated for this long at most. After that, the work may never end.
+/// While a snapshot is written, a message is repeated for this long at most.
 const REPEATED_MAX: Duration = Duration::from_secs(5);
 /// The same during one step, which waits for no disk, and may delete millions of keys.
 const STEP_MAX: Duration = Duration::from_secs(30);
@@ -33,6 +33,9 @@ pub(crate) struct Keepalive<M: Hosted> {
     last: Mutex<BTreeMap<Id, (Instant, MessageOf<M>)>>,
     /// Changes with each turn of the node loop, and is 0 while the loop sleeps.
     turn: AtomicU64,
+    /// The turn at the last look.
+    seen: AtomicU64,
+    commits: AtomicBool,
     writes_snapshot: AtomicBool,
 }
 
@@ -42,9 +45,9 @@ impl<M: Hosted> Keepalive<M> {
     }
 
     /// Notes that `message` leaves for `peer`.
-    pub(crate) fn sent(&self, peer: Id, message: &MessageOf<M>) {
+    pub(crate) fn sent(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
         if matches!(message, Message::Heartbeat { .. } | Message::HeartbeatAck { .. }) {
-            self.last().insert(peer, (now(), message.clone()));
+            self.last().insert(peer, (now, message.clone()));
         }
     }
 
@@ -66,14 +69,24 @@ impl<M: Hosted> Keepalive<M> {
         self.writes_snapshot.store(writes, Relaxed);
     }
 
-    /// The messages to repeat at a look that comes `pause` after the one that saw the turn `seen`.
-    fn due(&self, seen: &mut u64, pause: Duration, now: Instant) -> Vec<(Vec<Id>, MessageOf<M>)> {
+    /// Notes whether a commit is under way.
+    pub(crate) fn set_commits(&self, commits: bool) {
+        self.commits.store(commits, Relaxed);
+    }
+
+    /// The messages to repeat at a look that comes `pause` after the last one.
+    pub(super) fn due(&self, pause: Duration, now: Instant) -> Vec<(Vec<Id>, MessageOf<M>)> {
         let turn = self.turn.load(Relaxed);
-        let is_in_long_turn = std::mem::replace(seen, turn) == turn && turn != 0;
-        if !is_in_long_turn && !self.writes_snapshot.load(Relaxed) {
+        let most = if self.seen.swap(turn, Relaxed) == turn && turn != 0 {
+            STEP_MAX
+        } else if self.writes_snapshot.load(Relaxed) {
+            REPEATED_MAX
+        } else if self.commits.load(Relaxed) {
+            COMMIT_TIME_MAX
+        } else {
             return Vec::new();
-        }
-        let (last, most) = (self.last(), if is_in_long_turn { STEP_MAX } else { REPEATED_MAX });
+        };
+        let last = self.last();
         let due = last.iter().filter(|(_, (sent, _))| (*sent + pause..*sent + most).contains(&now));
         due.map(|(peer, (_, message))| (vec![*peer], message.clone())).collect()
     }
@@ -81,9 +94,8 @@ impl<M: Hosted> Keepalive<M> {
 
 /// Runs the thread, until the sender of `ended` is dropped. `pause` is that between heartbeats.
 pub(crate) fn work<M: Hosted>(router: &OutputRouter<M>, pause: Duration, ended: &Receiver<()>) {
-    let mut seen = 0;
     while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-        router.repeat(router.keepalive().due(&mut seen, pause, now()));
+        router.keep_alive(pause, now());
     }
 }
 
@@ -98,16 +110,18 @@ mod tests {
         let (peer, ballot) = (Id::from(1), Ballot { round: 1, node: Id::from(0) });
         let heartbeat = Message::Heartbeat { ballot, decided: 3, round: 2 };
         let before = now();
-        keepalive.sent(peer, &heartbeat);
-        keepalive.sent(peer, &Message::Prepare { ballot });
-        let (later, mut seen) = (now() + pause, 0);
-        let mut due = |at| keepalive.due(&mut seen, pause, at);
+        keepalive.sent(peer, &heartbeat, before);
+        keepalive.sent(peer, &Message::Prepare { ballot }, before);
+        let later = before + pause;
+        let due = |at| keepalive.due(pause, at);
         assert_eq!(due(later), [], "the loop sleeps");
         keepalive.begin_turn(1);
         assert_eq!(due(later), [], "the turn has just begun");
         assert_eq!(due(later), [(vec![peer], heartbeat)]);
         assert_eq!([due(before), due(later + STEP_MAX)], [[], []]);
         keepalive.begin_turn(0);
+        keepalive.set_commits(true);
+        assert_eq!([due(later).len(), due(before + COMMIT_TIME_MAX).len()], [1, 0]);
         keepalive.set_writes_snapshot(true);
         keepalive.follow(Some(ballot));
         assert_eq!([due(later).len(), due(later + REPEATED_MAX).len()], [1, 0]);

@@ -14,6 +14,7 @@ pub(crate) mod output_router;
 pub(crate) mod pacing;
 pub(crate) mod timers;
 
+use super::flow::FlowControl;
 use super::handle::{NumberedRequest, Status};
 use super::health::leadership::View;
 use super::requests::pending_requests::ClientAnswer;
@@ -25,7 +26,8 @@ use crate::{MessageOf, RequestOf, StoredOf};
 use batch::Batch;
 use disk::{Order, Report};
 use disk_space::DiskSpace;
-use output_router::{Envelope, OutputRouter};
+use output_router::{Envelope, NOBODY, OutputRouter};
+use pacing::Pace;
 use paxos_model::identity::{self, Participation};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
@@ -63,7 +65,7 @@ pub struct Settings {
     pub configuration: Configuration,
     /// The options of the replica.
     pub options: Options,
-    /// The capacity of each input queue: peer messages, client requests and local reads.
+    /// The capacity of each input queue: peer messages, writes, and urgent requests such as reads.
     pub inputs_max: usize,
 }
 
@@ -90,6 +92,8 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     /// place instead of cloning it.
     state: Option<State<M>>,
     timers: Timers,
+    /// `None` with a transport that measures nothing.
+    flow: Option<FlowControl<M>>,
     batch: Batch<M>,
     /// Messages of this node to itself that are released and not yet handled.
     to_self: VecDeque<MessageOf<M>>,
@@ -142,11 +146,15 @@ impl<M: Hosted> ReplicaDriver<M> {
         router.vitals.set_timeouts(super::Timeouts::configured(&settings.options), Default::default());
         router.granted().follow(usage);
         let granted = *router.granted();
+        let flow =
+            router.peers.links().map(|links| FlowControl::new(settings.id, settings.options.clone(), links, seed, now));
+        *router.pace() = flow.is_some().then(|| Pace::new(settings.options.resend));
         let mut driver = ReplicaDriver {
             replica: Replica::new(settings.configuration.clone(), settings.options.clone()),
             id: settings.id,
             state: None,
             timers: Timers::new(seed),
+            flow,
             batch: Batch::default(),
             to_self: VecDeque::new(),
             disk: Disk::Idle,
@@ -170,6 +178,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Starts the replica from the value `stored`.
     fn start_replica(&mut self, stored: &Option<StoredOf<M>>, now: Instant) {
         self.timers.clear();
+        self.flow.iter_mut().for_each(FlowControl::restart);
         self.router.keepalive().follow(None);
         self.stored = stored.clone().unwrap_or_default();
         self.has_progressed = true;
@@ -210,7 +219,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// no room for what the step would save, undoes the step, drops the input and returns false.
     fn step(&mut self, step: Step<M>, now: Instant) -> bool {
         let state = self.state.take().expect("the state is back after every step");
-        let allowance = self.allowance(&step, &state);
+        let allowance = self.allowance(&step, &state, now);
+        let is_from_peer = matches!(step, Step::Message(src, _) if src != Id::from(CLIENT));
         self.free_at_quorum.take_if(|_| !matches!(step, Step::Message(_, Message::Request { .. })));
         self.replica.allow(allowance);
         let (followed, applied) = (state.following, state.executor.applied);
@@ -244,6 +254,10 @@ impl<M: Hosted> ReplicaDriver<M> {
         let waits = !state.gateway.writes.is_empty() || !state.gateway.reads.is_empty();
         if state.following != followed {
             self.router.keepalive().follow(state.following);
+            self.flow.iter_mut().for_each(|flow| flow.follow(&state, now));
+        }
+        if is_from_peer && out.iter().any(|output| matches!(output, Output::Send(_, Message::Reply { .. }))) {
+            self.flow.iter_mut().for_each(FlowControl::answered);
         }
         // The previous leader may have lost the requests that this node forwarded to it.
         let asks_again = waits && state.following.is_some() && state.following != followed;
@@ -259,15 +273,18 @@ impl<M: Hosted> ReplicaDriver<M> {
         true
     }
 
-    /// What memory and the space on the disks allow the replica in `step`.
-    fn allowance(&mut self, step: &Step<M>, state: &State<M>) -> Allowance {
+    /// What the links, the memory and the space on the disks allow the replica in `step`.
+    fn allowance(&mut self, step: &Step<M>, state: &State<M>, now: Instant) -> Allowance {
         let mut allowance = Allowance::default();
         match step {
             Step::Timer(Timer::Flush) => {
+                allowance.flow = self.flow.as_ref().map(FlowControl::flush);
                 allowance.credit = self.reports.credit(&self.replica, state);
                 allowance.lacks_memory = self.pressure == Pressure::Exhausted;
             }
             Step::Timer(Timer::Resend) => {
+                let (admitted, vitals) = (self.router.clients().admitted_bytes(), &self.router.vitals);
+                allowance.flow = self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, vitals, now));
                 allowance.is_full = self.space.is_full();
                 allowance.takes_snapshot = std::mem::take(&mut self.frees_log);
                 allowance.lacks_memory = self.pressure == Pressure::Exhausted;
@@ -279,7 +296,10 @@ impl<M: Hosted> ReplicaDriver<M> {
                 self.reports.note(self.id, self.space.granted.grant.report);
             }
             Step::Message(_, Message::Part { .. }) => allowance.is_full = self.space.is_full(),
-            Step::Timer(Timer::Deadline(_)) | Step::Message(..) => {}
+            Step::Message(src, message) => {
+                allowance.window = self.flow.as_mut().and_then(|flow| flow.window(*src, message, state))
+            }
+            Step::Timer(Timer::Deadline(_)) => {}
         }
         allowance
     }
@@ -333,7 +353,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         let mut sends = Vec::new();
         for output in out {
             match output {
-                Output::SetTimer(timer, range) => self.timers.set(timer, range, now),
+                Output::SetTimer(timer, range) => {
+                    let flow = self.flow.as_mut().filter(|_| timer == Timer::Election);
+                    let drawn = self.timers.set(timer, range, now);
+                    flow.into_iter().for_each(|flow| flow.start_election_timer(drawn, now));
+                }
                 Output::CancelTimer(timer) => {
                     self.timers.cancel(&timer);
                 }
@@ -342,7 +366,10 @@ impl<M: Hosted> ReplicaDriver<M> {
                 Output::ChooseRandom(..) => unreachable!("a replica makes no random choice"),
             }
         }
+        let state = self.state.as_ref().expect("the state is back after every step");
         for (dst, message) in sends {
+            let passes = self.flow.as_mut().is_none_or(|flow| flow.passes(dst, &message, state));
+            let dst = if passes { dst } else { Id::from(NOBODY) };
             self.batch.send(dst, message);
         }
     }
@@ -381,9 +408,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.batch.len() >= WAITING_MAX
     }
 
-    /// Whether the driver takes another request of a client now. Local reads are always taken.
+    /// Whether the driver takes another write of a client now. Reads are always taken.
     pub fn admits(&self) -> bool {
-        self.router.clients().admits()
+        self.router
+            .clients()
+            .admits(|admitted| self.flow.as_ref().is_none_or(|flow| flow.admits(self.state(), admitted)))
     }
 
     /// Handles the next message that this node sent to itself, and returns true. Returns false if
@@ -423,6 +452,9 @@ impl<M: Hosted> ReplicaDriver<M> {
         if room::Report::goes_with::<M>(&message) {
             self.reports.note(src, report.unwrap_or(room::Report::UNLIMITED));
             self.free_at_quorum = None;
+        }
+        if matches!(message, Message::Forward { .. } | Message::ReadIndex { .. }) {
+            self.router.pace().iter_mut().for_each(|pace| pace.note_forwarded(now));
         }
         self.router.round_trips().received::<M>(src, &message, now);
         self.deliver(src, message, now);
@@ -467,11 +499,18 @@ impl<M: Hosted> ReplicaDriver<M> {
                 break;
             }
             // An earlier step of this loop may have cancelled the timer, or set it anew.
-            if self.timers.is_set(&timer, at) {
+            if self.timers.is_set(&timer, at) && !(timer == Timer::Election && self.postpones_election(now)) {
                 self.run_out(&timer, now);
             }
         }
         self.router.clients().end_overdue(now);
+    }
+
+    /// Sets the election timer again if the links or the disks need more than the configured time.
+    fn postpones_election(&mut self, now: Instant) -> bool {
+        let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return false };
+        let left = flow.postpone_election(&self.replica, state, now);
+        left.map(|left| self.timers.set(Timer::Election, left..left, now)).is_some()
     }
 
     /// All timers that are set, whether they have run out or not.
@@ -495,14 +534,18 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Returns the next job for the disk, if any: a commit, or a probe for free space. Also sends
     /// the pending messages that do not depend on unsaved state.
     ///
-    /// While the disk is busy, this returns `None` and sends nothing, because any pending message
-    /// may depend on a commit that is still in progress.
+    /// While the disk is busy, this returns `None` and releases nothing, because any pending
+    /// message may depend on a commit that is still in progress.
     pub fn next_order(&mut self, now: Instant) -> Option<Order<M>> {
+        if let (Some(flow), Some(state)) = (&mut self.flow, &self.state) {
+            flow.probes(state, now).into_iter().for_each(|(peer, probe)| self.router.peers.send_probe(peer, probe));
+        }
         if self.disk == Disk::Busy {
+            self.router.send_to_peers(Vec::new(), now);
             return None;
         }
         let released = std::mem::take(&mut self.batch.before_save);
-        self.to_self.extend(self.router.release(released));
+        self.to_self.extend(self.router.release(released, now));
         // A probe goes before a commit. Otherwise a steady load of small saves would never let the
         // disk look for room.
         let order = if self.space.next_probe().is_some_and(|at| at <= now) {
@@ -521,6 +564,10 @@ impl<M: Hosted> ReplicaDriver<M> {
             return None;
         };
         self.disk = Disk::Busy;
+        if let Some(flow) = &mut self.flow {
+            flow.begin_commit(now);
+            self.router.keepalive().set_commits(true);
+        }
         Some(order)
     }
 
@@ -539,6 +586,9 @@ impl<M: Hosted> ReplicaDriver<M> {
         assert_eq!(self.disk, Disk::Busy, "there is one report for each order");
         self.disk = Disk::Idle;
         self.router.keepalive().set_writes_snapshot(false);
+        self.router.keepalive().set_commits(false);
+        let done = self.router.disk_done().take().unwrap_or(now);
+        self.flow.iter_mut().for_each(|flow| flow.end_commit(done));
         let (was_refusing, was_full) = (self.space.free() == 0, self.space.is_full());
         match report {
             Report::Committed(to_self, stored, usage) => {
@@ -573,7 +623,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub fn next_wake(&self) -> Option<Instant> {
         let timer = if self.is_stalled() { None } else { self.timers.next() };
         let probe = if self.disk == Disk::Idle { self.space.next_probe() } else { None };
-        [timer, probe, self.router.clients().next_due()].into_iter().flatten().min()
+        let heartbeat = self.router.pace().as_ref().and_then(Pace::held_until);
+        [timer, probe, heartbeat, self.router.clients().next_due()].into_iter().flatten().min()
     }
 
     pub(super) fn state(&self) -> &State<M> {
@@ -584,6 +635,12 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// be shown even before this node has saved it, or after the save has found no space.
     pub fn applied(&self) -> &Executor<M> {
         self.retained.latest_state(self.state())
+    }
+
+    /// The timeouts in force.
+    #[doc(hidden)]
+    pub fn timeouts(&self) -> super::Timeouts {
+        self.router.vitals.timeouts()
     }
 
     /// What the replica says about its leader.

@@ -5,7 +5,9 @@
 
 use super::granted::Granted;
 use super::keepalive::Keepalive;
+use super::pacing::Pace;
 use crate::machine::Hosted;
+use crate::node::flow::Links;
 use crate::node::health::round_trips::RoundTrips;
 use crate::node::health::vitals::Vitals;
 use crate::node::requests::pending_requests::{ClientAnswer, PendingRequests};
@@ -18,6 +20,10 @@ use paxos_model::replica::room::Report;
 use stateright::actor::Id;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+/// The destination of a message that flow control has dropped. The trace still counts it.
+pub(super) const NOBODY: usize = u32::MAX as usize - 1;
 
 /// A message as it travels between nodes, with its sender's report if it has one.
 #[doc(hidden)]
@@ -41,12 +47,26 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
     fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, _report: Report) {
         self.send_all(messages);
     }
+
+    /// What the transport measures. Without that there is no flow control: the transport gets every
+    /// message of the replica, which repeats all that is unanswered on each resend tick.
+    #[doc(hidden)]
+    fn links(&self) -> Option<Arc<Links>> {
+        None
+    }
+
+    /// Sends a frame with `body` to node `dst`, in order with the large messages.
+    #[doc(hidden)]
+    fn send_probe(&self, _dst: Id, _body: Vec<u8>) {}
 }
 
 /// Where released messages go.
 pub struct OutputRouter<M: Hosted = Kv> {
     id: Id,
-    peers: Arc<dyn Peers<M>>,
+    pub(crate) peers: Arc<dyn Peers<M>>,
+    pace: Mutex<Option<Pace<M>>>,
+    /// When the disk finished its last order. The loop may hear of that much later.
+    disk_done: Mutex<Option<Instant>>,
     clients: Arc<PendingRequests<M>>,
     trace: Option<Trace<M>>,
     round_trips: RoundTrips,
@@ -68,6 +88,8 @@ impl<M: Hosted> OutputRouter<M> {
         OutputRouter {
             id,
             peers,
+            pace: Mutex::default(),
+            disk_done: Mutex::default(),
             clients: Arc::default(),
             trace,
             round_trips: RoundTrips::new(id, vitals.clone()),
@@ -96,9 +118,23 @@ impl<M: Hosted> OutputRouter<M> {
         self.granted().start(store, &stored.cloned().unwrap_or_default());
     }
 
-    fn send_to_peers(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>) {
-        let report = self.granted().grant.report;
-        self.peers.send_with_report(messages, report);
+    pub(super) fn pace(&self) -> MutexGuard<'_, Option<Pace<M>>> {
+        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn disk_done(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.disk_done.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends `messages`, and a heartbeat that has waited until `now`.
+    pub(crate) fn send_to_peers(&self, mut messages: Vec<(Vec<Id>, MessageOf<M>)>, now: Instant) {
+        if let Some(pace) = &mut *self.pace() {
+            messages = pace.pass(messages, now);
+        }
+        if !messages.is_empty() {
+            let report = self.granted().grant.report;
+            self.peers.send_with_report(messages, report);
+        }
     }
 
     /// How long peers take to answer.
@@ -110,9 +146,11 @@ impl<M: Hosted> OutputRouter<M> {
         &self.keepalive
     }
 
-    /// Sends messages that were released before.
-    pub(crate) fn repeat(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>) {
-        self.send_to_peers(messages);
+    /// Repeats heartbeats or their acknowledgements if the node is busy: see `keepalive.rs`. Call
+    /// this after each `pause` between heartbeats.
+    #[doc(hidden)]
+    pub fn keep_alive(&self, pause: std::time::Duration, now: Instant) {
+        self.send_to_peers(self.keepalive.due(pause, now), now);
     }
 
     /// The trace, if the node writes one.
@@ -126,7 +164,7 @@ impl<M: Hosted> OutputRouter<M> {
     }
 
     /// Releases `messages` in order. Returns those that the node sent to itself.
-    pub(crate) fn release(&self, messages: Vec<(Id, MessageOf<M>)>) -> Vec<MessageOf<M>> {
+    pub(crate) fn release(&self, messages: Vec<(Id, MessageOf<M>)>, now: Instant) -> Vec<MessageOf<M>> {
         if let Some(trace) = self.trace.as_ref().filter(|_| !messages.is_empty()) {
             trace.releases(messages.len());
         }
@@ -137,9 +175,10 @@ impl<M: Hosted> OutputRouter<M> {
             match message {
                 Message::Reply { number, outcome } => answers.push((number, ClientAnswer::Outcome(outcome))),
                 message if dst == self.id => mine.push(message),
+                _ if dst == Id::from(NOBODY) => {}
                 message => {
                     self.round_trips.sent::<M>(dst, &message);
-                    self.keepalive.sent(dst, &message);
+                    self.keepalive.sent(dst, &message, now);
                     match others.last_mut() {
                         Some((to, same)) if *same == message => to.push(dst),
                         _ => others.push((vec![dst], message)),
@@ -147,7 +186,7 @@ impl<M: Hosted> OutputRouter<M> {
                 }
             }
         }
-        self.send_to_peers(others);
+        self.send_to_peers(others, now);
         // Answer the clients after sending to the peers. Waking many clients takes time, and the
         // messages to the peers can travel meanwhile.
         self.clients.answer_all(answers);

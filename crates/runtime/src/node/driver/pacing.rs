@@ -2,33 +2,18 @@
 //!
 //! The network of the check loses and delays any message, so none of this bears on safety.
 //!
-//! - The replica repeats a message on each resend tick. A large one is still on its way then, and
-//!   each copy takes its size in memory several times on both nodes. It is left out.
 //! - A follower acknowledges the heartbeat that follows each decision. An acknowledgement that says
 //!   what one has just said is left out.
 //! - While one proposal closely follows the other, that heartbeat waits to travel with the next
 //!   proposal, unless clients of the peers wait for it.
 
-use super::output_router::Peers;
-use super::timers::now;
 use crate::MessageOf;
 use crate::machine::Hosted;
-use crate::node::requests::sizes;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::Message;
-use paxos_model::replica::operation::OperationKey;
-use paxos_model::replica::room::Report;
 use stateright::actor::Id;
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-const LARGE_BYTES: u32 = 256 << 10;
-/// A copy of a large message waits this long for each byte, and [`COPY_PAUSE_MAX`] at most.
-const BYTE_TIME: Duration = Duration::from_nanos(100);
-const COPY_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// So many messages are remembered.
-const SENT_MAX: usize = 64;
 /// The longest time for which a heartbeat waits.
 const HOLD: Duration = Duration::from_millis(2);
 /// None waits for so long after a peer has forwarded a request.
@@ -36,67 +21,30 @@ const FORWARDING_TIME: Duration = Duration::from_secs(1);
 
 type Addressed<M> = (Vec<Id>, MessageOf<M>);
 
-/// What a message carries, whatever its kind.
-#[derive(PartialEq, Eq)]
-enum Content {
-    Entry(Id, Slot),
-    /// For whichever peer: all pass them on to the leader.
-    Operations(OperationKey),
-    Votes(Id, Ballot),
-}
-
-struct Pace<M: Hosted> {
+pub(super) struct Pace<M: Hosted> {
     /// The least time between two equal acknowledgements.
     ack_pause: Duration,
-    sent: VecDeque<(Content, Id, Instant)>,
     last_ack: Option<((Ballot, u64), Instant)>,
     last_heartbeat: Option<((Ballot, u64), Slot, Instant)>,
     /// Whether the last proposal came within [`HOLD`] of a heartbeat.
     is_busy: bool,
     forwarded: Option<Instant>,
-    held: Option<(Addressed<M>, Report, Instant)>,
+    held: Option<(Addressed<M>, Instant)>,
 }
 
 impl<M: Hosted> Pace<M> {
-    fn new(resend: Duration) -> Self {
-        let (sent, last_ack, last_heartbeat, is_busy, forwarded, held) = Default::default();
-        Pace { ack_pause: resend / 4, sent, last_ack, last_heartbeat, is_busy, forwarded, held }
+    /// `resend` is the time between two resend ticks.
+    pub(super) fn new(resend: Duration) -> Self {
+        let (last_ack, last_heartbeat, is_busy, forwarded, held) = Default::default();
+        Pace { ack_pause: resend / 4, last_ack, last_heartbeat, is_busy, forwarded, held }
     }
 
-    /// Whether `message` is a copy that comes too soon. Otherwise it counts as sent. One tick sends
-    /// it to several peers, and the copies of several ticks may have waited for one commit.
-    fn is_early_copy(&mut self, content: Content, peer: Id, message: &MessageOf<M>, now: Instant) -> bool {
-        let is_before = |(other, to, at): &&(Content, Id, Instant)| *other == content && (*at < now || *to == peer);
-        if let Some((.., at)) = self.sent.iter().rfind(is_before) {
-            let bytes = u32::try_from(sizes::of_message::<M>(message)).unwrap_or(u32::MAX);
-            if bytes >= LARGE_BYTES && now < *at + COPY_PAUSE_MAX.min(BYTE_TIME * bytes) {
-                return true;
-            }
-        }
-        if self.sent.len() == SENT_MAX {
-            self.sent.pop_front();
-        }
-        self.sent.push_back((content, peer, now));
-        false
-    }
-
-    fn is_needless(&mut self, peer: Id, message: &MessageOf<M>, now: Instant) -> bool {
-        match message {
-            Message::Accept { slot, .. } | Message::Decided { from: slot, .. } => {
-                self.is_early_copy(Content::Entry(peer, *slot), peer, message, now)
-            }
-            Message::Forward { operations, .. } => operations
-                .first()
-                .is_some_and(|first| self.is_early_copy(Content::Operations(first.key()), peer, message, now)),
-            Message::Promise { ballot, .. } => self.is_early_copy(Content::Votes(peer, *ballot), peer, message, now),
-            &Message::HeartbeatAck { ballot, round } => {
-                self.last_ack.take_if(|(said, at)| *said != (ballot, round) || now >= *at + self.ack_pause);
-                let is_repeated = self.last_ack.is_some();
-                self.last_ack.get_or_insert(((ballot, round), now));
-                is_repeated
-            }
-            _ => false,
-        }
+    fn is_needless(&mut self, message: &MessageOf<M>, now: Instant) -> bool {
+        let Message::HeartbeatAck { ballot, round } = *message else { return false };
+        self.last_ack.take_if(|(said, at)| *said != (ballot, round) || now >= *at + self.ack_pause);
+        let is_repeated = self.last_ack.is_some();
+        self.last_ack.get_or_insert(((ballot, round), now));
+        is_repeated
     }
 
     /// Whether `message` is a heartbeat that only announces a decision, and may wait.
@@ -117,74 +65,36 @@ impl<M: Hosted> Pace<M> {
     }
 
     /// Those of `messages` that leave at `now`, after the heartbeat that has waited for them.
-    fn pass(&mut self, mut messages: Vec<Addressed<M>>, report: Report, now: Instant) -> Vec<Addressed<M>> {
+    pub(super) fn pass(&mut self, mut messages: Vec<Addressed<M>>, now: Instant) -> Vec<Addressed<M>> {
         let mut may_wait = false;
         messages.retain_mut(|(to, message)| {
             may_wait = self.may_wait(message, now);
-            to.retain(|peer| !self.is_needless(*peer, message, now));
+            to.retain(|_| !self.is_needless(message, now));
             !to.is_empty()
         });
         if may_wait && messages.len() == 1 && self.held.is_none() {
-            self.held = messages.pop().map(|heartbeat| (heartbeat, report, now + HOLD));
-        } else if let Some((heartbeat, ..)) = self.held.take_if(|_| !messages.is_empty()) {
+            self.held = messages.pop().map(|heartbeat| (heartbeat, now + HOLD));
+        } else if let Some((heartbeat, ..)) = self.held.take_if(|(_, until)| !messages.is_empty() || *until <= now) {
             messages.insert(0, heartbeat);
         }
         messages
     }
-}
 
-/// Sends to `peers` at that pace.
-pub(crate) struct Paced<M: Hosted> {
-    peers: Arc<dyn Peers<M>>,
-    pace: Mutex<Pace<M>>,
-}
-
-impl<M: Hosted> Paced<M> {
-    /// `resend` is the time between two resend ticks.
-    pub(crate) fn new(peers: Arc<dyn Peers<M>>, resend: Duration) -> Self {
-        Paced { peers, pace: Mutex::new(Pace::new(resend)) }
+    /// Notes that a peer has forwarded a request.
+    pub(super) fn note_forwarded(&mut self, now: Instant) {
+        self.forwarded = Some(now);
     }
 
-    fn pace(&self) -> MutexGuard<'_, Pace<M>> {
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Notes a `message` of a peer.
-    pub(crate) fn received(&self, message: &MessageOf<M>, now: Instant) {
-        if matches!(message, Message::Forward { .. } | Message::ReadIndex { .. }) {
-            self.pace().forwarded = Some(now);
-        }
-    }
-
-    /// Sends the heartbeat that has waited long enough, or says when it will have.
-    pub(crate) fn flush(&self, now: Instant) -> Option<Instant> {
-        let mut pace = self.pace();
-        let Some((heartbeat, report, _)) = pace.held.take_if(|(.., until)| *until <= now) else {
-            return pace.held.as_ref().map(|(.., until)| *until);
-        };
-        drop(pace);
-        self.peers.send_with_report(vec![heartbeat], report);
-        None
-    }
-}
-
-impl<M: Hosted> Peers<M> for Paced<M> {
-    fn send(&self, dst: Id, message: MessageOf<M>) {
-        self.peers.send(dst, message);
-    }
-
-    fn send_with_report(&self, messages: Vec<Addressed<M>>, report: Report) {
-        if !messages.is_empty() {
-            let messages = self.pace().pass(messages, report, now());
-            self.peers.send_with_report(messages, report);
-        }
+    /// When a heartbeat will have waited long enough.
+    pub(super) fn held_until(&self) -> Option<Instant> {
+        self.held.as_ref().map(|(_, until)| *until)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::requests::sizes::tests::large;
+    use crate::node::driver::timers::now;
     use paxos_model::kv::Kv;
     use paxos_model::replica::message::Entry;
 
@@ -192,27 +102,12 @@ mod tests {
     fn leaving<const N: usize>(pace: &mut Pace<Kv>, sent: [(u64, usize, MessageOf<Kv>); N]) -> [usize; N] {
         let begin = now();
         sent.map(|(ms, peer, message)| {
-            pace.pass(vec![(vec![peer.into()], message)], Report::UNLIMITED, begin + Duration::from_millis(ms)).len()
+            pace.pass(vec![(vec![peer.into()], message)], begin + Duration::from_millis(ms)).len()
         })
     }
 
     fn new() -> (Pace<Kv>, Ballot) {
         (Pace::new(Duration::from_millis(40)), Ballot::default())
-    }
-
-    #[test]
-    fn a_copy_waits_for_as_long_as_its_size_takes() {
-        let (mut pace, ballot) = new();
-        let accept = |slot, entry| Message::Accept { ballot, slot, entry };
-        let (big, small) = (|| accept(1, Entry::Batch([large()].into())), || accept(2, Entry::Noop));
-        let sent =
-            [(0, 1, big()), (50, 1, big()), (50, 2, big()), (150, 1, big()), (151, 1, small()), (152, 1, small())];
-        assert_eq!(leaving(&mut pace, sent), [1, 0, 1, 1, 1, 1]);
-        let forward = || Message::Forward { operations: [large()].into(), relayed: false };
-        let sent = [(0, 1, forward()), (50, 2, forward()), (150, 1, forward()), (150, 2, forward())];
-        assert_eq!(leaving(&mut pace, sent), [1, 0, 1, 1]);
-        let of_two_ticks = [1, 2, 1, 2].map(|peer| (500, peer, forward()));
-        assert_eq!(leaving(&mut pace, of_two_ticks), [1, 1, 0, 0]);
     }
 
     #[test]

@@ -27,18 +27,19 @@ impl Timers {
     }
 
     /// Sets `timer` to run out after a random delay from `range`. If it is set already, this
-    /// replaces the earlier time, unless both times have come.
-    pub(crate) fn set(&mut self, timer: Timer, range: Range<Duration>, now: Instant) {
+    /// replaces the earlier time, unless both times have come. Returns the delay.
+    pub(crate) fn set(&mut self, timer: Timer, range: Range<Duration>, now: Instant) -> Duration {
         let delay = if range.is_empty() { range.start } else { self.random.random_range(range) };
         let at = now + delay;
         // Each request sets the flush timer, which has usually run out already.
         if delay.is_zero() && self.at.get(&timer).is_some_and(|before| *before <= now) {
-            return;
+            return delay;
         }
         if let Some(before) = self.at.insert(timer.clone(), at) {
             self.due.remove(&(before, timer.clone()));
         }
         self.due.insert((at, timer), ());
+        delay
     }
 
     /// Cancels `timer`. Returns false if it is not set.

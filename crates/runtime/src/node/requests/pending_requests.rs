@@ -15,7 +15,7 @@ use super::sizes;
 use crate::machine::Hosted;
 use crate::{OutcomeOf, RequestOf, memory};
 use paxos_model::kv::Kv;
-use paxos_model::replica::message::{Outcome, Refusal};
+use paxos_model::replica::message::{Act, Outcome, Refusal, Request};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -26,9 +26,19 @@ use tokio::sync::oneshot;
 const GRACE: Duration = Duration::from_millis(100);
 /// Queued requests take at most this many bytes, unless a single one takes more.
 const QUEUED_BYTES: usize = 64 << 20;
-/// Admission pauses while admitted, unanswered requests take at least this many bytes. Further
-/// requests stay queued.
+/// Admission pauses while admitted, unanswered writes take at least this many bytes, however fast
+/// the links are. Further writes stay queued.
 const ADMITTED_BYTES: usize = 8 << 20;
+/// The node is overloaded while it has refused so many more writes than it has admitted.
+const OVERLOAD_REFUSALS: usize = 16;
+/// A larger request is never urgent.
+const URGENT_BYTES: usize = 64 << 10;
+
+/// Whether `request` is admitted even under overload: a read, a renewal, or an act of an operator.
+pub fn is_urgent<M: Hosted>(request: &RequestOf<M>) -> bool {
+    let is_ordinary = matches!(request, Request::Write { act: Act::Apply(command), .. } if !M::is_urgent(command));
+    !is_ordinary && sizes::of_request::<M>(request) <= URGENT_BYTES
+}
 
 /// The answer that a waiting client gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +60,8 @@ pub struct Overloaded;
 struct Pending<M: Hosted> {
     client: oneshot::Sender<ClientAnswer<M>>,
     deadline: Instant,
+    /// `None` for an urgent request.
+    queued_at: Option<Instant>,
     bytes: usize,
     /// Whether the replica was given the request. If not, the request was certainly not carried
     /// out.
@@ -77,13 +89,22 @@ struct Table<M: Hosted> {
     /// memory until the loop takes them out.
     answered_in_queue: BTreeMap<u64, usize>,
     queued_bytes: usize,
+    /// These two leave out urgent requests.
     admitted_bytes: usize,
+    admitted_writes: usize,
+    /// By how many the writes that waited too long have lately outnumbered the admitted ones.
+    refusals: usize,
     closed: bool,
 }
 
 impl<M: Hosted> Pending<M> {
     fn due(&self) -> Instant {
         if self.admitted { self.deadline + GRACE } else { self.deadline }
+    }
+
+    /// What it counts against the budget while it is admitted.
+    fn cost(&self) -> usize {
+        self.queued_at.map_or(0, |_| self.bytes)
     }
 }
 
@@ -92,7 +113,8 @@ impl<M: Hosted> Table<M> {
         let waiting = self.waiting.remove(&number)?;
         self.due.remove(&(waiting.due(), number));
         if waiting.admitted {
-            self.admitted_bytes -= waiting.bytes;
+            self.admitted_bytes -= waiting.cost();
+            self.admitted_writes -= usize::from(waiting.queued_at.is_some());
         } else {
             self.answered_in_queue.insert(number, waiting.bytes);
         }
@@ -127,15 +149,23 @@ impl<M: Hosted> PendingRequests<M> {
         timeout_ms: u32,
         now: Instant,
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
-        self.insert(now + Duration::from_millis(timeout_ms.into()), sizes::of_request::<M>(request))
+        let timeout = Duration::from_millis(timeout_ms.into());
+        let queued_at = (!is_urgent::<M>(request)).then_some(now);
+        self.insert(now + timeout, queued_at, sizes::of_request::<M>(request))
     }
 
     /// Adds a request that takes `bytes` bytes and must be answered by `deadline`. Returns its
     /// number and the receiver of its answer, like [`PendingRequests::begin`].
-    fn insert(&self, deadline: Instant, bytes: usize) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
+    fn insert(
+        &self,
+        deadline: Instant,
+        queued_at: Option<Instant>,
+        bytes: usize,
+    ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
         memory::note_arrival(bytes);
         let mut table = self.table();
-        if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > QUEUED_BYTES) {
+        let most = QUEUED_BYTES + if queued_at.is_none() { ADMITTED_BYTES } else { 0 };
+        if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > most) {
             return Err(Overloaded);
         }
         let (client, answer) = oneshot::channel();
@@ -143,7 +173,7 @@ impl<M: Hosted> PendingRequests<M> {
         let number = table.latest;
         table.queued_bytes += bytes;
         table.due.insert((deadline, number));
-        table.waiting.insert(number, Pending { client, deadline, bytes, admitted: false });
+        table.waiting.insert(number, Pending { client, deadline, queued_at, bytes, admitted: false });
         Ok((number, answer))
     }
 
@@ -159,32 +189,48 @@ impl<M: Hosted> PendingRequests<M> {
         self.table().waiting.len()
     }
 
-    /// Whether another request may be admitted.
-    pub(crate) fn admits(&self) -> bool {
-        self.table().admitted_bytes < memory::part(64, ADMITTED_BYTES)
+    /// The size of the admitted, unanswered writes that are not urgent.
+    pub(crate) fn admitted_bytes(&self) -> usize {
+        self.table().admitted_bytes
+    }
+
+    /// Whether another write may be admitted. `links_admit` gets the number and the size of the
+    /// admitted ones.
+    pub(crate) fn admits(&self, links_admit: impl FnOnce((usize, usize)) -> bool) -> bool {
+        let Table { admitted_writes, admitted_bytes, .. } = *self.table();
+        admitted_bytes < memory::part(64, ADMITTED_BYTES) && links_admit((admitted_writes, admitted_bytes))
     }
 
     /// Admits request `number`, which the loop took out of its queue. Returns the time until its
     /// deadline. Returns `None` if the request is already answered, or if it is refused here
-    /// because its deadline has passed.
+    /// because it has waited too long.
     pub(crate) fn admit(&self, number: u64, now: Instant) -> Option<Duration> {
         let mut table = self.table();
+        // A write that is admitted just before its deadline would take capacity, and still fail.
+        // Under overload the queue is kept shorter, so that it is gone soon after the overload.
+        let share = if table.refusals >= OVERLOAD_REFUSALS { 4 } else { 2 };
         let Some(waiting) = table.waiting.get_mut(&number) else {
             table.left_queue(number);
             return None;
         };
-        if waiting.deadline <= now {
+        if waiting.queued_at.map_or(waiting.deadline, |at| at + (waiting.deadline - at) / share) <= now {
+            table.refusals = (table.refusals + 1).min(2 * (OVERLOAD_REFUSALS + table.admitted_writes));
             let waiting = table.remove(number)?;
             table.left_queue(number);
             drop(table);
-            let _ = waiting.client.send(ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline)));
+            let refusal = if waiting.deadline <= now { Refusal::Deadline } else { Refusal::Busy };
+            let _ = waiting.client.send(ClientAnswer::Outcome(Outcome::Refused(refusal)));
             return None;
         }
         let (deadline, bytes, before) = (waiting.deadline, waiting.bytes, waiting.due());
         waiting.admitted = true;
-        let due = waiting.due();
+        let (due, cost) = (waiting.due(), waiting.cost());
         table.queued_bytes -= bytes;
-        table.admitted_bytes += bytes;
+        table.admitted_bytes += cost;
+        if cost > 0 {
+            table.admitted_writes += 1;
+            table.refusals = table.refusals.saturating_sub(1);
+        }
         table.due.remove(&(before, number));
         table.due.insert((due, number));
         Some(deadline - now)
@@ -258,9 +304,9 @@ mod tests {
     fn each_request_is_answered_once_and_the_counts_return_to_zero() {
         let clients = PendingRequests::<Kv>::default();
         let now = Instant::now();
-        let (first, mut first_answer) = clients.insert(now + SECOND, 10).unwrap();
-        let (second, mut second_answer) = clients.insert(now + 2 * SECOND, 10).unwrap();
-        let (third, mut third_answer) = clients.insert(now + 3 * SECOND, 10).unwrap();
+        let (first, mut first_answer) = clients.insert(now + SECOND, Some(now + SECOND), 10).unwrap();
+        let (second, mut second_answer) = clients.insert(now + 2 * SECOND, Some(now + 2 * SECOND), 10).unwrap();
+        let (third, mut third_answer) = clients.insert(now + 3 * SECOND, Some(now + 3 * SECOND), 10).unwrap();
         assert_eq!(clients.admit(second, now), Some(2 * SECOND));
         assert_eq!(clients.next_due(), Some(now + SECOND));
         clients.end_overdue(now + SECOND);
@@ -276,7 +322,7 @@ mod tests {
         clients.close();
         assert_eq!(third_answer.try_recv(), Ok(ClientAnswer::Interrupted));
         assert_eq!(clients.admit(third, now), None);
-        assert_eq!((clients.insert(now, 1).err(), clients.waiting()), (Some(Overloaded), 0));
+        assert_eq!((clients.insert(now, Some(now), 1).err(), clients.waiting()), (Some(Overloaded), 0));
         let table = clients.table();
         assert_eq!((table.queued_bytes, table.admitted_bytes, table.due.len(), table.waiting.len()), (0, 0, 0, 0));
     }
@@ -286,19 +332,19 @@ mod tests {
         let clients = PendingRequests::<Kv>::default();
         let at = Instant::now() + SECOND;
         let (large, _answer) =
-            clients.insert(at, 2 * QUEUED_BYTES).expect("a single request may be larger than the limit");
-        assert_eq!(clients.insert(at, 1).err(), Some(Overloaded));
-        assert!(clients.admits());
+            clients.insert(at, Some(at), 2 * QUEUED_BYTES).expect("a single request may be larger than the limit");
+        assert_eq!(clients.insert(at, Some(at), 1).err(), Some(Overloaded));
+        assert!(clients.admits(|_| true));
         clients.admit(large, Instant::now()).expect("there is time");
-        assert!(!clients.admits());
-        let (small, _answer) = clients.insert(at, 1).expect("there is room in the queue");
+        assert!(!clients.admits(|_| true));
+        let (small, _answer) = clients.insert(at, Some(at), 1).expect("there is room in the queue");
         // `small` times out while admission is paused. So it stays in the loop's queue, and its
         // bytes still count towards the queue's limit.
         clients.end_overdue(at);
-        assert_eq!(clients.insert(at, QUEUED_BYTES).err(), Some(Overloaded));
+        assert_eq!(clients.insert(at, Some(at), QUEUED_BYTES).err(), Some(Overloaded));
         assert_eq!(clients.admit(small, Instant::now()), None);
-        clients.insert(at, QUEUED_BYTES).expect("there is room again");
+        clients.insert(at, Some(at), QUEUED_BYTES).expect("there is room again");
         clients.answer(large, ClientAnswer::Full);
-        assert!(clients.admits());
+        assert!(clients.admits(|_| true));
     }
 }

@@ -5,6 +5,5 @@ pub(crate) mod arrivals;
 pub(crate) mod direct_writer;
 pub(crate) mod follow;
 pub(crate) mod peer_queue;
-pub(crate) mod queued_messages;
 pub(crate) mod reach;
 pub(crate) mod roster;

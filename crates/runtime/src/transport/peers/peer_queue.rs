@@ -7,20 +7,53 @@
 
 use super::address_book::AddressBook;
 use super::direct_writer::{DirectWriter, StreamOwner, Written};
-use super::queued_messages::{Added, QUEUED_BYTES, QueuedMessages};
+use crate::memory;
+use crate::node::Links;
 use crate::telemetry::log_throttle::{count_dropped, dropped};
 use crate::tls::WritingHalf;
-use crate::transport::wire::codec::{Encoded, Seal};
+use crate::transport::wire::codec::{Encoded, MESSAGE_MAX, Seal};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use tokio::sync::mpsc::{self, error::TrySendError};
+
+/// At most this many bytes wait for one peer: the largest message and several small ones.
+const QUEUED_BYTES: usize = MESSAGE_MAX + (8 << 20);
+
+/// The size of the messages in one queue, and the gauge that reports it.
+struct QueuedBytes(AtomicUsize, metrics::Gauge);
+
+impl QueuedBytes {
+    /// Counts `message` if it fits. A node with little memory queues less, but any one message.
+    fn add(&self, message: &Encoded) -> bool {
+        let before = self.0.load(Relaxed);
+        let fits = before + message.len() <= QUEUED_BYTES && before <= memory::part(16, QUEUED_BYTES);
+        if fits {
+            self.0.fetch_add(message.len(), Relaxed);
+            self.1.increment(message.len() as f64);
+        }
+        fits || message.is_empty()
+    }
+
+    fn take(&self, message: &Encoded) {
+        self.0.fetch_sub(message.len(), Relaxed);
+        self.1.decrement(message.len() as f64);
+    }
+}
+
+/// The queue to a peer that was removed or has moved is dropped with its messages.
+impl Drop for QueuedBytes {
+    fn drop(&mut self) {
+        self.1.decrement(*self.0.get_mut() as f64);
+    }
+}
 
 /// The sending end of the queue to one peer.
 struct PeerQueue {
     sender: mpsc::Sender<Encoded>,
-    queued: QueuedMessages,
+    queued: Arc<QueuedBytes>,
     writer: Arc<DirectWriter>,
     reached: ReachedAddress,
 }
@@ -51,6 +84,7 @@ pub struct PeerQueues {
     /// For each peer its queue, and the address to which it leads.
     queues: Arc<RwLock<BTreeMap<Id, (String, PeerQueue)>>>,
     begin: Arc<Begin>,
+    pub(crate) links: Arc<Links>,
 }
 
 impl PeerQueues {
@@ -60,7 +94,8 @@ impl PeerQueues {
         book: &AddressBook,
         begin: impl Fn(u64, String, PeerQueueEnd) + Send + Sync + 'static,
     ) -> PeerQueues {
-        let queues = PeerQueues { node: book.me.from, queues: Arc::default(), begin: Arc::new(begin) };
+        let queues =
+            PeerQueues { node: book.me.from, queues: Arc::default(), begin: Arc::new(begin), links: Arc::default() };
         queues.follow(&book.addresses);
         queues
     }
@@ -77,7 +112,7 @@ impl PeerQueues {
         queues.retain(|id, (address, _)| addresses.get(&number(id)) == Some(address));
         for (node, address) in addresses {
             queues.entry(Id::from(*node as usize)).or_insert_with(|| {
-                let (queue, end) = PeerQueue::new(self.node, *node);
+                let (queue, end) = PeerQueue::new(self.node, *node, self.links.clone());
                 (self.begin)(*node, address.clone(), end);
                 (address.clone(), queue)
             });
@@ -111,22 +146,23 @@ impl PeerQueues {
 pub(crate) struct PeerQueueEnd {
     pub(crate) receiver: mpsc::Receiver<Encoded>,
     writer: Arc<DirectWriter>,
-    queued: QueuedMessages,
+    queued: Arc<QueuedBytes>,
     pub(crate) reached: ReachedAddress,
+    pub(crate) links: Arc<Links>,
 }
 
 /// At most this many messages wait for one peer.
 const MESSAGES_MAX: usize = 16 * 1024;
 
 impl PeerQueue {
-    fn new(node: u64, peer: u64) -> (PeerQueue, PeerQueueEnd) {
+    fn new(node: u64, peer: u64, links: Arc<Links>) -> (PeerQueue, PeerQueueEnd) {
         let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
-        let queued = QueuedMessages::new(crate::telemetry::metrics::peer_queue_bytes(node, peer));
+        let queued = Arc::new(QueuedBytes(0.into(), crate::telemetry::metrics::peer_queue_bytes(node, peer)));
         let writer = Arc::new(DirectWriter::default());
         let reached = ReachedAddress::default();
         (
             PeerQueue { sender, queued: queued.clone(), writer: writer.clone(), reached: reached.clone() },
-            PeerQueueEnd { receiver, writer, queued, reached },
+            PeerQueueEnd { receiver, writer, queued, reached, links },
         )
     }
 
@@ -145,16 +181,11 @@ impl PeerQueue {
     }
 
     fn queue(&self, dst: Id, encoded: Encoded) {
-        match self.queued.add(&encoded) {
-            Added::Queued => {
-                if let Err(refused) = self.sender.try_send(encoded) {
-                    let (TrySendError::Full(message) | TrySendError::Closed(message)) = refused;
-                    self.queued.take(&message);
-                    queue_full(dst);
-                }
-            }
-            Added::Duplicate => {}
-            Added::TooMuch => queue_full(dst),
+        if !self.queued.add(&encoded) {
+            queue_full(dst);
+        } else if let Err(TrySendError::Full(message) | TrySendError::Closed(message)) = self.sender.try_send(encoded) {
+            self.queued.take(&message);
+            queue_full(dst);
         }
     }
 }
@@ -164,7 +195,7 @@ fn queue_full(dst: Id) {
         "queue_full",
         format_args!(
             "the queue to node {dst:?} is full: it holds {MESSAGES_MAX} messages or about {} bytes at most",
-            crate::memory::part(16, QUEUED_BYTES)
+            memory::part(16, QUEUED_BYTES)
         ),
     );
 }
@@ -203,5 +234,23 @@ impl PeerQueueEnd {
                 count_dropped("not_connected");
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::AtomicU64;
+
+    #[test]
+    fn queued_bytes_are_bounded_and_leave_the_gauge_with_their_queue() {
+        let gauge = Arc::new(AtomicU64::new(0));
+        let queued = QueuedBytes(0.into(), metrics::Gauge::from_arc(gauge.clone()));
+        let messages = [QUEUED_BYTES - 3, 3, 1, 0].map(|bytes| Arc::new(vec![0; bytes]));
+        assert_eq!(messages.each_ref().map(|message| queued.add(message)), [true, true, false, true]);
+        queued.take(&messages[0]);
+        assert_eq!(f64::from_bits(gauge.load(Relaxed)), 3.0);
+        drop(queued);
+        assert_eq!(f64::from_bits(gauge.load(Relaxed)), 0.0);
     }
 }

@@ -7,6 +7,7 @@ use crate::config::{TlsMode, split};
 use crate::identity::explanation;
 use crate::identity::introduction::Refused;
 use crate::identity::pins::{Pins, id};
+use crate::node::Links;
 use crate::telemetry::log_throttle;
 use crate::tls::{Secured, of_io};
 use crate::transport::wire::codec::Seal;
@@ -16,19 +17,49 @@ use crate::transport::wire::tcp_frames::{HELLO_MAX, read, write};
 use paxos_client::tls_errors::REVOKED;
 use paxos_model::identity::repair::Request;
 use paxos_model::identity::{Contact, Greeting, Refusal};
+use stateright::actor::Id;
+use std::convert::Infallible;
+use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::error::Elapsed;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// The connect timeout for each of several addresses. It allows for one lost SYN.
 const CONNECT_TIME: Duration = Duration::from_millis(1500);
 /// A connection is given up if sent data stays unacknowledged, or the peer's receive window stays
-/// full, for this many milliseconds. TCP by itself would retry for a quarter of an hour, with
-/// longer and longer pauses, and so notice the end of an outage much too late.
-#[cfg(target_os = "linux")]
-const UNACKNOWLEDGED_MS: u32 = 3000;
+/// full, for this time plus so many round trips. TCP by itself would retry for a quarter of an
+/// hour, with longer and longer pauses, and so notice the end of an outage much too late.
+const STALL_MAX: (Duration, u32) = (Duration::from_secs(3), 10);
+
+/// Keeps that limit on `socket`, which leads to `peer`, until the result is dropped.
+pub(crate) fn limit_stalls(
+    socket: &TcpStream,
+    peer: Id,
+    links: Arc<Links>,
+) -> impl Future<Output = Infallible> + use<> {
+    let socket = socket2::SockRef::from(socket).try_clone();
+    async move {
+        let error = loop {
+            let limit = STALL_MAX.0 + STALL_MAX.1 * links.round_trip(peer);
+            match socket.as_ref().map_err(io::Error::kind).and_then(|socket| set_user_timeout(socket, limit)) {
+                Ok(()) => sleep(STALL_MAX.0 / 3).await,
+                Err(error) => break error,
+            }
+        };
+        tracing::warn!(node = usize::from(peer), %error, "cannot set a time limit for acknowledgements: the end of an outage will be noticed late");
+        std::future::pending().await
+    }
+}
+
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has this option"))]
+fn set_user_timeout(socket: &socket2::Socket, limit: Duration) -> Result<(), io::ErrorKind> {
+    #[cfg(target_os = "linux")]
+    rustix::net::sockopt::set_tcp_user_timeout(socket, limit.as_millis() as u32).map_err(|error| error.kind())?;
+    Ok(())
+}
 
 /// Whom this node calls, and why.
 #[derive(Clone, Copy)]
@@ -116,10 +147,6 @@ async fn introduce(
     pins: &Pins,
 ) -> Result<(Secured<TcpStream>, Handshake), String> {
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(&stream, UNACKNOWLEDGED_MS) {
-        tracing::warn!(node, %error, "cannot set a time limit for acknowledgements: the end of an outage will be noticed late");
-    }
     let mut stream = match pins.tls.as_ref().filter(|_| encrypts) {
         Some(tls) => {
             let mut names = tls.names_of(node, pins.roster.host(node, book).as_deref());

@@ -11,6 +11,7 @@
 //! | the draft of the highest feature level, the request for a repair | feature level 3 |
 //! | whether it reads reports of space, its cluster's [`Predecessors`] | the same |
 //! | the digest of its founders | the same |
+//! | whether it reads probes | flow control |
 //!
 //! An answer has `Ok` before its `Hello`, or else is a [`Rejection`]. A caller that sent an
 //! addendum, and is refused for a store, gets a whole handshake after the rejection: it may be
@@ -57,6 +58,8 @@ pub(crate) struct Handshake {
     pub(crate) predecessors: Predecessors,
     /// See [`Serving::founders`](crate::config::Serving::founders).
     pub(crate) founders: u64,
+    /// Whether the sender reads the frames that measure a link: see `node/flow/probe.rs`.
+    pub(crate) reads_probes: bool,
 }
 
 fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
@@ -78,6 +81,7 @@ impl Handshake {
             reads_reports: false,
             predecessors: Predecessors::default(),
             founders: 0,
+            reads_probes: false,
         };
         if rest.is_empty() {
             return Some(read);
@@ -96,7 +100,8 @@ impl Handshake {
                 (read.hosts, read.draft, read.successor) = (hosts, draft, successor);
                 let (of_level_3, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
                 (read.reads_reports, read.predecessors) = of_level_3;
-                read.founders = postcard::from_bytes(rest).unwrap_or_default();
+                let (founders, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                (read.founders, read.reads_probes) = (founders, postcard::from_bytes(rest).unwrap_or_default());
             }
         }
         Some(read)
@@ -114,6 +119,7 @@ impl Handshake {
                 bytes.clone(),
                 &(&hosts, self.draft, self.successor, self.reads_reports, &self.predecessors, self.founders),
             );
+            let whole = append(whole, &self.reads_probes);
             if whole.len() <= HELLO_MAX || hosts.pop_first().is_none() {
                 return whole;
             }
@@ -166,7 +172,7 @@ mod tests {
         assert_eq!(released, (me.clone(), Versions::OWN, own.told.clone()));
         assert_eq!(
             Handshake::read(&append(Vec::new(), &released)),
-            Some(Handshake { addendum: None, reads_reports: false, ..own.clone() })
+            Some(Handshake { addendum: None, reads_reports: false, reads_probes: false, ..own.clone() })
         );
         let first = append(Vec::new(), &me);
         assert_eq!(Handshake::read(&first).map(|read| read.versions), Some(Versions::RELEASED));

@@ -1,12 +1,16 @@
 //! Reads and writes frames on a TCP connection. `codec.rs` defines the frame format.
 //!
 //! The first frame in each direction is the handshake, called the *introduction*. Each later frame
-//! carries one message.
+//! carries one message or one probe.
 
 use super::codec::{self, HEADER, Seal};
 use std::io;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, timeout, timeout_at};
 
+/// A connection on which no byte moves for this long is closed.
+pub(crate) const SILENT: Duration = Duration::from_secs(60);
 /// The largest introduction, in bytes.
 pub(crate) const HELLO_MAX: usize = 4096;
 /// A header alone reserves at most this many bytes. That is room for a full batch.
@@ -24,8 +28,20 @@ pub(crate) async fn write<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) ->
 
 /// Reads a frame, and returns its body of at most `length_max` bytes.
 pub(crate) async fn read<R: AsyncRead + Unpin>(stream: &mut R, seal: Seal, length_max: usize) -> io::Result<Vec<u8>> {
+    read_observed(stream, seal, length_max, |_, _, _| {}).await
+}
+
+/// The same. Tells `observe` of each piece of the body: its size and that of the body, how long it
+/// was awaited, and when it arrived.
+pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
+    stream: &mut R,
+    seal: Seal,
+    length_max: usize,
+    observe: impl Fn((usize, usize), Duration, std::time::Instant),
+) -> io::Result<Vec<u8>> {
     let mut header = [0; HEADER];
-    stream.read_exact(&mut header).await?;
+    timeout(SILENT, stream.read_exact(&mut header)).await??;
+    let mut arrived = Instant::now();
     let altered = || io::Error::new(io::ErrorKind::InvalidData, "a header with a wrong checksum");
     let (length, checksum) = codec::header(seal, header).ok_or_else(altered)?;
     if length > length_max {
@@ -39,9 +55,12 @@ pub(crate) async fn read<R: AsyncRead + Unpin>(stream: &mut R, seal: Seal, lengt
         if body.len() == body.capacity() {
             body.reserve_exact(left.min(GROWTH * body.len()));
         }
-        if stream.take(left as u64).read_buf(&mut body).await? == 0 {
+        let count = timeout_at(arrived + SILENT, stream.take(left as u64).read_buf(&mut body)).await??;
+        if count == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+        let before = std::mem::replace(&mut arrived, Instant::now());
+        observe((count, length), arrived - before, arrived.into_std());
     }
     if seal.checksum(&body) != checksum {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame with a wrong checksum"));

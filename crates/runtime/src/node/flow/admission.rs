@@ -1,0 +1,120 @@
+//! Limits the undecided writes to what the links carry in a short time.
+//!
+//! The leader computes a budget from the bandwidth to its quorum, and tells it in its probes. Each
+//! origin admits writes only within that budget. Further writes wait at their origin, which can
+//! still refuse them as not done.
+
+use super::conditions::{Conditions, carried};
+use crate::machine::Hosted;
+use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, transfer_time};
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::leader::Leader;
+use paxos_model::replica::operation::operation_bytes;
+use stateright::actor::Id;
+use std::cmp::Reverse;
+use std::time::Duration;
+
+/// A node divides what its links carry into so many batches, which overlap.
+const BATCHES: usize = 8;
+/// At this multiple of what the links carry, nothing more is admitted. Writes whose clients have
+/// given up count against no origin's budget, so only this bounds them.
+const EXCESS_MAX: f64 = 4.0;
+/// A follower whose link is nearly as fast as the quorum's counts as an excess of at most this.
+/// So it keeps up under overload, and still cannot stop the others.
+const LAG_EXCESS_MAX: f64 = 3.0;
+/// What TCP carries in a round trip if it loses one packet in a hundred.
+const LOSSY_WINDOW_BYTES: f64 = 12_000.0;
+
+/// What the way to a quorum can take.
+#[derive(Clone, Copy)]
+pub(super) struct Capacity {
+    /// The bytes of unanswered writes at which an origin stops admitting.
+    pub(super) budget: usize,
+    /// Whether more writes are undecided than the links should have.
+    pub(super) is_exceeded: bool,
+    /// See [`Flow::batch_bytes`](paxos_model::replica::flow::Flow::batch_bytes).
+    pub(super) batch_bytes: Option<usize>,
+    /// These three are as in [`Timeouts`](crate::node::Timeouts).
+    pub(super) round: Duration,
+    pub(super) backlog: Duration,
+    pub(super) bandwidth: u64,
+}
+
+/// Small messages show no loss, so a large one may be much slower than `measured`.
+fn cautious(measured: u64, peer: Id, conditions: &Conditions) -> u64 {
+    measured.min((LOSSY_WINDOW_BYTES / conditions.link(peer).distance.as_secs_f64()) as u64)
+}
+
+impl Capacity {
+    /// For a node that is alone, or whose peers send no probes.
+    pub(super) fn unlimited(round: Duration) -> Capacity {
+        Capacity {
+            budget: usize::MAX,
+            is_exceeded: false,
+            batch_bytes: None,
+            round,
+            backlog: Duration::ZERO,
+            bandwidth: ASSUMED_BANDWIDTH,
+        }
+    }
+
+    /// For a node without a way to a quorum. All that it admits will go to the next leader at once.
+    pub(super) fn leaderless(members: &Configuration, conditions: &Conditions) -> Capacity {
+        let budget = |peer| carried(conditions.link(peer).bandwidth_in(), conditions.target_latency(peer));
+        let budget = members.voters().filter(|peer| *peer != conditions.id).map(budget).min().unwrap_or(usize::MAX);
+        Capacity { budget, is_exceeded: true, ..Capacity::unlimited(conditions.quorum_round(members)) }
+    }
+
+    pub(super) fn of_leader<M: Hosted>(
+        leader: &Leader<M::Command>,
+        members: &Configuration,
+        conditions: &Conditions,
+    ) -> Option<Capacity> {
+        let round = conditions.quorum_round(members);
+        let speed = |peer| Reverse(conditions.link(peer).bandwidth_out().unwrap_or(u64::MAX));
+        let peer = conditions
+            .limiting_peer(members, speed)
+            .or(members.voters().all(|it| it == conditions.id).then_some(conditions.id))?;
+        let Some(bandwidth) = conditions.link(peer).bandwidth_out() else { return Some(Capacity::unlimited(round)) };
+        let target = carried(bandwidth, conditions.target_latency(peer));
+        let sizes = leader.proposals.values().map(|it| it.bytes).chain(leader.queue.iter().map(operation_bytes::<M>));
+        let (undecided, largest) = sizes.fold((0, 0), |(sum, largest), size| (sum + size, size.max(largest)));
+        // One value may exceed the target by itself, and the next must be ready to follow it.
+        let allowed = target + 2 * largest;
+        let lag = |peer: Id| {
+            let link = conditions.link(peer);
+            let speed = link.bandwidth_out().filter(|speed| 2 * speed >= bandwidth && conditions.reaches(peer))?;
+            link.is_saturated().then(|| carried(speed, link.queue_time(conditions.now)) as f64 / allowed as f64)
+        };
+        let lag = members.voters().filter_map(lag).fold(1.0, f64::max).min(LAG_EXCESS_MAX);
+        let excess = lag.max(undecided as f64 / allowed as f64);
+        Some(Capacity {
+            is_exceeded: excess > 1.0,
+            budget: if excess < EXCESS_MAX { (target as f64 / (excess * excess)) as usize } else { 0 },
+            batch_bytes: Some(target / BATCHES).filter(|bytes| *bytes < conditions.options.bytes_max),
+            round,
+            backlog: 2 * transfer_time(undecided, bandwidth),
+            bandwidth: cautious(bandwidth, peer, conditions),
+        })
+    }
+
+    /// For a node that forwards to `peer`, and has `admitted` bytes of unanswered writes.
+    pub(super) fn through(peer: Id, admitted: usize, conditions: &Conditions) -> Capacity {
+        let (link, round) = (conditions.link(peer), conditions.round(peer));
+        let Some((probe, out)) = link.probe().zip(link.bandwidth_out()) else { return Capacity::unlimited(round) };
+        // A value comes back to its origin, as a proposal. That longer way needs a larger budget.
+        let bandwidth = out.min(link.bandwidth_in());
+        let own =
+            carried(bandwidth, conditions.target_latency(peer) + 2 * probe.load.round.get().saturating_sub(round));
+        let backlog = probe.load.backlog.get() + 2 * transfer_time(admitted, bandwidth);
+        let is_congested = conditions.is_congested(peer, backlog);
+        Capacity {
+            is_exceeded: is_congested || probe.load.is_exceeded,
+            budget: if is_congested { 0 } else { own.min(probe.load.budget as usize) / 2 * 3 },
+            batch_bytes: Some(own / BATCHES),
+            round: round.max(probe.load.round.get()),
+            backlog,
+            bandwidth: cautious(bandwidth, peer, conditions),
+        }
+    }
+}

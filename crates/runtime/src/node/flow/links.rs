@@ -1,0 +1,242 @@
+//! What a node measures about the links to and from each peer. The transport reports what it
+//! sees, and the node loop reads the result on each resend tick.
+
+use super::probe::{Load, Micros, Probe, Standing};
+use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
+use crate::node::health::vitals::{LinkReading, in_ms};
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Heartbeats, votes and probes are smaller. They say nothing about the bandwidth.
+const LARGE_BYTES: usize = 256;
+/// The bandwidth is an average over at most this many bytes and seconds of receiving.
+const AVERAGED_BYTES: f64 = (4 << 20) as f64;
+const AVERAGED_SECONDS: f64 = 1.0;
+/// An outage in the middle of a message looks like a bandwidth of zero.
+const BANDWIDTH_MIN: u64 = 32 << 10;
+/// The time constant of the utilization.
+const UTILIZATION_SECONDS: f64 = 2.0;
+/// A connection that carries little has a small congestion window, whatever the link could do. It
+/// is trusted with this multiple of its present rate, plus so many bytes in each round trip.
+const GROWTH: f64 = 4.0;
+const IDLE_WINDOW_BYTES: f64 = (32 << 10) as f64;
+/// From this utilization on, in percent, round trips include the time in queues.
+const QUEUES_FROM: u8 = 60;
+/// A longer sample comes from a queue or an outage, not from distance.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
+/// A lost datagram costs about ten rounds, and a lost packet of TCP one round trip. With slower
+/// rounds than this, requests would miss their deadlines.
+const DATAGRAM_ROUND_MAX: Duration = Duration::from_millis(150);
+
+/// The links of one node.
+#[derive(Default)]
+pub struct Links(Mutex<BTreeMap<Id, Link>>);
+
+/// Both directions between this node and one peer.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Link {
+    /// How many connections this node has made to the peer.
+    pub(super) connections: u64,
+    pub(super) is_connected: bool,
+    reads_probes: bool,
+    /// The stamp of the last probe that was sent, and when that was.
+    sent: Option<(u64, Instant)>,
+    /// The last probe of the peer, and when it arrived. Releases up to 0.3.0 send none.
+    received: Option<(Probe, Instant)>,
+    /// When the last probe was sent that the peer has echoed.
+    pub(super) confirmed: Option<Instant>,
+    /// When a byte last arrived, and a byte of a large message.
+    pub(super) heard: Option<Instant>,
+    pub(super) heard_large: Option<Instant>,
+    round_trips: [Option<Duration>; 4],
+    /// The round trip when the queues were last empty.
+    pub(super) distance: Duration,
+    /// By how many microseconds the peer's clock was then ahead of the stamps that it received.
+    offset: u64,
+    meter: Meter,
+    /// When the last probe was sent before a message that fits in no datagram.
+    streamed_after: Option<Instant>,
+}
+
+/// Measures the incoming direction by the time between the first and the last byte of large
+/// messages. Unlike a rate of acknowledgements, that does not depend on the opposite direction.
+#[derive(Clone, Copy)]
+struct Meter {
+    bytes: f64,
+    seconds: f64,
+    /// The seconds of receiving and the bytes received. Both decay with [`UTILIZATION_SECONDS`].
+    busy: f64,
+    recent: f64,
+}
+
+impl Default for Meter {
+    fn default() -> Self {
+        Meter { bytes: ASSUMED_BANDWIDTH as f64 / 10.0, seconds: 0.1, busy: 0.0, recent: 0.0 }
+    }
+}
+
+impl Meter {
+    fn add(&mut self, bytes: usize, waited: Duration) {
+        let (waited, recent) = (waited.as_secs_f64().min(AVERAGED_SECONDS), self.recent + bytes as f64);
+        let (bytes, seconds) = (self.bytes + bytes as f64, self.seconds + waited);
+        let excess = (bytes / AVERAGED_BYTES).max(seconds / AVERAGED_SECONDS).max(1.0);
+        *self = Meter { bytes: bytes / excess, seconds: seconds / excess, busy: self.busy + waited, recent };
+    }
+
+    fn utilization(&self) -> u8 {
+        (100.0 * self.busy / UTILIZATION_SECONDS).min(100.0) as u8
+    }
+}
+
+/// The time since `event`, which may never have happened.
+pub(super) fn since(event: Option<Instant>, now: Instant) -> Duration {
+    event.map_or(Duration::MAX, |at| now.saturating_duration_since(at))
+}
+
+impl Link {
+    pub(super) fn probe(&self) -> Option<&Probe> {
+        self.received.as_ref().map(|(probe, _)| probe)
+    }
+
+    pub(super) fn standing(&self) -> Option<Standing> {
+        self.probe().map(|probe| probe.load.standing)
+    }
+
+    /// The least of the latest samples, so that one lost packet does not count.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.round_trips.into_iter().flatten().min().unwrap_or_default()
+    }
+
+    /// From the peer, in bytes per second.
+    pub(super) fn bandwidth_in(&self) -> u64 {
+        let trusted =
+            GROWTH * self.meter.recent / UTILIZATION_SECONDS + IDLE_WINDOW_BYTES / self.distance.as_secs_f64();
+        ((self.meter.bytes / self.meter.seconds).min(trusted) as u64).clamp(BANDWIDTH_MIN, u32::MAX.into())
+    }
+
+    /// To the peer, in bytes per second.
+    pub(super) fn bandwidth_out(&self) -> Option<u64> {
+        self.probe().map(|probe| BANDWIDTH_MIN.max(probe.bandwidth.into()))
+    }
+
+    /// How long messages to the peer wait in queues. A round trip would count the way back, too.
+    pub(super) fn queue_time(&self, now: Instant) -> Duration {
+        let Some(probe) = self.probe().filter(|_| self.confirmed.is_some()) else { return Duration::ZERO };
+        let micros = probe.stamp.wrapping_sub(probe.echo).wrapping_sub(self.offset) as i64;
+        // The clocks may have drifted apart.
+        Duration::from_micros(micros.max(0) as u64).min(since(self.confirmed, now))
+    }
+
+    /// Whether messages to the peer wait in queues.
+    pub(super) fn is_saturated(&self) -> bool {
+        self.probe().is_some_and(|probe| probe.utilization >= QUEUES_FROM)
+    }
+
+    pub(super) fn reading(&self) -> Option<LinkReading> {
+        let (bytes_per_second, utilization) = (self.bandwidth_out()?, f64::from(self.probe()?.utilization) / 100.0);
+        Some(LinkReading { round_trip_ms: in_ms(self.round_trip()), bytes_per_second, utilization })
+    }
+
+    /// When the probe with `stamp` was sent. `None` for a stamp of an earlier process.
+    fn sent_at(&self, stamp: u64) -> Option<Instant> {
+        let (last, at) = self.sent?;
+        at.checked_sub(Duration::from_micros(u32::try_from(last.checked_sub(stamp)?).ok()?.into()))
+    }
+
+    fn take_probe(&mut self, probe: Probe, now: Instant) {
+        let before = self.received.replace((probe, now));
+        let is_news = before.is_none_or(|(before, _)| before.echo != probe.echo);
+        let Some(sent) = self.sent_at(probe.echo).filter(|_| is_news) else { return };
+        self.confirmed = Some(sent);
+        self.round_trips.rotate_right(1);
+        self.round_trips[0] = Some(since(Some(sent), now).saturating_sub(probe.echo_age.get()).min(ROUND_TRIP_MAX));
+        if !self.is_saturated() && self.round_trips[0] < Some(ROUND_TRIP_MAX) {
+            self.offset = probe.stamp.wrapping_sub(probe.echo).wrapping_sub(probe.echo_age.get().as_micros() as u64);
+        }
+        if probe.utilization.max(self.meter.utilization()) < QUEUES_FROM || self.round_trip() < self.distance {
+            self.distance = self.round_trip();
+        }
+    }
+
+    fn next_probe(&mut self, stamp: u64, load: Load, now: Instant) -> Probe {
+        let elapsed = since(self.sent.replace((stamp, now)).map(|(_, at)| at), now);
+        let decay = 1.0 + elapsed.as_secs_f64() / UTILIZATION_SECONDS;
+        (self.meter.busy, self.meter.recent) = (self.meter.busy / decay, self.meter.recent / decay);
+        Probe {
+            stamp,
+            echo: self.probe().map_or(0, |probe| probe.stamp),
+            echo_age: Micros::of(since(self.received.map(|(_, at)| at), now)),
+            quiet: Micros::of(since(self.heard, now)),
+            large_quiet: Micros::of(since(self.heard_large, now)),
+            bandwidth: self.bandwidth_in() as u32,
+            utilization: self.meter.utilization(),
+            load,
+        }
+    }
+}
+
+impl Links {
+    pub(super) fn all(&self) -> MutexGuard<'_, BTreeMap<Id, Link>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn with<T>(&self, peer: Id, work: impl FnOnce(&mut Link) -> T) -> T {
+        work(self.all().entry(peer).or_default())
+    }
+
+    /// Notes a new connection to `peer`, and returns its number.
+    pub fn connected(&self, peer: Id, reads_probes: bool) -> u64 {
+        self.with(peer, |link| {
+            (link.connections, link.is_connected, link.reads_probes) = (link.connections + 1, true, reads_probes);
+            link.received.take_if(|_| !reads_probes);
+            link.connections
+        })
+    }
+
+    /// Notes that the connection with this number has ended.
+    pub fn disconnected(&self, peer: Id, connection: u64) {
+        self.with(peer, |link| link.is_connected &= link.connections != connection);
+    }
+
+    /// Notes that `bytes` more bytes of a frame of `length` bytes have arrived from `peer`.
+    /// `waited` is the time since the bytes before them in the same frame.
+    pub fn arrived(&self, peer: Id, (bytes, length): (usize, usize), waited: Duration, now: Instant) {
+        self.with(peer, |link| {
+            link.heard = Some(now);
+            if length >= LARGE_BYTES {
+                link.heard_large = Some(now);
+                link.meter.add(bytes, waited);
+            }
+        });
+    }
+
+    /// Takes the `body` of a frame from `peer` if it is a probe, and returns whether it is.
+    pub fn take_probe(&self, peer: Id, body: &[u8], now: Instant) -> bool {
+        Probe::decode(body).map(|probe| self.with(peer, |link| link.take_probe(probe, now))).is_some()
+    }
+
+    /// Whether the next message to `peer` travels as a datagram, given whether it `fits` in one.
+    /// It must not overtake a larger one: a heartbeat before its proposal would cause a fetch.
+    pub fn takes_datagram(&self, peer: Id, fits: bool) -> bool {
+        self.with(peer, |link| {
+            if !fits {
+                link.streamed_after = link.sent.map(|(_, at)| at + Duration::from_micros(1));
+            }
+            let is_fast = |probe: &Probe| probe.load.round.get() < DATAGRAM_ROUND_MAX;
+            fits && link.probe().is_none_or(|probe| is_fast(probe) && link.streamed_after <= link.confirmed)
+        })
+    }
+
+    pub(crate) fn round_trip(&self, peer: Id) -> Duration {
+        self.with(peer, |link| link.round_trip())
+    }
+
+    /// The encoded probe for each peer that reads one.
+    pub(super) fn next_probes(&self, stamp: u64, load: Load, now: Instant) -> Vec<(Id, Vec<u8>)> {
+        let mut all = self.all();
+        let readers = all.iter_mut().filter(|(_, link)| link.is_connected && link.reads_probes);
+        readers.map(|(peer, link)| (*peer, link.next_probe(stamp, load, now).encode())).collect()
+    }
+}

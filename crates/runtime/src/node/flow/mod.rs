@@ -1,0 +1,291 @@
+//! Flow control: decides what the replica sends again, which way, how much at once, and how long
+//! it waits. `docs/internals/flow-control.md` explains the rules.
+//!
+//! The model checker's network may lose, repeat and delay any message, so nothing here bears on
+//! safety. Nothing here reads a clock or a socket either, so the simulation runs it unchanged.
+
+mod admission;
+mod catch_up;
+mod conditions;
+mod election;
+mod links;
+mod probe;
+mod proposals;
+mod retry;
+mod route;
+
+pub(crate) use conditions::COMMIT_TIME_MAX;
+pub use links::Links;
+
+use super::Timeouts;
+use super::health::timeouts::ASSUMED_BANDWIDTH;
+use super::health::vitals::Vitals;
+use super::requests::sizes;
+use crate::MessageOf;
+use crate::machine::Hosted;
+use admission::Capacity;
+use catch_up::Transfer;
+use conditions::{Conditions, IDLE_TICKS, carried};
+use election::ElectionTimer;
+use paxos_model::replica::ballot::Ballot;
+use paxos_model::replica::flow::{Flow, Window};
+use paxos_model::replica::message::Message;
+use paxos_model::replica::{Options, Replica, Role, State};
+use probe::{Load, Micros, Standing};
+use proposals::Replication;
+use retry::Retry;
+use route::Route;
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A node sends probes on so many ticks in a row after it has sent more than heartbeats.
+const BUSY_TICKS: u32 = 20;
+/// A value is received whole before it is passed on. So many keep every link on its way busy,
+/// however large they are.
+const WRITES_MIN: usize = 5;
+/// So many writes are admitted however few results a session keeps: clients have sessions, too.
+const SESSION_WRITES_MIN: u64 = 1024;
+
+/// What is under way to one peer.
+#[derive(Default)]
+struct Outgoing<M: Hosted> {
+    replication: Replication,
+    transfer: Transfer<M>,
+    promise: Option<SentPromise>,
+    /// Whether the link took no values at the last tick.
+    is_blocked: bool,
+}
+
+/// A candidate repeats its prepare on each tick, and the answer may be large.
+struct SentPromise {
+    ballot: Ballot,
+    bytes: usize,
+    retry: Retry,
+    is_due: bool,
+}
+
+impl<M: Hosted> Outgoing<M> {
+    fn takes_proposals(&self) -> bool {
+        !self.is_blocked && !self.transfer.is_behind()
+    }
+}
+
+pub(super) struct FlowControl<M: Hosted> {
+    links: Arc<Links>,
+    conditions: Conditions,
+    outgoing: BTreeMap<Id, Outgoing<M>>,
+    route: Route,
+    election: ElectionTimer,
+    capacity: Capacity,
+    /// The stamp of a probe at the given time. It is random, so that no echo from before a restart
+    /// fits.
+    epoch: (u64, Instant),
+    /// What the last probes said.
+    standing: Standing,
+    are_probes_due: bool,
+    idle_ticks: u32,
+}
+
+impl<M: Hosted> FlowControl<M> {
+    pub(super) fn new(id: Id, options: Options, links: Arc<Links>, seed: u64, now: Instant) -> Self {
+        let conditions = Conditions { id, options, now, links: BTreeMap::new(), commits: Default::default() };
+        let budget = carried(ASSUMED_BANDWIDTH, conditions.target_latency(id));
+        FlowControl {
+            links,
+            conditions,
+            outgoing: BTreeMap::new(),
+            route: Route::default(),
+            election: ElectionTimer::new(now),
+            capacity: Capacity { budget, ..Capacity::unlimited(Duration::ZERO) },
+            epoch: (seed >> 16 | 1 << 48, now),
+            standing: Standing::default(),
+            are_probes_due: false,
+            idle_ticks: 0,
+        }
+    }
+
+    fn measure(&mut self, now: Instant) {
+        self.conditions.now = now;
+        self.conditions.links.clone_from(&self.links.all());
+    }
+
+    /// Whether the node admits another write, if so many `writes` with `bytes` are unanswered.
+    pub(super) fn admits(&self, state: &State<M>, (writes, bytes): (usize, usize)) -> bool {
+        // Further writes would wait for this node's session, and renewals behind them.
+        let writes_max = state.executor.settings.as_ref().map_or(0, |settings| settings.latest().replies_max);
+        let fits = bytes < self.capacity.budget || writes < WRITES_MIN && !self.capacity.is_exceeded;
+        fits && (writes as u64) < writes_max.max(SESSION_WRITES_MIN)
+    }
+
+    pub(super) fn begin_commit(&mut self, now: Instant) {
+        self.conditions.commits.running_since = Some(now);
+    }
+
+    pub(super) fn end_commit(&mut self, at: Instant) {
+        self.conditions.commits.end(at);
+    }
+
+    /// Call this when the replica starts again from its store, and numbers its requests anew.
+    pub(super) fn restart(&mut self) {
+        (self.route, self.outgoing) = Default::default();
+    }
+
+    /// Call this after a step in which the replica has found or lost a leader.
+    pub(super) fn follow(&mut self, state: &State<M>, now: Instant) {
+        self.measure(now);
+        self.route.choose(state, &self.conditions);
+        self.outgoing.values_mut().for_each(|outgoing| outgoing.replication = Replication::default());
+    }
+
+    /// The flow for a flush.
+    pub(super) fn flush(&self) -> Flow {
+        Flow { route: self.route.next_hop, batch_bytes: self.capacity.batch_bytes, ..Flow::default() }
+    }
+
+    /// The flow for a resend tick. The unanswered writes have `admitted` bytes.
+    pub(super) fn tick(
+        &mut self,
+        replica: &Replica<M>,
+        state: &State<M>,
+        admitted: usize,
+        vitals: &Vitals,
+        now: Instant,
+    ) -> Flow {
+        self.measure(now);
+        self.idle_ticks = self.idle_ticks.wrapping_add(1);
+        self.are_probes_due |= self.idle_ticks < BUSY_TICKS || self.idle_ticks.is_multiple_of(IDLE_TICKS);
+        self.route.choose(state, &self.conditions);
+        let timeouts = self.estimate(replica, state, admitted);
+        let conditions = &self.conditions;
+        let readings = conditions.links.iter().filter(|(peer, _)| conditions.reaches(**peer));
+        vitals.set_timeouts(timeouts, readings.filter_map(|(peer, link)| Some((*peer, link.reading()?))).collect());
+
+        let mut flow = Flow { requests_below: self.route.due(state, conditions, &timeouts, admitted), ..self.flush() };
+        flow.awaits_chunk = state.source.is_some_and(|source| {
+            let pause = conditions.options.resend + 4 * conditions.round(source);
+            links::since(conditions.link(source).heard_large, now) < pause
+        });
+        for (peer, outgoing) in &mut self.outgoing {
+            outgoing.is_blocked =
+                !conditions.link(*peer).is_connected || conditions.is_congested(*peer, timeouts.backlog);
+            outgoing.transfer.tick(conditions);
+            flow.awaits_chunk |= state.serving.contains_key(peer) && outgoing.transfer.is_on_time(conditions);
+            if let Some(promise) = outgoing.promise.as_mut().filter(|promise| !promise.is_due) {
+                promise.is_due = promise.retry.is_due(conditions, promise.bytes, Duration::ZERO);
+            }
+            if let Role::Leading(leader) = &state.role
+                && flow.proposals.is_none()
+                && outgoing.takes_proposals()
+            {
+                flow.proposals = outgoing.replication.due(*peer, leader, conditions);
+            }
+        }
+        flow
+    }
+
+    /// Updates the capacity, and returns the timeouts in force.
+    fn estimate(&mut self, replica: &Replica<M>, state: &State<M>, admitted: usize) -> Timeouts {
+        let conditions = &self.conditions;
+        let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
+        let measured = match &state.role {
+            Role::Leading(leader) => Capacity::of_leader::<M>(leader, members, conditions),
+            _ => self.route.next_hop.map(|peer| Capacity::through(peer, admitted, conditions)),
+        };
+        self.capacity = measured.unwrap_or_else(|| Capacity::leaderless(members, conditions));
+        let Capacity { round, backlog, bandwidth, .. } = self.capacity;
+        Timeouts { election: self.election.tick(state, members, conditions), round, backlog, bandwidth }
+    }
+
+    /// The window for the step that handles `message` from `src`, if that step may send chunks.
+    pub(super) fn window(&mut self, src: Id, message: &MessageOf<M>, state: &State<M>) -> Option<Window> {
+        let (from, arrived) = match message {
+            Message::Fetch { from, arriving } => (*from, arriving.as_ref()),
+            Message::Heartbeat { decided, .. } if *decided < state.durable.decided => (*decided, None),
+            _ => return None,
+        };
+        Some(self.outgoing.entry(src).or_default().transfer.open(src, from, arrived, &self.conditions))
+    }
+
+    /// Notes that a message of a peer has completed a request.
+    pub(super) fn answered(&mut self) {
+        self.route.answered();
+    }
+
+    /// Whether `message`, which the replica in `state` has just sent, leaves for `dst`.
+    pub(super) fn passes(&mut self, dst: Id, message: &MessageOf<M>, state: &State<M>) -> bool {
+        let conditions = &self.conditions;
+        if dst == conditions.id
+            || matches!(message, Message::Reply { .. } | Message::Heartbeat { .. } | Message::HeartbeatAck { .. })
+        {
+            return true;
+        }
+        self.idle_ticks = 0;
+        let outgoing = self.outgoing.entry(dst).or_default();
+        match message {
+            Message::Accept { slot, .. } if !outgoing.takes_proposals() => {
+                outgoing.replication.withhold(*slot);
+                return false;
+            }
+            Message::Promise { ballot, votes, .. } if !votes.is_empty() => match &mut outgoing.promise {
+                Some(promise) if promise.ballot == *ballot => return std::mem::take(&mut promise.is_due),
+                promise => {
+                    let (bytes, retry) = (sizes::of_message::<M>(message), Retry::new(dst, conditions));
+                    *promise = Some(SentPromise { ballot: *ballot, bytes, retry, is_due: false });
+                }
+            },
+            Message::Fetch { .. } => return self.only_source(state).is_none_or(|source| source == dst),
+            _ => outgoing.transfer.sent(dst, message, state.durable.decided, conditions),
+        }
+        true
+    }
+
+    /// The one node from which a follower catches up: the sender of its snapshot, else its leader.
+    fn only_source(&self, state: &State<M>) -> Option<Id> {
+        let leader = state.following.map(|leader| leader.node).filter(|leader| self.route.next_hop == Some(*leader))?;
+        let is_sending = state.stalled < self.conditions.options.source_patience;
+        Some(state.source.filter(|source| is_sending && self.conditions.reaches(*source)).unwrap_or(leader))
+    }
+
+    /// Notes that the replica has set its election timer to `drawn`.
+    pub(super) fn start_election_timer(&mut self, drawn: Duration, now: Instant) {
+        self.election.start(drawn, now);
+    }
+
+    /// The election timer has run out. Returns when to look again, or `None` if it fires.
+    pub(super) fn postpone_election(
+        &mut self,
+        replica: &Replica<M>,
+        state: &State<M>,
+        now: Instant,
+    ) -> Option<Duration> {
+        self.measure(now);
+        self.election.time_left(replica, state, &self.conditions).map(|left| left.min(self.conditions.options.resend))
+    }
+
+    /// The probes that leave now. A new standing is told at once: a large proposal may follow.
+    pub(super) fn probes(&mut self, state: &State<M>, now: Instant) -> Vec<(Id, Vec<u8>)> {
+        let standing = match (&state.role, state.following) {
+            _ if self.conditions.disk_hangs() => Standing::Hanging,
+            (Role::Leading(leader), _) => Standing::Leader(leader.ballot),
+            (Role::Preparing(proposer), _) => Standing::Candidate(proposer.ballot),
+            (_, Some(leader)) if self.route.next_hop == Some(leader.node) => Standing::Follower(leader),
+            _ => Standing::Leaderless,
+        };
+        let is_news = std::mem::replace(&mut self.standing, standing) != standing;
+        if !std::mem::take(&mut self.are_probes_due) && !is_news {
+            return Vec::new();
+        }
+        let load = Load {
+            standing,
+            sync: Micros::of(self.conditions.sync(self.conditions.id)),
+            budget: self.capacity.budget.try_into().unwrap_or(u32::MAX),
+            is_exceeded: self.capacity.is_exceeded,
+            round: Micros::of(self.capacity.round),
+            backlog: Micros::of(self.capacity.backlog),
+        };
+        let micros = now.saturating_duration_since(self.epoch.1).as_micros() as u64;
+        self.links.next_probes(self.epoch.0 + micros, load, self.epoch.1 + Duration::from_micros(micros))
+    }
+}

@@ -1,0 +1,52 @@
+//! Which proposals a leader withholds from one voter, and which it sends again.
+
+use super::conditions::Conditions;
+use super::retry::Retry;
+use paxos_model::machine::Value;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::flow::Proposals;
+use paxos_model::replica::leader::Leader;
+use stateright::actor::Id;
+use std::time::Duration;
+
+/// The proposals of one ballot to one voter.
+#[derive(Default)]
+pub(super) struct Replication {
+    /// The votes in the slots below this one are awaited.
+    awaited: Option<(Slot, Retry)>,
+    /// The first and the last slot that was not sent.
+    withheld: Option<(Slot, Slot)>,
+}
+
+impl Replication {
+    pub(super) fn withhold(&mut self, slot: Slot) {
+        self.withheld = Some(self.withheld.map_or((slot, slot), |(first, last)| (first.min(slot), last.max(slot))));
+    }
+
+    /// The proposals that are due on this tick.
+    pub(super) fn due<C: Value>(
+        &mut self,
+        voter: Id,
+        leader: &Leader<C>,
+        conditions: &Conditions,
+    ) -> Option<Proposals> {
+        let unvoted = |below: Slot| {
+            let proposals = leader.proposals.range(..below).filter(|(_, it)| !it.votes.contains(&voter));
+            proposals.map(|(_, it)| it.bytes).reduce(usize::saturating_add)
+        };
+        if let Some((from, last)) = self.withheld.take() {
+            self.awaited = None;
+            return Some(Proposals { voter, from, below: last + 1 });
+        }
+        if let Some((below, retry)) = &mut self.awaited
+            && let Some(bytes) = unvoted(*below)
+        {
+            return retry.is_due(conditions, bytes, Duration::ZERO).then(|| {
+                // Later proposals are awaited from now on, so that they need not wait for these.
+                Proposals { voter, from: 0, below: std::mem::replace(below, leader.next) }
+            });
+        }
+        self.awaited = unvoted(leader.next).map(|_| (leader.next, Retry::new(voter, conditions)));
+        None
+    }
+}
