@@ -1,7 +1,7 @@
 //! Runs short simulations of clusters, and checks that every guarantee holds.
 //! `cargo simulate` runs more of them.
 
-use paxos_harness::simulation::{EFFECTS, OF_RING, ON_DISK, REVISIONS, drawn, live};
+use paxos_harness::simulation::{EFFECTS, OF_RING, ON_DISK, REVISIONS, costs, drawn, live};
 use std::collections::BTreeMap;
 
 /// How many lives the test runs that stay below feature level 2, and how many that are meant to
@@ -46,6 +46,15 @@ fn short_lives_with_faults_keep_every_promise() {
     let missing: Vec<&str> = EFFECTS.iter().copied().filter(|what| !counts.contains_key(what)).collect();
     assert!(missing.is_empty(), "{missing:?} never happen; {counts:?}");
     assert!(counts["leaders"] > 2 * LIVES, "one leads after the other: {counts:?}");
+}
+
+#[test]
+fn clusters_on_slow_links_and_disks_stay_up() {
+    // The later seeds need small batches, TCP in place of datagrams, and several large values at once.
+    for seed in (1..=12).chain([128, 20, 35]) {
+        costs::run(seed).verdict.unwrap_or_else(|why| panic!("{why}"));
+    }
+    assert_eq!(costs::run(8).digest, costs::run(8).digest);
 }
 
 #[test]

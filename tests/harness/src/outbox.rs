@@ -4,42 +4,65 @@ use paxos::machine::Hosted;
 use paxos::node::Peers;
 use paxos::{Machine, MessageOf};
 use paxos_model::replica::room::Report;
+use paxos_runtime::node::Links;
 use stateright::actor::Id;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Collects the messages that a node sends to others.
-pub struct Outbox<M: Hosted = Machine>(Mutex<Vec<(Id, MessageOf<M>)>>, Mutex<Report>);
+pub struct Outbox<M: Hosted = Machine> {
+    messages: Mutex<Vec<(Id, MessageOf<M>)>>,
+    report: Mutex<Report>,
+    probes: Mutex<Vec<(Id, Vec<u8>)>>,
+    links: Option<Arc<Links>>,
+}
 
 impl<M: Hosted> Default for Outbox<M> {
     fn default() -> Self {
-        Outbox(Mutex::default(), Mutex::new(Report::UNLIMITED))
+        Outbox::new(None)
     }
 }
 
 impl<M: Hosted> Outbox<M> {
+    /// With `links`, the node uses flow control.
+    pub fn new(links: Option<Arc<Links>>) -> Self {
+        Outbox { messages: Mutex::default(), report: Mutex::new(Report::UNLIMITED), probes: Mutex::default(), links }
+    }
+
+    pub fn take_probes(&self) -> Vec<(Id, Vec<u8>)> {
+        std::mem::take(&mut *self.probes.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     /// Whether no message was sent since the last call of [`Outbox::take`].
     pub fn is_empty(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        self.messages.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
     /// What the node has said about its space with its last messages.
     pub fn report(&self) -> Report {
-        *self.1.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.report.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Removes and returns the messages sent since the last call, in the order of sending.
     pub fn take(&self) -> Vec<(Id, MessageOf<M>)> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.messages.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl<M: Hosted> Peers<M> for Outbox<M> {
     fn send(&self, dst: Id, message: MessageOf<M>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((dst, message));
+        self.messages.lock().unwrap_or_else(PoisonError::into_inner).push((dst, message));
+    }
+
+    fn links(&self) -> Option<Arc<Links>> {
+        self.links.clone()
+    }
+
+    fn send_probe(&self, dst: Id, body: Vec<u8>) {
+        self.probes.lock().unwrap_or_else(PoisonError::into_inner).push((dst, body));
     }
 
     fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Report) {
-        *self.1.lock().unwrap_or_else(PoisonError::into_inner) = report;
+        *self.report.lock().unwrap_or_else(PoisonError::into_inner) = report;
         self.send_all(messages);
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! ```bash
 //! cargo simulate --seconds 60
+//! cargo simulate --costs               # slow links and disks
 //! cargo simulate --seed 7 --lives 1    # repeats one life; a failure prints its command
 //! ```
 //!
@@ -13,7 +14,7 @@
 #![allow(clippy::disallowed_methods, reason = "how long it takes is printed")]
 
 use clap::Parser;
-use paxos_harness::simulation::{EFFECTS, Failure, live};
+use paxos_harness::simulation::{EFFECTS, costs, live};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -39,6 +40,9 @@ struct Cli {
     /// How many runs may fail before no further one is begun.
     #[arg(long, default_value_t = 1)]
     failures: usize,
+    /// Simulates slow links and disks under a steady load, and checks that the cluster stays up.
+    #[arg(long)]
+    costs: bool,
 }
 
 /// The sum over all lives.
@@ -49,7 +53,7 @@ struct Total {
     operations: u64,
     simulated: Duration,
     counts: BTreeMap<&'static str, u64>,
-    failures: Vec<Failure>,
+    failures: Vec<String>,
 }
 
 fn main() -> ExitCode {
@@ -67,7 +71,7 @@ fn main() -> ExitCode {
                     if over(number) || total.lock().expect("no thread panicked").failures.len() >= cli.failures {
                         return;
                     }
-                    let lived = live(first.wrapping_add(number));
+                    let lived = if cli.costs { costs::run } else { live }(first.wrapping_add(number));
                     let mut total = total.lock().expect("no thread panicked");
                     total.lives += 1;
                     total.events += lived.events;
@@ -76,7 +80,11 @@ fn main() -> ExitCode {
                     for (what, count) in &lived.counts {
                         *total.counts.entry(what).or_default() += count;
                     }
-                    total.failures.extend(lived.failure());
+                    total.failures.extend(if cli.costs {
+                        lived.verdict.err()
+                    } else {
+                        lived.failure().map(|it| it.to_string())
+                    });
                 }
             });
         }
@@ -96,7 +104,7 @@ fn main() -> ExitCode {
     );
     // Counters that never rose are printed too.
     let mut counts = total.counts;
-    EFFECTS.iter().for_each(|what| *counts.entry(what).or_default() += 0);
+    EFFECTS.iter().filter(|_| !cli.costs).for_each(|what| *counts.entry(what).or_default() += 0);
     for (what, count) in &counts {
         println!("{count:10} {what}");
     }

@@ -20,13 +20,15 @@ use super::watch::Watch;
 use crate::judge::{self, history::History};
 use crate::outbox::Outbox;
 use crate::random::Random;
-use paxos::node::{OutputRouter, ReplicaDriver, Report, Settings};
+use paxos::node::{OutputRouter, Peers, ReplicaDriver, Report, Settings};
 use paxos::storage::Store;
+use paxos::transport::codec;
 use paxos_model::identity::Identity;
-use paxos_model::mvcc::{LEVEL, NEWEST_LEVEL};
+use paxos_model::mvcc::{LEVEL, Mvcc, NEWEST_LEVEL};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::message::Message;
+use paxos_runtime::node::Links;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,6 +70,8 @@ pub(super) enum Event {
 pub(crate) struct Life {
     pub(super) plan: Plan,
     began: Instant,
+    /// `None` without flow control. Otherwise whether node 0 exchanges probes, as the others do.
+    probes_all: Option<bool>,
     pub(super) now: Time,
     queue: BTreeMap<(Time, u64), Event>,
     queued: u64,
@@ -114,6 +118,7 @@ impl Life {
         };
         Life {
             began: Instant::now(),
+            probes_all: matches!(seed % 4, 0 | 3).then_some(seed % 16 > 3),
             now: 0,
             queue: BTreeMap::new(),
             queued: 0,
@@ -238,7 +243,13 @@ impl Life {
         node.disk.open(&mut self.record)?;
         let stored = node.disk.load().map_err(|error| format!("what is stored can be read: {error}"))?;
         node.disk.allow_compaction(node.disk.file.clone());
-        let outbox = Arc::new(Outbox::default());
+        let outbox = Arc::new(Outbox::new(self.probes_all.map(|probes_all| {
+            let links = Links::default();
+            for peer in (0..self.plan.nodes).filter(|peer| *peer != id) {
+                links.connected(peer.into(), probes_all || peer.min(id) > 0);
+            }
+            links.into()
+        })));
         let router = Arc::new(OutputRouter::new(Id::from(id), outbox.clone(), None));
         let settings = Settings {
             id: Id::from(id),
@@ -296,7 +307,14 @@ impl Life {
         if self.gate(dst).and_then(|gate| gate.receives_by(src)) != connection {
             return self.record.count("messages without a connection");
         }
-        let Some((message, report)) = network::open(&frame) else { return self.record.count("altered messages") };
+        let Some(body) = network::open(&frame) else { return self.record.count("altered messages") };
+        if let Some(links) = self.nodes[dst].up.as_ref().and_then(|up| up.outbox.links()) {
+            links.arrived(src.into(), (body.len(), body.len()), Duration::ZERO, self.instant());
+            if links.take_probe(src.into(), body, self.instant()) {
+                return self.record.count("probes of links");
+            }
+        }
+        let Some((message, report)) = codec::decode_envelope::<Mvcc>(body) else { return };
         self.record.event(self.now, ("arrive", src, dst, frame), || format!("{src} → {dst}: {message:?}"));
         if let Some(up) = &mut self.nodes[dst].up {
             if up.messages.len() >= self.plan.inputs_max {
@@ -385,11 +403,12 @@ impl Life {
 
     /// Does the work of the disk thread of a real node.
     fn disk(&mut self, id: usize, process: u64) -> Result<(), String> {
+        let now = self.instant();
         let Some(Node { disk, up: Some(up), .. }) = self.awake(id, process, Event::Disk) else { return Ok(()) };
         let order = up.order.take().expect("the disk is done with what it was asked");
         let to_save = order.saves().cloned();
         disk.outputs = Some(Outputs::new(up.outbox.clone(), up.router.clone()));
-        let report = order.carry_out(disk, &up.router);
+        let report = order.carry_out_with(disk, &up.router, &|| now);
         disk.outputs = None;
         if disk.seen_before {
             return Err(format!("durable before visible: node {id} sends or answers before it has stored {to_save:?}"));
@@ -439,7 +458,7 @@ impl Life {
     pub(super) fn settle(&mut self, id: usize) -> Result<(), String> {
         self.follow(id)?;
         let Some(up) = &mut self.nodes[id].up else { return Ok(()) };
-        let (sent, report) = (up.outbox.take(), up.outbox.report());
+        let (mut bodies, sent, report) = (up.outbox.take_probes(), up.outbox.take(), up.outbox.report());
         let status = up.driver.status();
         if status.role == "leader" && self.led < Some(status.ballot) {
             self.led = Some(status.ballot);
@@ -470,12 +489,13 @@ impl Life {
                 Message::Forward { .. } => self.record.count("forwards"),
                 _ => {}
             }
+            bodies.extend(network::encode(&message, report).map(|body| (dst, body)));
+        }
+        for (dst, body) in bodies {
             let dst = usize::from(dst);
             let connection = self.gate(id).map(|gate| gate.sends_by(dst));
             if dst < self.nodes.len() && connection != Some(None) {
-                for (at, frame) in
-                    self.network.carry((id, dst), (&message, report), self.now, &mut self.random, &mut self.record)
-                {
+                for (at, frame) in self.network.carry((id, dst), &body, self.now, &mut self.random, &mut self.record) {
                     self.push(at, Event::Arrive(id, dst, connection.flatten(), frame));
                 }
             }

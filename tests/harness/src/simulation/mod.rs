@@ -12,12 +12,15 @@
 //! The nodes run [`Mvcc`]. Some runs reach feature level 2 (`level_2.rs`). There further clients
 //! use transactions, watches, leases and a lock (`scripts/`).
 //!
+//! In the runs of [`costs`], links have a bandwidth, and the load does not wait for answers.
+//!
 //! A life depends only on its seed and on the source code. So the same seed gives the same events
 //! and the same digest every time.
 
 pub(crate) mod answers;
 pub(crate) mod chores;
 pub(crate) mod clients;
+pub mod costs;
 pub(crate) mod disk;
 pub(crate) mod faults;
 pub(crate) mod gate;
@@ -119,6 +122,7 @@ pub const EFFECTS: &[&str] = &[
     "failed commits",
     "leaders",
     "probes for space",
+    "probes of links",
     "messages cut off",
     "messages lost",
     "messages of broken connections",

@@ -87,13 +87,11 @@ impl Network {
     pub(crate) fn carry(
         &mut self,
         (src, dst): (usize, usize),
-        (message, report): (&Msg, Report),
+        body: &[u8],
         now: Time,
         random: &mut Random,
         record: &mut Record,
     ) -> Vec<(Time, Vec<u8>)> {
-        let Some(body) = codec::encode_for::<Mvcc>(message) else { return Vec::new() };
-        let body = if Report::goes_with::<Mvcc>(message) { codec::with_report(&body, &report) } else { body };
         if self.is_cut(src, dst) {
             record.count("messages cut off");
             return Vec::new();
@@ -103,7 +101,7 @@ impl Network {
             return Vec::new();
         }
         let mut frame = Vec::with_capacity(HEADER + body.len());
-        codec::frame(&mut frame, Seal::NONE, &body);
+        codec::frame(&mut frame, Seal::NONE, body);
         let repeats = random.percent(self.weather.repeated) && self.encrypted.is_empty();
         let copies = if repeats { 2 } else { 1 };
         if let Some(link) = self.encrypted.get_mut(src * self.nodes + dst) {
@@ -140,9 +138,15 @@ impl Network {
     }
 }
 
-/// The message of a frame that arrived, or `None` if the frame was altered.
-pub(crate) fn open(frame: &[u8]) -> Option<(Msg, Option<Report>)> {
+/// The body of the frame for a message.
+pub(crate) fn encode(message: &Msg, report: Report) -> Option<Vec<u8>> {
+    let body = codec::encode_for::<Mvcc>(message)?;
+    Some(if Report::goes_with::<Mvcc>(message) { codec::with_report(&body, &report) } else { body })
+}
+
+/// The body of a frame that arrived, or `None` if the frame was altered.
+pub(crate) fn open(frame: &[u8]) -> Option<&[u8]> {
     let (header, body) = frame.split_first_chunk::<HEADER>()?;
     let (length, checksum) = codec::header(Seal::NONE, *header)?;
-    (length == body.len() && Seal::NONE.checksum(body) == checksum).then(|| codec::decode_envelope::<Mvcc>(body))?
+    (length == body.len() && Seal::NONE.checksum(body) == checksum).then_some(body)
 }

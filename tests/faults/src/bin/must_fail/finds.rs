@@ -78,6 +78,7 @@ pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<Str
 /// Runs simulated lives with the mutant.
 pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
     let mut simulate = Command::new(programs.join("simulate"));
+    simulate.args((cli.by == crate::By::Costs).then_some("--costs"));
     // The mutant may first break promises other than the one that must refute it.
     simulate.args(["--seed", "1", "--failures", "20", "--seconds"]).arg(cli.seconds.to_string());
     let output = simulate.output().map_err(|error| format!("NOT CHECKED: {error}"))?;

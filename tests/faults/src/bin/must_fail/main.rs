@@ -53,6 +53,8 @@ enum By {
     Fire,
     /// Simulated runs, as by `cargo simulate`.
     Simulation,
+    /// Simulated slow links and disks, as by `cargo simulate --costs`.
+    Costs,
     /// A counterexample of `check`, which the loop of the mutant repeats.
     RoundTrip,
 }
@@ -62,6 +64,7 @@ impl By {
         match self {
             By::Fire => mutants::of_fire(root),
             By::Simulation => mutants::of_simulation(root),
+            By::Costs => mutants::of_costs(root),
             By::RoundTrip => mutants::of_round_trip(root, names),
         }
     }
@@ -70,7 +73,7 @@ impl By {
     fn programs(self) -> &'static [&'static str] {
         match self {
             By::Fire => &["node", "logcat"],
-            By::Simulation => &["simulate"],
+            By::Simulation | By::Costs => &["simulate"],
             By::RoundTrip => &["roundtrip", "check"],
         }
     }
@@ -78,7 +81,7 @@ impl By {
     fn find(self, cli: &Cli, workshop: &Workshop, programs: &Path, mutant: &Mutant) -> Result<String, String> {
         match self {
             By::Fire => finds::by_fire(cli, programs, mutant),
-            By::Simulation => finds::by_simulation(cli, programs, mutant),
+            By::Simulation | By::Costs => finds::by_simulation(cli, programs, mutant),
             By::RoundTrip => finds::by_round_trip(workshop.copy(), programs, mutant),
         }
     }

@@ -40,6 +40,12 @@ const BY_SIMULATION: [(&str, &str); 24] = [
     ("expiry-ignores-renewal", revisions::LEASES),
     ("watch-outlives-permission", revisions::PERMISSIONS),
 ];
+/// The mutants that only stop a cluster whose links or disks are slow.
+const BY_COSTS: [(&str, &str); 3] = [
+    ("resends-on-every-tick", "goodput after the fault"),
+    ("election-timeout-is-fixed", "a leader is elected"),
+    ("admits-whatever-the-links-carry", "goodput"),
+];
 const LINEARIZABLE: &str = "each key is linearizable";
 const DURABLE: &str = "durable before visible";
 const AGREEMENT: &str = "agreement";
@@ -79,7 +85,7 @@ impl Mutant {
 /// The mutants that must be found under fault injection.
 pub(crate) fn of_fire(root: &Path) -> Result<Vec<Mutant>, String> {
     let mut mutants = with_verdicts(&read_all(root, OF_CHECK)?, &OF_SPEC)?;
-    for entry in read_all(root, OWN)? {
+    for entry in read_all(root, OWN)?.into_iter().filter(|entry| BY_COSTS.iter().all(|(name, _)| *name != entry.name)) {
         let verdict = entry.verdict.clone().ok_or_else(|| entry.error("it has no `verdict`"))?;
         mutants.push(Mutant { entry, verdict });
     }
@@ -90,6 +96,11 @@ pub(crate) fn of_fire(root: &Path) -> Result<Vec<Mutant>, String> {
 /// The mutants that simulated lives must find.
 pub(crate) fn of_simulation(root: &Path) -> Result<Vec<Mutant>, String> {
     with_verdicts(&[read_all(root, OWN)?, read_all(root, OF_CHECK)?].concat(), &BY_SIMULATION)
+}
+
+/// The mutants that the simulation with costs must find.
+pub(crate) fn of_costs(root: &Path) -> Result<Vec<Mutant>, String> {
+    with_verdicts(&read_all(root, OWN)?, &BY_COSTS)
 }
 
 /// The mutants whose counterexamples are repeated. All mutants of `check` can be named.

@@ -1,0 +1,50 @@
+//! Simulation runs in which messages and syncs have costs, to see that a cluster stays up.
+//!
+//! Each seed draws links and disks from the envelope in which a cluster must serve with default
+//! options (`plan.rs`). Clients send half the capacity whatever the answers are, and one fault
+//! strikes. The nodes run their real loop with its flow control (`process.rs`), over a model of
+//! TCP (`tcp.rs`). `verdict.rs` says what must hold.
+
+mod plan;
+mod process;
+mod tcp;
+mod verdict;
+mod world;
+
+use super::plan::MS;
+use super::{Lived, Msg, Time};
+use crate::random::Random;
+use plan::Plan;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+use world::World;
+
+const SECOND: Time = 1000 * MS;
+/// The length of the timeline of a run that failed.
+const ROWS: usize = 30;
+
+#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+fn instant(time: Time) -> Instant {
+    static BEGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    *BEGIN + Duration::from_micros(time)
+}
+
+/// Runs `seed`. The verdict of a run that fails includes its plan and its timeline.
+pub fn run(seed: u64) -> Lived {
+    let mut random = Random::new(seed, 0);
+    let plan = Plan::draw(&mut random);
+    let observed = World::new(&plan, random).run();
+    let explain = |why| {
+        let timeline = observed.timeline(&plan, ROWS).join("\n");
+        format!("seed {seed}: {why}\n{plan:?}\n{timeline}\nagain: cargo simulate --costs --seed {seed} --lives 1")
+    };
+    Lived {
+        seed,
+        digest: observed.calls.iter().fold(observed.events, |digest, call| digest.rotate_left(7) ^ call.time.end),
+        events: observed.events,
+        time: plan.end(),
+        operations: observed.calls.len() as u64,
+        counts: [("leaders", observed.leaders.len() as u64)].into(),
+        verdict: observed.judge(&plan).map_err(explain),
+    }
+}
