@@ -1,0 +1,365 @@
+"""The scenarios. Each begins with a new cluster on fast links and disks, which node 0 leads."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import random
+import statistics
+from asyncio import sleep
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from math import inf
+from time import monotonic as now
+
+from cluster import Cluster, Timeouts
+from launcher import expect
+from load import Call, Load, retry, saturate
+
+KIB, MIB = 1 << 10, 1 << 20
+ETCD_DEFAULTS = Timeouts(100, 1000)
+# After a fault, goodput must be back within 10 s or 30 rounds (a round trip and a sync).
+RECOVERY_S, RECOVERY_ROUNDS = 10, 30
+
+
+class Report:
+    """The figures of one scenario. A failed check doesn't end the scenario."""
+
+    def __init__(self) -> None:
+        self.figures: list[str] = []
+        self.passed = True
+
+    def check(self, holds: bool, figure: str) -> None:
+        self.figures.append(figure if holds else f"[!] {figure}")
+        self.passed &= holds
+
+    def at_most(self, what: str, value: float, limit: float, unit: str = "") -> None:
+        shown = "never" if value == inf else f"{round(value, 2):g} {unit}".strip()
+        self.check(value <= limit, f"{what} {shown} (max {limit:.3g})")
+
+    async def recovers(
+        self, what: str, load: Load, within_s: float = RECOVERY_S, latency_s: float = 1, steady_s: float = 4
+    ) -> None:
+        self.at_most(what, await load.recovery(within_s, latency_s, steady_s), within_s, "s")
+
+
+Body = Callable[[Cluster, Report], Awaitable[None]]
+
+
+@dataclass
+class Scenario:
+    body: Body
+    timeouts: Timeouts | None
+    # Otherwise the data is in memory, so that other work on the disk doesn't count.
+    on_disk: bool
+
+
+SCENARIOS: dict[str, Scenario] = {}
+
+
+def scenario(timeouts: Timeouts | None = None, on_disk: bool = False) -> Callable[[Body], Body]:
+    def register(body: Body) -> Body:
+        SCENARIOS[body.__name__.replace("_", "-")] = Scenario(body, timeouts, on_disk)
+        return body
+
+    return register
+
+
+# ---- Slow links
+
+
+@scenario(ETCD_DEFAULTS)
+async def short_outages(cluster: Cluster, report: Report) -> None:
+    """30 ms, 20 Mbit/s, a sixth of it used: puts recover after two outages of 1.5 s."""
+    cluster.hosts.set_links(30, 20)
+    load = Load(lambda: cluster.anywhere().put(4 * KIB), 100)
+    for _ in range(2):
+        await sleep(5)
+        cluster.hosts.set_links(30, 20, loss_percent=100)
+        await sleep(1.5)
+        cluster.hosts.set_links(30, 20)
+    await report.recovers("recovery", load)
+    report.at_most("bytes sent per byte put", cluster.hosts.sent() / len(load.calls) / 4 / KIB, 2 * len(cluster.nodes))
+
+
+@scenario()
+async def large_value(cluster: Cluster, report: Report) -> None:
+    """30 ms, 10 Mbit/s: a put of 1 MiB succeeds, and so do small puts after it."""
+    cluster.hosts.set_links(30, 10)
+    await sleep(1)
+    call = await Call().make(lambda: cluster.at[0].put(MIB))
+    report.at_most("large put", call.ended - call.began if call.succeeded else inf, RECOVERY_S, "s")
+    await report.recovers("small puts", Load(lambda: cluster.anywhere().put(), 10))
+    report.at_most("sent", cluster.hosts.sent() / MIB, 2 * len(cluster.nodes), "MiB")
+
+
+@scenario(ETCD_DEFAULTS)
+async def follower_puts(cluster: Cluster, report: Report) -> None:
+    """100 ms: a value that is put at a follower crosses each link about once."""
+    cluster.hosts.set_links(100)
+    before = cluster.hosts.sent()
+    calls = await Load(lambda: cluster.at[1].put(4 * KIB), 30).finish(8)
+    report.check(not calls.failures(), str(calls))
+    copies = (cluster.hosts.sent() - before) / len(calls) / 4 / KIB
+    report.at_most("bytes sent per byte put", copies, len(cluster.nodes) * 5 / 3)
+
+
+@scenario()
+async def lossy_links(cluster: Cluster, report: Report) -> None:
+    """30 ms, 100 Mbit/s, 1 % loss: no put at a follower fails."""
+    cluster.hosts.set_links(30, 100, loss_percent=1)
+    # At this loss, one TCP connection carries about 500 KB/s.
+    calls = await Load(lambda: cluster.at[1].put(4 * KIB), 50).finish(15)
+    report.check(not calls.failures() and calls.latency_ms() < 1000, str(calls))
+
+
+async def partition(cluster: Cluster, report: Report, *cuts: tuple[int, int]) -> None:
+    async def write_and_read() -> None:
+        await cluster.at[1].put(KIB)
+        await cluster.at[1].has()
+
+    cluster.hosts.set_links(30, 100)
+    cut_off, others = Load(write_and_read, 20), Load(lambda: cluster.anywhere(but=1).put(KIB), 20)
+    await sleep(1)
+    for cut in cuts:
+        cluster.hosts.cut(*cut)
+    await report.recovers("follower served after", cut_off, latency_s=2, steady_s=10)
+    calls = await others.finish()
+    report.check(not calls.failures(), f"at the others {calls}")
+
+
+@scenario()
+async def partial_partition(cluster: Cluster, report: Report) -> None:
+    """A follower that reaches everybody but the leader serves writes and reads."""
+    await partition(cluster, report, (0, 1), (1, 0))
+
+
+@scenario()
+async def cut_to_leader(cluster: Cluster, report: Report) -> None:
+    """A follower whose packets to the leader are lost serves writes and reads."""
+    await partition(cluster, report, (1, 0))
+
+
+@scenario()
+async def cut_from_leader(cluster: Cluster, report: Report) -> None:
+    """A follower that gets no packets from the leader serves writes and reads."""
+    await partition(cluster, report, (0, 1))
+
+
+# ---- Failover
+
+
+@scenario()
+async def fast_failover(cluster: Cluster, report: Report) -> None:
+    """1 ms: the median of nine failovers is below 0.6 s."""
+    cluster.hosts.set_links(1)
+    times = []
+    for _ in range(9):
+        await sleep(1 + random.random() / 10)
+        leader, killed = await cluster.leader(), now()
+        cluster.kill(leader)
+        load = Load(lambda: cluster.anywhere().put(), 100)
+        while not (answers := [call.ended for call in load.calls if call.succeeded]):
+            expect(now() - killed < RECOVERY_S, f"no put for {RECOVERY_S} s after a failover")
+            await sleep(0.05)
+        load.stop()
+        times.append(min(answers) - killed)
+        cluster.start(leader)
+        await cluster.ready(leader)
+    report.at_most("median", statistics.median(times), 0.6, "s")
+    report.at_most("longest", max(times), RECOVERY_S, "s")
+
+
+async def slow_failover(cluster: Cluster, report: Report, round_s: float) -> None:
+    load = Load(lambda: cluster.anywhere().put(KIB), 5)
+    within_s, latency_s = RECOVERY_ROUNDS * round_s, 10 * round_s
+    await report.recovers("served after", load, within_s, latency_s, steady_s=10)
+    cluster.kill(await cluster.leader())
+    await report.recovers("failover", load, within_s, latency_s, steady_s=10)
+
+
+@scenario()
+async def slow_disks(cluster: Cluster, report: Report) -> None:
+    """Syncs of 500 ms: puts succeed before and after a failover."""
+    cluster.hosts.set_disks(500)
+    await slow_failover(cluster, report, round_s=0.5)
+
+
+@scenario()
+async def worst_case(cluster: Cluster, report: Report) -> None:
+    """300 ms, 10 Mbit/s, 1 % loss, syncs of 1 s: puts succeed before and after a failover."""
+    cluster.hosts.set_links(300, 10, loss_percent=1)
+    cluster.hosts.set_disks(1000)
+    await slow_failover(cluster, report, round_s=1.3)
+
+
+@scenario()
+async def hanging_disk(cluster: Cluster, report: Report) -> None:
+    """A leader whose disk hangs is replaced, and serves again when the disk does."""
+    load = Load(lambda: cluster.anywhere(but=0).put(), 20)
+    await sleep(1)
+    cluster.hosts.disks[0].hangs = True
+    await report.recovers("failover", load)
+    cluster.hosts.disks[0].hangs = False
+    report.at_most("old leader back after", await retry(cluster.at[0].put, RECOVERY_S), RECOVERY_S, "s")
+
+
+@scenario(Timeouts(250, 5000))
+async def watches(cluster: Cluster, report: Report) -> None:
+    """An election timeout of 5 s: watches that require a leader survive two failovers."""
+    survived: list[bool] = []
+    for _ in range(2):
+        leader = await cluster.leader()
+        events = [await cluster.at[node].watch(b"pods") for node in cluster.nodes if node != leader]
+        cluster.kill(leader)
+        report.at_most("failover", await retry(lambda: cluster.anywhere().put(key=b"pods"), 30), 30, "s")
+        await asyncio.wait(events, timeout=5)
+        survived += [event.done() and event.result() for event in events]
+        cluster.start(leader)
+        await cluster.ready(leader)
+    report.check(all(survived), f"{sum(survived)} of {len(survived)} watches survived")
+
+
+# ---- Catching up
+
+
+@scenario(ETCD_DEFAULTS)
+async def catch_up_far(cluster: Cluster, report: Report) -> None:
+    """200 ms, 1 Gbit/s: a follower fetches 100 MiB within 85 round trips."""
+    cluster.kill(2)
+    await cluster.fill(6400, 16 * KIB)
+    cluster.hosts.set_links(200, 1000)
+    cluster.start(2)
+    report.at_most("round trips", await cluster.time_to_read(2, 60) / 0.2, 85)
+
+
+async def catch_up(cluster: Cluster, report: Report, missing_mib: int) -> None:
+    """Starts node 2 while puts take a sixth of each link."""
+    cluster.hosts.set_links(30, 20)
+    term, before = await cluster.term(), cluster.hosts.sent(to=2)
+    load = Load(lambda: cluster.anywhere(but=2).put(4 * KIB), 100)
+    cluster.start(2)
+    # The transfer may leave half of the link to other traffic.
+    within_s = 5 + 2 * missing_mib * MIB * 8 / 20e6
+    report.at_most("caught up after", await cluster.time_to_read(2, 2 * within_s), within_s, "s")
+    # The amount also shows whether the log or a snapshot was sent.
+    mib = (cluster.hosts.sent(to=2) - before - len(load.calls) * 4 * KIB) / MIB
+    report.check(0.8 <= mib / missing_mib <= 1.75, f"received {mib:.1f} MiB for {missing_mib}")
+    calls = await load.finish()
+    report.check(not calls.failures() and calls.latency_ms(0.99) < 1000, f"live puts: {calls}")
+    report.at_most("new terms", await cluster.term() - term, 0)
+
+
+@scenario()
+async def catch_up_by_log(cluster: Cluster, report: Report) -> None:
+    """30 ms, 20 Mbit/s: a follower fetches 8 MiB of log once, and live puts go on."""
+    await cluster.fill(256, 64 * KIB)
+    await cluster.ready(2)
+    cluster.kill(2)
+    await cluster.fill(128, 64 * KIB)
+    await catch_up(cluster, report, 8)
+
+
+@scenario()
+async def catch_up_by_snapshot(cluster: Cluster, report: Report) -> None:
+    """30 ms, 20 Mbit/s: a follower fetches a snapshot of 16 MiB once, and live puts go on."""
+    await cluster.fill(256, 64 * KIB)
+    await cluster.ready(2)
+    cluster.kill(2)
+    # More slots than `tail` and `snapshot_every` keep.
+    for _ in range(1600):
+        await cluster.at[0].put()
+    await catch_up(cluster, report, 16)
+
+
+# ---- Load
+
+
+@scenario(ETCD_DEFAULTS)
+async def lease_renewals(cluster: Cluster, report: Report) -> None:
+    """1,000 leases of 10 s, each renewed three times in that time, cost few syncs."""
+    cluster.hosts.set_links(2)
+    leases = itertools.cycle(await asyncio.gather(*(cluster.at[0].grant(10) for _ in range(1000))))
+    before, start = cluster.hosts.syncs(), now()
+    load = Load(lambda: cluster.anywhere().renew(next(leases)), 300)
+    await sleep(10)
+    report.at_most("syncs of a node", (cluster.hosts.syncs() - before) / len(cluster.nodes) / (now() - start), 20, "/s")
+    calls = await load.finish()
+    report.check(not calls.failures(), str(calls))
+
+
+async def overload(cluster: Cluster, report: Report, *, size: int, clients: int, peak_min: int, finding: str) -> None:
+    """Offers three times the peak for 20 s, and then half of it. `clients` saturate the cluster."""
+    # Other calls must not queue behind the puts in this client.
+    writers = cluster.new_clients()
+
+    async def put() -> None:
+        await random.choice(writers).put(size)
+
+    async def leased(key: bytes) -> int:
+        lease = await cluster.at[0].grant(10)
+        await cluster.at[0].put(key=key, lease=lease)
+        return lease
+
+    async def renew() -> None:
+        node = next(renewers)
+        await cluster.at[node].renew(leases[node])
+
+    leases = await asyncio.gather(*(leased(b"renewed%d" % node) for node in cluster.nodes))
+    renewers = itertools.cycle(cluster.nodes)
+    Load(renew, len(leases) / 2)
+    term = await cluster.term()
+    peak = await saturate(put, clients, 7)
+    report.check(peak >= peak_min, f"peak {peak:.0f} puts/s (min {peak_min:.0f})")
+    peak = max(peak, peak_min)
+    before = await Load(put, peak / 2).finish(4)
+    expect(not before.failures(), f"at half of it {before}")
+    await leased(b"unrenewed")
+
+    load = Load(put, 3 * peak)
+    is_etcd = cluster.setup.binaries[0].name == "etcd"
+    diagnosis = None if is_etcd else asyncio.create_task(diagnose(cluster, report, finding))
+    await sleep(20)
+    share = load.calls.goodput(last_s=15) / peak
+    report.check(share > 0.7, f"goodput at 3x {100 * share:.0f} % (min 70)")
+    report.at_most("unrenewed leases left", await cluster.at[0].has(b"unrenewed", serializable=True), 0)
+
+    load.rate = peak / 2
+    await report.recovers("latency back after", load, latency_s=min(3, 0.25 + 2 * before.latency_ms(0.99) / 1000))
+    alive = [await cluster.at[0].has(b"renewed%d" % node, serializable=True) for node in cluster.nodes]
+    report.at_most("renewed leases lost", alive.count(False), 0)
+    report.at_most("new terms", await cluster.term() - term, 0)
+    if diagnosis:
+        await diagnosis
+
+
+async def diagnose(cluster: Cluster, report: Report, finding: str) -> None:
+    """Checks that the doctor and a metric name the bottleneck."""
+    codes: set[str] = set()
+    for _ in range(3):
+        await sleep(4)
+        findings = (await cluster.get("/diagnosis"))["findings"]
+        codes |= {it["code"] for it in findings if it["nodes"] and it["severity"] != "note"}
+    report.check(finding in codes, f"doctor finds {'+'.join(sorted(codes)) or 'nothing'} (wanted {finding})")
+    if finding == "slow_link":
+        utilization = await cluster.metric("paxos_link_utilization")
+        report.check(utilization > 0.7, f"link utilization {utilization:.2f} (min 0.7)")
+    else:
+        seconds, count = [await cluster.metric(f"paxos_commit_seconds_{it}") for it in ("sum", "count")]
+        report.check(seconds > 0.05 * count, f"{count:.0f} commits took {seconds:.0f} s")
+
+
+@scenario()
+async def overloaded_links(cluster: Cluster, report: Report) -> None:
+    """30 ms, 10 Mbit/s, three times the peak load: goodput, leader and leases stay."""
+    cluster.hosts.set_links(30, 10)
+    # A link carries 73 of these values a second.
+    await overload(cluster, report, size=16 * KIB, clients=24, peak_min=50, finding="slow_link")
+
+
+@scenario(on_disk=True)
+async def overloaded_disks(cluster: Cluster, report: Report) -> None:
+    """Disks of 8 MiB/s with syncs of 100 ms, three times the peak load: goodput, leader and leases stay."""
+    # Slow syncs alone limit nothing, because batches grow.
+    cluster.hosts.set_disks(100, 8 * MIB)
+    await overload(cluster, report, size=64 * KIB, clients=32, peak_min=20, finding="slow_disk")
