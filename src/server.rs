@@ -17,7 +17,7 @@ pub use paxos_runtime::addresses::sockets::Sockets;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::config::{Audience, Config, NodeConfig, TlsMode};
 use paxos_runtime::machine::Hosted;
-use paxos_runtime::node::{Ended, NodeHandle, Status};
+use paxos_runtime::node::{Ended, NodeHandle, Status, Timeouts};
 use paxos_runtime::running::{NodeIdentity, Running};
 pub use paxos_runtime::running::{limit_store, open_store};
 use paxos_runtime::storage::Store;
@@ -54,12 +54,17 @@ pub struct Server {
 
 /// A running node of either machine.
 trait Runs: Send + Sync {
+    fn timeouts(&self) -> Timeouts;
     fn status(&self) -> watch::Receiver<Status>;
     fn failed(&mut self) -> BoxFuture<'_, String>;
     fn stop(&mut self) -> BoxFuture<'_, Ended>;
 }
 
 impl<M: Hosted> Runs for Running<M> {
+    fn timeouts(&self) -> Timeouts {
+        self.node.timeouts()
+    }
+
     fn status(&self) -> watch::Receiver<Status> {
         self.node.status()
     }
@@ -197,7 +202,8 @@ impl Server {
     pub fn stop(mut self) -> BoxFuture<'static, Ended> {
         Box::pin(async move {
             let _ = self.stop.send(true);
-            let finished = timeout(REQUESTS_TIMEOUT, &mut self.http).await.is_ok();
+            let time = self.running.timeouts().extend(REQUESTS_TIMEOUT);
+            let finished = timeout(time, &mut self.http).await.is_ok();
             let ended = self.running.stop().await;
             if !finished {
                 tracing::warn!("some requests were still open, and were answered with an error");

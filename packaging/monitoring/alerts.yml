@@ -80,7 +80,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The leader keeps changing."
-          description: "Compare the times of commits and round trips with `election_timeout_ms`."
+          description: "Look for nodes that restart or lack CPU time, disks that stall, and links that fail."
       - alert: PaxosSlowDisk
         expr: histogram_quantile(0.99, rate(paxos_commit_seconds_bucket[5m])) > 0.1
         for: 2m

@@ -107,6 +107,25 @@ pub const METRICS: &[Metric] = &[
         "node, peer",
         "attempts to connect to a peer that failed",
     ),
+    metric("paxos_election_timeout_seconds", Kind::Gauge, "node", "the longest election timeout in force"),
+    metric(
+        "paxos_link_round_trip_seconds",
+        Kind::Gauge,
+        "node, peer",
+        "round trip to a peer, with queues but without syncs; NaN if unknown",
+    ),
+    metric(
+        "paxos_link_bytes_per_second",
+        Kind::Gauge,
+        "node, peer",
+        "rate at which large messages reach a peer; NaN if unknown",
+    ),
+    metric(
+        "paxos_link_utilization",
+        Kind::Gauge,
+        "node, peer",
+        "part of the time in which the link to a peer is busy: above 0.8 it is saturated; NaN if unknown",
+    ),
     metric("paxos_peer_queue_bytes", Kind::Gauge, "node, peer", "bytes of messages that wait to be sent to a peer"),
     metric(
         "paxos_peer_round_trip_seconds",

@@ -46,14 +46,15 @@ fn upload_bytes() -> usize {
 #[derive(Debug)]
 pub(super) struct Share {
     held: AtomicUsize,
-    turns: Semaphore,
+    /// For reads and for writes, so that no read waits for a write.
+    turns: [Semaphore; 2],
     uploads: Arc<Semaphore>,
 }
 
 impl Default for Share {
     fn default() -> Share {
         // Each call may have a chunk of its answer under way.
-        let turns = Semaphore::new((held_bytes() / (64 << 10)).clamp(1, 1024));
+        let turns = [(); 2].map(|()| Semaphore::new((held_bytes() / (64 << 10)).clamp(1, 1024)));
         Share { held: AtomicUsize::new(0), turns, uploads: Arc::new(Semaphore::new(upload_bytes() / 2)) }
     }
 }
@@ -79,11 +80,12 @@ impl Share {
         held.grow(bytes).then_some(held)
     }
 
-    /// Waits until few enough calls of this connection are under way.
-    pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        match self.turns.try_acquire() {
+    /// Waits until few enough reads, or writes, of this connection are under way.
+    pub(super) async fn turn(&self, writes: bool) -> Option<SemaphorePermit<'_>> {
+        let turns = &self.turns[usize::from(writes)];
+        match turns.try_acquire() {
             Ok(turn) => Some(turn),
-            Err(_) => Box::pin(self.turns.acquire()).await.ok(),
+            Err(_) => Box::pin(turns.acquire()).await.ok(),
         }
     }
 

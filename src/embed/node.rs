@@ -4,6 +4,7 @@ use super::session::{Error, Session, ask};
 use paxos_model::replica::message::{Outcome, Request};
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::cluster::Member;
+use paxos_runtime::cluster::patience::DefaultTimeout;
 use paxos_runtime::config::{self, CLUSTER_NAME_MAX, NodeConfig, TlsMode};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Status;
@@ -96,7 +97,7 @@ impl std::error::Error for StartError {}
 /// over leadership and waits until the store is closed.
 pub struct Node<M: Hosted> {
     running: Running<M>,
-    timeout: Duration,
+    timeout: DefaultTimeout,
     /// A session that was not used for this long is opened anew.
     session_lasts: Duration,
 }
@@ -125,7 +126,7 @@ impl<M: Hosted> Node<M> {
         let store = (Box::new(store) as _, pins);
         let running =
             Running::start((&config, number), identity, store, (peers, datagrams), None).map_err(StartError::Launch)?;
-        let timeout = Duration::from_millis(config.request_timeout_ms.into());
+        let timeout = DefaultTimeout::of(&config);
         let session_lasts = match config.session_timeout_ms {
             0 => Duration::MAX,
             ms => Duration::from_millis(ms / 2),

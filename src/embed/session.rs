@@ -2,6 +2,7 @@
 
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, SessionId, Uncertainty};
 use paxos_runtime::cluster::maintenance::submit;
+use paxos_runtime::cluster::patience::DefaultTimeout;
 use paxos_runtime::machine::{COMMAND_MAX, Hosted};
 use paxos_runtime::node::{ClientAnswer, NodeHandle};
 use paxos_runtime::{OutcomeOf, RequestOf};
@@ -39,10 +40,11 @@ impl std::error::Error for Error {}
 pub(super) async fn ask<M: Hosted>(
     node: &NodeHandle<M>,
     request: RequestOf<M>,
-    time: Duration,
+    time: DefaultTimeout,
     may_repeat: impl Fn(Option<Uncertainty>) -> bool,
 ) -> Result<OutcomeOf<M>, Error> {
-    let deadline = Instant::now() + time;
+    let bytes = if let Request::Write { act: Act::Apply(command), .. } = &request { M::size(command) } else { 0 };
+    let deadline = Instant::now() + time.for_request(node.timeouts(), bytes);
     // Once an attempt was left open, a later refusal says nothing about it.
     let mut open = false;
     loop {
@@ -102,14 +104,14 @@ pub struct Session<M: Hosted> {
     /// The number of the next write.
     next: u64,
     used: Instant,
-    timeout: Duration,
+    timeout: DefaultTimeout,
     lasts: Duration,
     /// Whether the session may have ended, or the outcome of its last write is unknown.
     is_lost: bool,
 }
 
 impl<M: Hosted> Session<M> {
-    pub(super) async fn open(node: NodeHandle<M>, timeout: Duration, lasts: Duration) -> Result<Self, Error> {
+    pub(super) async fn open(node: NodeHandle<M>, timeout: DefaultTimeout, lasts: Duration) -> Result<Self, Error> {
         let id = open(&node, timeout).await?;
         Ok(Session { node, id, next: 1, used: Instant::now(), timeout, lasts, is_lost: false })
     }
@@ -161,7 +163,7 @@ impl<M: Hosted> Drop for Session<M> {
 }
 
 /// Opens a session.
-async fn open<M: Hosted>(node: &NodeHandle<M>, time: Duration) -> Result<SessionId, Error> {
+async fn open<M: Hosted>(node: &NodeHandle<M>, time: DefaultTimeout) -> Result<SessionId, Error> {
     // Retrying is safe: a session whose reply was lost simply expires.
     match ask(node, Request::Write { session: None, act: Act::OpenSession }, time, |_| true).await? {
         Outcome::Done(Done::Opened(id)) => Ok(id),

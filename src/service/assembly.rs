@@ -13,15 +13,17 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::kv::Kv;
 use paxos_model::mvcc::RequestLimits;
 use paxos_runtime::cluster::leases::Timers;
+use paxos_runtime::cluster::patience::DefaultTimeout;
 use paxos_runtime::config::Config;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::{Consistency, NodeHandle};
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 /// The key-value store of one node, as its APIs use it.
 #[derive(Clone)]
@@ -34,8 +36,7 @@ pub struct Service {
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) leader: Arc<LeaderTracker>,
     pub(crate) audit: Arc<Audit>,
-    /// The time that a request may take if its caller sets no deadline.
-    pub(crate) default_timeout_ms: u32,
+    default_timeout: DefaultTimeout,
     pub(super) gate: Arc<Gate>,
     pub(super) node: Arc<Node>,
 }
@@ -45,7 +46,7 @@ async fn say_when_ready(node: Arc<Node>) {
     seed::until_begun(&node).await;
     let mut status = node.status().clone();
     while status.wait_for(|status| status.leader.is_some()).await.is_ok() {
-        let state = node.confirmed_state(Instant::now() + OWN_TIMEOUT, Consistency::Linearizable).await;
+        let state = node.confirmed_state(node.deadline_after(OWN_TIMEOUT), Consistency::Linearizable).await;
         if state.is_ok_and(|state| state.machine.ceiling().is_some() && state.machine.check_restored().is_ok()) {
             return tracing::info!("ready to serve client requests");
         }
@@ -65,7 +66,12 @@ impl Service {
         stop: watch::Receiver<bool>,
     ) -> Service {
         let node = Node::new(node.into(), about, Deployment::default(), stop);
-        Service::of_node(node, Timers::default(), metrics, timeout_ms)
+        Service::of_node(
+            node,
+            Timers::default(),
+            metrics,
+            DefaultTimeout::Fixed(Duration::from_millis(timeout_ms.into())),
+        )
     }
 
     /// Creates the service of a whole node, and adds the store's background tasks to `running`.
@@ -83,7 +89,7 @@ impl Service {
         let (link, lease_timers) = (Link::from(running.node.clone()), Timers::default());
         running.spawn(link.machine.maintenance(lease_timers.clone(), config, about.node));
         let node = Node::new(link, about, Deployment::of(running, config, is_exposed), stop);
-        let service = Service::of_node(node, lease_timers, metrics, config.request_timeout_ms);
+        let service = Service::of_node(node, lease_timers, metrics, DefaultTimeout::of(config));
         running.spawn(first_token::run(service.users.clone()));
         if is_exposed && !service.node.deployment.demands_certificates {
             running.spawn(service.users.clone().warn_if_open());
@@ -91,7 +97,12 @@ impl Service {
         service
     }
 
-    pub(super) fn of_node(node: Node, lease_timers: Timers, metrics: PrometheusHandle, timeout_ms: u32) -> Service {
+    pub(super) fn of_node(
+        node: Node,
+        lease_timers: Timers,
+        metrics: PrometheusHandle,
+        default_timeout: DefaultTimeout,
+    ) -> Service {
         let node = Arc::new(node);
         let auth = Arc::new(Authorizer::new(node.clone()));
         let audit = Arc::new(Audit::new(node.clone(), auth.clone()));
@@ -103,8 +114,8 @@ impl Service {
             cluster: Arc::new(Cluster::new(node.clone(), auth.clone(), gate.clone(), audit.clone(), store.clone())),
             users: Arc::new(UserAdmin::new(node.clone(), auth.clone(), gate.clone(), audit.clone())),
             monitor: Arc::new(Monitor::new(node.clone(), auth, gate.clone(), store.clone(), watches.clone(), metrics)),
-            leader: Arc::new(LeaderTracker::new(node.status().clone())),
-            default_timeout_ms: timeout_ms,
+            leader: Arc::new(LeaderTracker::new(node.status().clone(), node.vitals().clone())),
+            default_timeout,
             store,
             watches,
             audit,
@@ -136,6 +147,16 @@ impl Service {
         check: impl Fn(&Identity) -> Result<(), E>,
     ) -> Result<(), E> {
         self.gate.admit(context, consistency, check).await
+    }
+
+    /// The time that a request of `bytes` bytes may take if its caller sets no deadline.
+    pub(crate) fn request_time(&self, bytes: usize) -> Duration {
+        self.default_timeout.for_request(self.node.timeouts(), bytes)
+    }
+
+    /// The same for a change of members, users or settings.
+    pub(crate) fn admin_time(&self) -> Duration {
+        self.default_timeout.for_admin(self.node.timeouts())
     }
 
     /// How large a request may be at this node. `None` means the fixed limits of feature level 2.

@@ -216,7 +216,7 @@ impl Gate {
         match validate(self.node.request_limits()) {
             // Another node may have answered already that the limits are raised.
             Err(_) if validate(Some(RequestLimits::CEILING)).is_ok() => {
-                let end = context.deadline.min(Instant::now() + CATCH_UP);
+                let end = context.deadline.min(self.node.deadline_after(CATCH_UP));
                 let _ = Box::pin(self.node.barrier(end, Consistency::Linearizable)).await;
                 Ok(validate(self.node.request_limits())?)
             }
@@ -267,7 +267,7 @@ impl Gate {
 
     /// Makes the user of `token` an administrator, unless the log has had this token before.
     pub(crate) async fn add_first_token(&self, token: FirstToken) -> Result<(), Error> {
-        let deadline = Instant::now() + OWN_TIMEOUT;
+        let deadline = self.node.deadline_after(OWN_TIMEOUT);
         if self.enter(|legacy| legacy.add_first_token(deadline, &token).boxed()).await?.is_some() {
             return Ok(());
         }

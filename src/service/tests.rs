@@ -12,6 +12,7 @@ use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::Act;
 use paxos_runtime::MessageOf;
 use paxos_runtime::cluster::leases::Timers;
+use paxos_runtime::cluster::patience::DefaultTimeout;
 use paxos_runtime::machine::users::hash;
 use paxos_runtime::node::{self, NodeHandle, Peers, Settings};
 use paxos_runtime::storage::memory::MemoryStore;
@@ -41,7 +42,8 @@ fn service_of(link: Link) -> (Service, watch::Sender<bool>) {
     let about = About { node: 0, cluster: "c".into(), store: "s".into(), members: vec![], data: "/".into(), started };
     let (stop, stopped) = watch::channel(false);
     let node = Node::new(link, about, Deployment { authorizes: true, ..Deployment::default() }, stopped);
-    (Service::of_node(node, Timers::default(), PrometheusBuilder::new().build_recorder().handle(), 1000), stop)
+    let timeout = DefaultTimeout::Fixed(Duration::from_secs(1));
+    (Service::of_node(node, Timers::default(), PrometheusBuilder::new().build_recorder().handle(), timeout), stop)
 }
 
 fn context(caller: &Caller) -> Context<'_> {
@@ -217,4 +219,16 @@ async fn a_grant_draws_again_if_its_id_is_in_use() {
         () = grants => node.stop(),
         () = service.run() => unreachable!("it never returns"),
     }
+}
+
+#[test]
+fn a_default_deadline_follows_the_cluster_and_a_chosen_one_does_not() {
+    let (fast, ms) = (node::Timeouts::default(), Duration::from_millis);
+    let slow = node::Timeouts { election: ms(4600), round: ms(1300), ..fast };
+    let [default, chosen] = [5000, 400].map(|request_timeout_ms| {
+        DefaultTimeout::of(&crate::config::Config { request_timeout_ms, ..Default::default() })
+    });
+    assert_eq!(default.for_request(fast, 0), ms(5000));
+    assert_eq!(default.for_request(slow, 1 << 20), ms(9000) + slow.request(1 << 20));
+    assert_eq!([chosen.for_request(slow, 1 << 20), chosen.for_admin(slow)], [ms(400); 2]);
 }

@@ -39,7 +39,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle as Task;
 use tokio::time::timeout;
 
-/// How long a leader that stops waits for another node to take over.
+/// How long a leader that stops waits for another node to take over, at least.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the node loop may take to finish its last commit and to close the store.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -219,6 +219,7 @@ impl<M: Hosted> Running<M> {
         let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };
         let (node, thread) = node::start_boxed(settings, store, peers, trace, pins.admission.subscribe())?;
         pins.follow(node.view.clone());
+        pins.timeouts.follow(node.vitals());
         let scrubbing = scrub.map(|scrub| Scrubbing::start(scrub, node.vitals(), number)).transpose()?;
         let members = Members::new(&file, &node);
         // A machine that no client reaches over HTTP has no address for them.
@@ -312,7 +313,10 @@ impl<M: Hosted> Running<M> {
             self.node.hand_over(None);
             // The successor may still need entries that only this node knows to be decided.
             let follows = |status: &Status| status.leader.is_some() && !leads(status);
-            let _ = timeout(HAND_OVER_TIMEOUT, status.wait_for(follows)).await;
+            let timeouts = self.node.timeouts();
+            // A longer wait would cost more than the election that it saves.
+            let time = HAND_OVER_TIMEOUT + timeouts.request(0).min(2 * timeouts.election);
+            let _ = timeout(time, status.wait_for(follows)).await;
         }
     }
 
@@ -328,11 +332,10 @@ impl<M: Hosted> Running<M> {
     pub async fn stop(&mut self) -> Ended {
         self.hand_over().await;
         self.end();
-        match timeout(CLOSE_TIMEOUT, self.result()).await {
+        let time = self.node.timeouts().extend(CLOSE_TIMEOUT);
+        match timeout(time, self.result()).await {
             Ok(ended) => ended,
-            Err(_) => {
-                Err(format!("the store was not closed within {CLOSE_TIMEOUT:?}; it has every write that was answered"))
-            }
+            Err(_) => Err(format!("the store was not closed within {time:.0?}; it has every write that was answered")),
         }
     }
 }

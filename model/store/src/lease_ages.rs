@@ -94,7 +94,8 @@ impl LeaseTimers {
     }
 
     fn adopt(&mut self, report: &AgeReport) {
-        let lag_ms_max = LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()));
+        // A report ages on its way. Without the allowance, slow nodes would answer for ever.
+        let lag_ms_max = LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()) + self.allowance_ms);
         for (id, lease) in self.seen.0.clone() {
             let (own, reported) = (self.remaining_ms(id, lease), report.remaining_ms(lease));
             if reported < own {
@@ -138,7 +139,7 @@ impl LeaseTimers {
     #[doc(hidden)]
     pub fn reported(&mut self, is_applied: bool) {
         if is_applied {
-            let wait_ms = ANSWER_MS + self.seen.0.len() as u64 / LEASES_PER_MS;
+            let wait_ms = ANSWER_MS + self.allowance_ms / 2 + self.seen.0.len() as u64 / LEASES_PER_MS;
             self.exchange.answered_at.get_or_insert(self.now.saturating_add(wait_ms));
         } else {
             self.exchange.must_report = true;

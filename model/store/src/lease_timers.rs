@@ -8,6 +8,9 @@
 //! after the quorum is lost. So time counts only once a sign of a quorum follows it: a newly
 //! applied slot, or a read barrier that passes. A busy node may refuse barriers, and an idle one
 //! applies nothing.
+//!
+//! On slow links or disks those signs are rare, so the limits here grow by a measured allowance.
+//! Whatever it is, no more time counts than has passed.
 
 use super::Mvcc;
 use super::lease::{Expiry, Lease};
@@ -54,23 +57,38 @@ pub struct LeaseTimers {
     /// The first unapplied slot at the last tick.
     applied: Slot,
     pub(super) exchange: Exchange,
+    /// See [`LeaseTimers::set_allowance`].
+    pub(super) allowance_ms: u64,
 }
 
 /// The deadlines have the number of leases, which `imbl` does not hash.
 impl Hash for LeaseTimers {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.now, &self.deadlines, &self.seen, self.unconfirmed_ms, self.applied, &self.exchange).hash(state);
+        self.allowance_ms.hash(state);
     }
 }
 
 impl LeaseTimers {
+    /// Sets how much longer a request may take than on fast links and disks.
+    #[doc(hidden)]
+    pub fn set_allowance(&mut self, ms: u32) {
+        self.allowance_ms = ms.into();
+    }
+
+    /// The lease with this ID, as of the last tick.
+    #[doc(hidden)]
+    pub fn lease(&self, id: LeaseId) -> Option<Lease> {
+        self.seen.0.get(&id).copied()
+    }
+
     /// Lets time pass, and then starts the timers of what `store` has granted or renewed.
     ///
     /// Take `store` first, and read the clock afterwards: `elapsed_ms` is the time since the last
     /// such reading. It counts only if the node `has_quorum`, since nobody can renew without one.
     pub fn tick(&mut self, elapsed_ms: u64, has_quorum: bool, store: &Mvcc) {
         if has_quorum {
-            self.now = self.now.saturating_add(elapsed_ms.min(TICK_MS_MAX));
+            self.now = self.now.saturating_add(elapsed_ms.min(TICK_MS_MAX + self.allowance_ms));
         }
         // The applied state goes back when the disk is full. Its timers must not begin again.
         if store.head.last_serial < self.seen.1 {
@@ -95,7 +113,8 @@ impl LeaseTimers {
             self.unconfirmed_ms = silence_ms;
         } else {
             let before = self.now;
-            self.tick(silence_ms, contact != Contact::NoLeader && silence_ms <= SILENCE_MS_MAX, &state.machine);
+            let has_quorum = contact != Contact::NoLeader && silence_ms <= SILENCE_MS_MAX + self.allowance_ms;
+            self.tick(silence_ms, has_quorum, &state.machine);
             self.exchange_ages(silence_ms - (self.now - before), contact, &state.machine);
         }
     }
@@ -122,7 +141,8 @@ impl LeaseTimers {
 
     /// The expiries that this node proposes now. They stay due until they are applied.
     pub fn due(&self, leads: bool) -> Vec<Expiry> {
-        let delay = if leads { 0 } else { FOLLOWER_DELAY_MS };
+        // A renewal that was sent in time may still be on its way to the leader.
+        let delay = self.allowance_ms / 2 + if leads { 0 } else { FOLLOWER_DELAY_MS };
         let due = self.by_deadline.iter().take_while(|(deadline, _)| deadline.saturating_add(delay) <= self.now);
         let expiry = |(_, id): &(u64, LeaseId)| Some(Expiry { lease: *id, serial: self.seen.0.get(id)?.serial });
         due.take(LEASE_BATCH_MAX).filter_map(expiry).collect()

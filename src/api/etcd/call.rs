@@ -1,7 +1,7 @@
 //! One call, whichever way it came: its caller and its deadline, and what ends it early.
 
 use super::KIND;
-use super::inbox::{Inbox, Source};
+use super::inbox::{Inbox, Source, within};
 use super::messages::Header;
 use super::methods::{Method, Shape};
 use super::metrics::Calls;
@@ -12,19 +12,21 @@ use super::status::{
 };
 use crate::api::listener::{ConnectionActivity, IDLE_TIMEOUT, stopped};
 use crate::api::shares::Share;
-use crate::service::{Caller, Context, Credentials, Service};
+use crate::service::{Caller, Context, Credentials, Service, queue_deadline};
 use futures_util::future::OptionFuture;
 use hyper::http::HeaderMap;
 use metrics::{Counter, Histogram};
 use paxos_model::mvcc::Revision;
 use paxos_runtime::tls::ClientCertificate;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// A stream with `hasleader` ends if the node knows no leader for this long: several elections.
-const LEADERLESS_MAX: Duration = Duration::from_secs(3);
+/// A write without a deadline may wait at least this long for its turn, so that a burst is served.
+const BURST_TIME: Duration = Duration::from_secs(5);
 /// Node 0 has this ID, since 0 means no member. In hexadecimal, an ID ends with the node's number.
 const FIRST_MEMBER_ID: u64 = 0x1000;
 const STARTING: Status = Code::Unavailable.of("this node is starting: ask another one");
@@ -67,9 +69,17 @@ pub(super) struct Call {
     caller: Caller,
     /// The client's own.
     deadline: Option<Instant>,
+    work: Arc<Work>,
     needs_leader: bool,
     /// The certificate by which a client of gRPC is known.
     certificate: Option<ClientCertificate>,
+}
+
+/// What the default deadline of a call depends on.
+#[derive(Default)]
+struct Work {
+    is_admin: AtomicBool,
+    request_bytes: AtomicUsize,
 }
 
 /// The value of `grpc-timeout`: up to eight digits and a unit.
@@ -109,6 +119,7 @@ impl Call {
             is_encrypted: client.is_encrypted,
             caller: Caller::new(credentials).at(Some(client.address)),
             deadline: text("grpc-timeout").and_then(|text| Instant::now().checked_add(parse_timeout(&text)?)),
+            work: Arc::default(),
             needs_leader: text("hasleader").or_else(|| text("grpc-metadata-hasleader")).is_some_and(|it| it == "true"),
         }
     }
@@ -131,8 +142,15 @@ impl Call {
 
     /// For tidying up after the client has given up.
     pub(super) fn context_without_deadline(&self) -> Context<'_> {
-        let deadline = Instant::now() + Duration::from_millis(self.service().default_timeout_ms.into());
-        Context { caller: &self.caller, deadline, session: None }
+        let time = match self.work.is_admin.load(Relaxed) {
+            true => self.service.admin_time(),
+            false => self.service.request_time(self.work.request_bytes.load(Relaxed)),
+        };
+        Context { caller: &self.caller, deadline: Instant::now() + time, session: None }
+    }
+
+    pub(super) fn set_request_bytes(&self, bytes: usize) {
+        self.work.request_bytes.store(bytes, Relaxed);
     }
 
     /// Tells the connection whose call this is.
@@ -149,8 +167,7 @@ impl Call {
     }
 
     pub(super) fn inbox(&self, method: &Method, source: Source) -> Inbox {
-        let of_request = Duration::from_millis(self.service.default_timeout_ms.into());
-        let time = if method.shape == Shape::Unary { of_request } else { IDLE_TIMEOUT };
+        let time = if method.shape == Shape::Unary { self.service.request_time(0) } else { IDLE_TIMEOUT };
         Inbox::new(source, (self.service.request_limits().unwrap_or_default(), self.share.clone()), time)
     }
 
@@ -209,8 +226,21 @@ impl Call {
         if self.beyond.is_some() && !method.goes_first() && method.at_gateway != ["kv/range"] {
             return self.check_connection();
         }
-        let waits = method.shape == Shape::Unary && !method.goes_first();
-        let _turn = if waits { self.share.turn().await } else { None };
+        let goes_first = method.goes_first();
+        self.work.is_admin.store(goes_first, Relaxed);
+        let _turn = if method.shape != Shape::Unary || goes_first {
+            None
+        } else if method.writes() {
+            // The default time begins again with the turn, but the client's own runs on.
+            let end = self
+                .deadline
+                .map(queue_deadline)
+                .unwrap_or_else(|| queue_deadline(self.context().deadline).max(Instant::now() + BURST_TIME));
+            inbox.queue_deadline = Some(end);
+            within(|| sleep_until(end), self.share.turn(true)).await.ok_or(TOO_MANY_REQUESTS)?
+        } else {
+            self.share.turn(false).await
+        };
         if self.needs_leader && !self.service().leader.knows_leader() {
             if self.service().leader.has_known_leader() {
                 return Err(NO_LEADER);
@@ -230,7 +260,7 @@ impl Call {
     /// The result of a call that may take any time, unless something ends it early.
     async fn until_ended(&self, answered: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
         let mut stop = self.service().stop().clone();
-        let leaderless = self.needs_leader.then(|| self.service().leader.leaderless_for(LEADERLESS_MAX));
+        let leaderless = self.needs_leader.then(|| self.service().leader.leaderless());
         tokio::select! {
             result = answered => match result {
                 // Go clients give up a watch after this text, and resume it after any other.

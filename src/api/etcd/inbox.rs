@@ -2,7 +2,7 @@
 
 use super::encoding::{self, JsonScanner, Message};
 use super::request_body::RequestBody;
-use super::status::{Code, Status};
+use super::status::{Code, Status, TOO_MANY_REQUESTS};
 use crate::api::shares::{SMALL_BYTES, Share, Upload};
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::read::GzDecoder;
@@ -47,6 +47,8 @@ pub(super) struct Inbox {
     time: Option<Duration>,
     /// When that time is up. It does not run while the node lets the message wait.
     due: Option<Instant>,
+    /// Until when a large message may wait for its memory.
+    pub(super) queue_deadline: Option<Instant>,
 }
 
 fn unreadable(why: String) -> Status {
@@ -104,7 +106,16 @@ impl Source {
 impl Inbox {
     /// The first message must be whole within `time`.
     pub(super) fn new(source: Source, (limits, share): (RequestLimits, Arc<Share>), time: Duration) -> Inbox {
-        Inbox { source, limits, buffer: BytesMut::new(), share, upload: None, time: Some(time), due: None }
+        Inbox {
+            source,
+            limits,
+            buffer: BytesMut::new(),
+            share,
+            upload: None,
+            time: Some(time),
+            due: None,
+            queue_deadline: None,
+        }
     }
 
     /// The largest message, in bytes of protobuf. In JSON it may have twice as many.
@@ -120,7 +131,11 @@ impl Inbox {
                 self.upload = None;
             } else if self.upload.as_ref().is_none_or(|upload| upload.bytes < needed) {
                 (self.upload, self.due) = (None, None);
-                self.upload = Some(Box::pin(self.share.upload(needed)).await);
+                let upload = Box::pin(self.share.upload(needed));
+                self.upload = Some(match self.queue_deadline {
+                    Some(end) => within(|| sleep_until(end), upload).await.ok_or(TOO_MANY_REQUESTS)?,
+                    None => upload.await,
+                });
                 self.buffer.reserve((PREFIX + needed).saturating_sub(self.buffer.len()));
             }
             if let Some(message) = self.take()? {

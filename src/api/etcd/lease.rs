@@ -2,7 +2,7 @@
 
 use super::answers::WithKeys;
 use super::call::Call;
-use super::inbox::Inbox;
+use super::inbox::{Inbox, within};
 use super::messages::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
@@ -33,12 +33,25 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
         let Some(LeaseId { id }) = next.transpose()?.flatten() else { break };
         // A client sends the renewals of all its leases together, and they share a slot of the log.
         let mut ids = vec![id];
+        let delay_of = |id| call.service().store.delay_renewal(id, call.context().deadline);
+        let mut delay = delay_of(id);
         while ids.len() < LEASE_BATCH_MAX && ended.is_none() {
-            match inbox.receive().now_or_never() {
-                Some(Ok(Some(LeaseId { id }))) => ids.push(id),
+            let next = match &mut delay {
+                Some(delay) => within(|| delay.wait(), inbox.receive()).await,
+                None => inbox.receive().now_or_never(),
+            };
+            match next {
+                Some(Ok(Some(LeaseId { id }))) => {
+                    ids.push(id);
+                    // Answers keep their order, so an urgent renewal takes the others along.
+                    delay = delay.filter(|_| delay_of(id).is_some());
+                }
                 Some(last) => ended = Some(last.map(drop)),
                 None => break,
             }
+        }
+        if let Some(mut delay) = delay.filter(|_| ended.is_some()) {
+            delay.wait().await;
         }
         renew(call, ids, outbox, &mut refusal).await?;
     }

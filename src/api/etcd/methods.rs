@@ -35,6 +35,11 @@ impl Method {
         let services = ["/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/", "/etcdserverpb.Auth/", "/grpc.health."];
         self.shape == Shape::Unary && services.iter().any(|service| self.path.starts_with(service))
     }
+
+    /// Whether a unary call that does not go first may write.
+    pub(super) fn writes(&self) -> bool {
+        !matches!(self.at_gateway, ["kv/range" | "lease/timetolive" | "lease/leases" | "election/leader", ..])
+    }
 }
 
 type Handler = for<'a> fn(&'a Call, &'a mut Inbox, &'a Outbox) -> BoxFuture<'a, Result<(), Status>>;
@@ -48,7 +53,9 @@ macro_rules! methods {
 macro_rules! handler {
     (Unary $handler:path) => {
         |call, inbox, outbox| Box::pin(async move {
-            let answer = $handler(call, inbox.only().await?).await?;
+            let request = inbox.only().await?;
+            call.set_request_bytes(prost::Message::encoded_len(&request));
+            let answer = $handler(call, request).await?;
             inbox.release();
             outbox.send(answer).await
         })

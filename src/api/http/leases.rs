@@ -56,6 +56,9 @@ fn only_id(request: &HttpRequest, rest: &str) -> Result<LeaseId, HttpError> {
 /// `PUT /leases/{id}`: begins the time to live again.
 pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
     let id = only_id(request, rest)?;
+    if let Some(mut delay) = service.store.delay_renewal(id, request.context().deadline) {
+        delay.wait().await;
+    }
     let renewed =
         service.store.renew_leases(&request.context_in_session()?, vec![id], idempotency_key(request)?).await?;
     Ok(answer(&renewed, &json!({"lease": id, "ttl": renewed.value[0].ok_or_else(not_found)?})))

@@ -67,6 +67,7 @@ fn status_body(status: NodeStatus) -> Value {
         "members": members,
         "refuses": refuses,
         "refused_by": refused_by,
+        "allowance_ms": status.allowance_ms,
         "uptime_seconds": about.started.elapsed().as_secs(),
         "removed": removed,
         "fenced": fenced.as_deref(),

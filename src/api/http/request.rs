@@ -8,7 +8,7 @@ use super::errors::{ErrorCode, HttpError};
 use crate::api::etcd::gateway::Client;
 use crate::api::listener::ConnectionActivity;
 use crate::api::shares::{SMALL_BYTES, Share, Upload};
-use crate::service::{Caller, Consistency, Context, Credentials, InSession, Key, Service};
+use crate::service::{Caller, Consistency, Context, Credentials, Error, InSession, Key, Service, queue_deadline};
 use crate::typed::{MILLISECONDS, duration};
 use bytes::Buf;
 use futures_util::future::OptionFuture;
@@ -34,6 +34,8 @@ use warp::{Filter, Rejection};
 /// The longest body, in bytes: the longest value with every byte escaped, and the JSON around it.
 /// It grows with `max_request_bytes`.
 const BODY_MAX: usize = 6 * VALUE_MAX + 4096;
+/// Changes below these paths take several steps, so their default deadline grows faster.
+const ADMIN_PATHS: [&str; 5] = ["/config", "/leader", "/members", "/upgrade", "/users"];
 
 /// The header that names the client's session.
 pub(super) const SESSION: &str = "paxos-session";
@@ -103,17 +105,16 @@ struct PutBody {
 /// A warp filter that reads any request. The request's timeout is its parameter `timeout_ms`, or
 /// else the default of `service`.
 pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (HttpRequest,), Error = Rejection> + Clone {
-    let default_timeout_ms = service.default_timeout_ms;
-    let body_max = move || service.request_limits().map_or(0, |limits| 4 * limits.bytes + 4096).max(BODY_MAX);
     let query = warp::query::raw().or(warp::any().map(String::new)).unify();
     warp::method()
         .and(warp::path::full())
         .and(query)
         .and(warp::header::headers_cloned())
         .and(warp::body::stream())
-        .and(warp::ext::optional().map(move |client| (client, body_max())))
+        .and(warp::ext::optional().map(move |client| (client, service.clone())))
         .then(move |method, path: FullPath, query: String, headers: HeaderMap, body, more| async move {
-            let (client, body_max): (Option<Client>, usize) = more;
+            let (client, service): (Option<Client>, Arc<Service>) = more;
+            let body_max = service.request_limits().map_or(0, |limits| 4 * limits.bytes + 4096).max(BODY_MAX);
             let (certificate, from, share, connection) =
                 client.map(|it| (it.certificate, Some(it.address), it.share, Some(it.activity))).unwrap_or_default();
             let received = Instant::now();
@@ -121,19 +122,24 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY));
             let names_key = matches!(path.as_str(), "/kvstore" | "/kvstore/") && has_key();
             let (raw_query, query) = (query.clone(), parse_query(&query));
-            let timeout =
-                query.as_ref().map_err(Clone::clone).and_then(|query| parse_timeout_ms(query, default_timeout_ms));
-            let timeout_ms = timeout.as_ref().map_or(default_timeout_ms, |ms| *ms);
-            let deadline = received + Duration::from_millis(timeout_ms.into());
+            let timeout = query.as_ref().map_err(Clone::clone).and_then(parse_timeout);
+            let own_time = timeout.as_ref().ok().copied().flatten();
+            let is_admin = method != Method::GET && ADMIN_PATHS.iter().any(|start| path.starts_with(start));
+            let default_time = |bytes| if is_admin { service.admin_time() } else { service.request_time(bytes) };
+            // A length that is only announced earns no time.
+            let deadline = received + own_time.unwrap_or_else(|| default_time(0));
             let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
             let body = if length.is_some_and(|length| length > body_max) && waits_to_send(&headers) {
                 Err(too_long(body_max))
             } else {
-                timeout_at(deadline, read_body(body, (length, body_max), &share)).await.unwrap_or_else(|_| Err(late()))
+                timeout_at(deadline, read_body(body, (length, body_max), &share, deadline))
+                    .await
+                    .unwrap_or_else(|_| Err(late()))
             };
+            let bytes = body.as_ref().map_or(0, |body| body.bytes.len());
+            let deadline = received + own_time.unwrap_or_else(|| default_time(bytes));
             let query = timeout.and(query);
-            metrics::counter!("paxos_http_received_bytes_total")
-                .increment(body.as_ref().map_or(0, |body| body.bytes.len() as u64));
+            metrics::counter!("paxos_http_received_bytes_total").increment(bytes as u64);
             let has_special_headers = headers.keys().any(is_special);
             let (credentials, bad_credentials) = match credentials(&headers, certificate) {
                 Ok(credentials) => (credentials, None),
@@ -186,10 +192,10 @@ fn is_special(name: &HeaderName) -> bool {
         || UNSUPPORTED.contains(&name)
 }
 
-/// The time that the request may take.
-fn parse_timeout_ms(query: &BTreeMap<String, String>, default: u32) -> Result<u32, HttpError> {
-    let Some(text) = query.get("timeout_ms") else { return Ok(default) };
-    duration(MILLISECONDS, 1..=TIMEOUT_MS_MAX.into())(text).map_err(|_| {
+/// The time that the request gives itself.
+fn parse_timeout(query: &BTreeMap<String, String>) -> Result<Option<Duration>, HttpError> {
+    let Some(text) = query.get("timeout_ms") else { return Ok(None) };
+    duration(MILLISECONDS, 1..=TIMEOUT_MS_MAX.into())(text).map(|ms| Some(Duration::from_millis(ms))).map_err(|_| {
         HttpError::new(
             ErrorCode::BadParameter,
             format!("timeout_ms is {text:?}, and must be a whole number between 1 and {TIMEOUT_MS_MAX}, or as in 2s"),
@@ -221,6 +227,7 @@ async fn read_body<B: Buf, E: Display>(
     arriving: impl Stream<Item = Result<B, E>>,
     (announced, most): (Option<usize>, usize),
     share: &Share,
+    deadline: Instant,
 ) -> Result<Body, HttpError> {
     let mut arriving = std::pin::pin!(arriving);
     let (mut body, mut length) = (Body::default(), 0);
@@ -243,7 +250,13 @@ async fn read_body<B: Buf, E: Display>(
             continue;
         }
         if length > SMALL_BYTES && body.upload.is_none() {
-            body.upload = Some(Box::pin(share.upload(announced.unwrap_or(most))).await);
+            let upload = Box::pin(timeout_at(queue_deadline(deadline), share.upload(announced.unwrap_or(most))));
+            let Ok(upload) = upload.await else {
+                // Most clients read the refusal only after they have sent everything.
+                while let Some(Ok(_)) = arriving.next().await {}
+                return Err(Error::overloaded().into());
+            };
+            body.upload = Some(upload);
         }
         bytes::BufMut::put(&mut body.bytes, &mut chunk);
     }
@@ -479,13 +492,17 @@ mod tests {
     #[tokio::test]
     async fn only_a_large_body_takes_memory_of_the_uploads_and_a_longer_one_is_refused() {
         let (share, most) = (Share::default(), 20_000);
-        let small = read_body(chunks(&[300, 300]), (None, most), &share).await.expect("it fits");
+        let end = Instant::now() + Duration::from_secs(60);
+        let small = read_body(chunks(&[300, 300]), (None, most), &share, end).await.expect("it fits");
         assert!(small.bytes.len() == 600 && small.upload.is_none());
-        let large = read_body(chunks(&[1000; 20]), (None, most), &share).await.expect("it fits");
+        let large = read_body(chunks(&[1000; 20]), (None, most), &share, end).await.expect("it fits");
         assert_eq!((large.bytes.len(), large.upload.map(|upload| upload.bytes)), (most, Some(most)));
-        let longer = read_body(chunks(&[1000; 21]), (None, most), &share).await;
+        let longer = read_body(chunks(&[1000; 21]), (None, most), &share, end).await;
         assert_eq!(longer.expect_err("it is too long").code, ErrorCode::TooLarge);
         let broken = stream::iter([Ok(&[7; 10][..]), Err("gone")]);
-        assert_eq!(read_body(broken, (None, most), &share).await.expect_err("it broke off").code, ErrorCode::Malformed);
+        assert_eq!(
+            read_body(broken, (None, most), &share, end).await.expect_err("it broke off").code,
+            ErrorCode::Malformed
+        );
     }
 }

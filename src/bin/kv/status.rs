@@ -3,8 +3,10 @@
 use super::output;
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::{Client, Endpoint};
+use paxos_runtime::cluster::questions::allowance_in;
 use serde_json::Value;
 use std::thread;
+use std::time::Duration;
 
 /// The time for one question, in milliseconds. A node that works answers at once.
 const STATUS_MS: u32 = 2000;
@@ -13,15 +15,16 @@ const COLUMNS: [&str; 8] = ["node", "address", "role", "leader", "decided", "app
 /// The columns that `--wide` puts before the last one.
 const WIDE_COLUMNS: [&str; 3] = ["level", "revision", "compacted"];
 
-/// Sends `GET path` to one node.
+/// Sends `GET path` to one node. A slow cluster gets its `allowance` on top of the usual time.
 pub(crate) fn ask(
     client: &Client,
     endpoint: &Endpoint,
     path: &str,
     expected: fn(&Value) -> bool,
+    allowance: Duration,
 ) -> Result<Value, String> {
     let mut request = client.request("GET", path, expected);
-    request.timeout_ms = client.timeout_ms.min(STATUS_MS);
+    request.timeout_ms = client.timeout_ms.min(STATUS_MS + 1000 * allowance.as_secs() as u32);
     endpoint.ask(&request).map_err(|failure| match failure {
         Failure::Refused(why)
         | Failure::Declined(why)
@@ -52,7 +55,8 @@ fn all_answered(silent: usize, nodes: usize) -> Result<(), Failure> {
 
 /// Prints a line for each endpoint: its address, and its status as JSON.
 pub(crate) fn lines(client: &Client) -> Result<(), Failure> {
-    let told = ask_all(&client.endpoints, |endpoint| ask(client, endpoint, "/status", answer::is_status));
+    let told =
+        ask_all(&client.endpoints, |endpoint| ask(client, endpoint, "/status", answer::is_status, Duration::ZERO));
     let line = |(endpoint, told): (&Endpoint, &Result<Value, String>)| {
         format!("{} {}", endpoint.address, told.as_ref().map_or_else(String::clone, Value::to_string))
     };
@@ -72,7 +76,7 @@ pub(crate) struct Node {
 impl Node {
     /// Asks the node at `endpoint`, which should have the number `expected`.
     fn ask(client: &Client, endpoint: &Endpoint, expected: Option<u64>) -> Node {
-        let mut status = ask(client, endpoint, "/status", answer::is_status);
+        let mut status = ask(client, endpoint, "/status", answer::is_status, Duration::ZERO);
         let found = status.as_ref().ok().and_then(|status| status["node"].as_u64());
         if let (Some(found), Some(expected)) = (found, expected)
             && found != expected
@@ -84,8 +88,8 @@ impl Node {
 
     /// Whether the node is ready. An error says why not.
     fn ready(&self, client: &Client) -> Result<(), String> {
-        self.status.as_ref().map_err(String::clone)?;
-        ask(client, &self.endpoint, "/readyz", answer::is_ready).map(|_| ())
+        let allowance = allowance_in(self.status.as_ref().map_err(String::clone)?);
+        ask(client, &self.endpoint, "/readyz", answer::is_ready, allowance).map(|_| ())
     }
 
     /// The number and the address, as a table shows them.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// The leader is asked again to hand over after this time, since the message may be lost.
+/// The leader is asked again to hand over after this time and two rounds: the message may be lost.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 
 /// The settings that hold for all nodes, as one node sees them.
@@ -194,7 +194,7 @@ impl Cluster {
         );
         loop {
             self.node.hand_over(to.map(|to| Id::from(to as usize)));
-            let again = context.deadline.min(Instant::now() + ASK_AGAIN);
+            let again = context.deadline.min(Instant::now() + ASK_AGAIN + 2 * self.node.timeouts().round);
             let changed = timeout_at(again, status.wait_for(|status| successor(status).is_some())).await;
             match (changed.ok().and_then(|status| successor(&*status.ok()?)), to) {
                 (Some(now), Some(to)) if now != to => {

@@ -367,7 +367,7 @@ impl Cluster {
                 answered.or_else(|why| refuse(format!("node {node} does not answer at {rpc}: {why}")))
             }
             (Desired::Add { rpc, .. }, Act::ChangeMembers { .. }) => {
-                match timeout(PROBE_TIME, TcpStream::connect(rpc)).await {
+                match timeout(PROBE_TIME + self.node.timeouts().round, TcpStream::connect(rpc)).await {
                     Ok(Ok(_)) => {
                         refuse(format!("something listens at {rpc} already, and the new node is not started yet"))
                     }

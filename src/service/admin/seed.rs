@@ -31,7 +31,7 @@ const RETRY_TIME: Duration = Duration::from_secs(1);
 const HOLD_TIME: Duration = Duration::from_secs(5);
 
 async fn applied(node: &Node) -> Option<State> {
-    node.applied_state(Instant::now() + RETRY_TIME, 0).await.ok()
+    node.applied_state(node.deadline_after(RETRY_TIME), 0).await.ok()
 }
 
 /// Resolves when the node takes clients. Earlier ones would be refused: see [`Mvcc::check_begun`].
@@ -40,7 +40,8 @@ pub(crate) async fn until_begun(node: &Node) {
     while node.deployment.serving.seed.is_some() && node.fenced().is_none() && !*node.stop.borrow() {
         if let Some(state) = applied(node).await
             && (state.machine.is_seeded()
-                || state.machine.is_restoring() && begun.get_or_insert_with(Instant::now).elapsed() >= HOLD_TIME)
+                || state.machine.is_restoring()
+                    && begun.get_or_insert_with(Instant::now).elapsed() >= node.timeouts().extend(HOLD_TIME))
         {
             return;
         }
@@ -109,7 +110,7 @@ fn send_records(
 
 async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<File>) -> Result<(), String> {
     let (node, caller) = (&cluster.node, Caller::new(Credentials::Founder));
-    let context = || Context { caller: &caller, deadline: Instant::now() + PART_TIME, session: None };
+    let context = || Context { caller: &caller, deadline: node.deadline_after(PART_TIME), session: None };
     let (length, file) = file.and_then(|file| Ok((file.metadata()?.len(), file))).map_err(|error| error.to_string())?;
     let snapshot = spawn_blocking(move || Snapshot::open(file, length)).await.map_err(|error| error.to_string())??;
     let (beginning, leases) = (snapshot.beginning.clone(), Vec::from_iter(snapshot.leases.clone()));

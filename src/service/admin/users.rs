@@ -13,7 +13,7 @@ use paxos_runtime::node::Consistency;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// The pause after a read for the warning has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -160,7 +160,7 @@ impl UserAdmin {
     /// Warns if permissions are not enforced, at a node that other hosts reach.
     pub(crate) async fn warn_if_open(self: Arc<Self>) {
         let state = loop {
-            let deadline = Instant::now() + OWN_TIMEOUT;
+            let deadline = self.node.deadline_after(OWN_TIMEOUT);
             if let Ok(state) = self.node.confirmed_state(deadline, Consistency::Linearizable).await {
                 break state;
             }

@@ -20,7 +20,7 @@ use paxos_runtime::machine::PermissionsRecord;
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 
 /// How long a request that needs no quorum waits for one before it is refused, since its user may
 /// be newer than this node's state.
@@ -88,7 +88,8 @@ impl Authorizer {
             checked => return checked,
         }
         self.refuse_stranger_if_removed(context, record)?;
-        let deadline = if is_local { context.deadline.min(Instant::now() + CATCH_UP_TIME) } else { context.deadline };
+        let deadline =
+            if is_local { context.deadline.min(self.node.deadline_after(CATCH_UP_TIME)) } else { context.deadline };
         // Boxed, so that the futures of plain reads and writes stay small.
         match Box::pin(self.node.barrier(deadline, Consistency::Linearizable)).await {
             Err(error) if !is_local => Err(error.into()),

@@ -9,7 +9,6 @@ use paxos_model::replica::message::Act;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::level::{behind, first_settings};
 use std::sync::Arc;
-use tokio::time::Instant;
 
 impl Legacy {
     /// The settings in this node's configuration file.
@@ -38,7 +37,7 @@ impl Legacy {
         }
         // The next call shows whether it has worked.
         let raise = Act::RaiseLevel(first_settings(file, versions));
-        let _ = self.node.act_in_temporary_session(Instant::now() + OWN_TIMEOUT, raise).await;
+        let _ = self.node.act_in_temporary_session(self.node.deadline_after(OWN_TIMEOUT), raise).await;
         Ok(false)
     }
 }

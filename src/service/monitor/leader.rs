@@ -1,12 +1,13 @@
 //! Tracks whether this node knows a leader, for clients that must not wait without one.
 
 use paxos_runtime::node::Status;
+use paxos_runtime::node::vitals::Vitals;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// The pause between two reads of the status. A busy node changes it thousands of times a second.
 const READ_PAUSE: Duration = Duration::from_millis(50);
@@ -14,6 +15,7 @@ const READ_PAUSE: Duration = Duration::from_millis(50);
 /// What this node knows of leaders.
 pub(crate) struct LeaderTracker {
     status: watch::Receiver<Status>,
+    vitals: Arc<Vitals>,
     /// Whether this node knows a leader.
     is_led: watch::Sender<bool>,
     /// See [`LeaderTracker::term`].
@@ -21,8 +23,8 @@ pub(crate) struct LeaderTracker {
 }
 
 impl LeaderTracker {
-    pub(crate) fn new(status: watch::Receiver<Status>) -> LeaderTracker {
-        LeaderTracker { status, is_led: watch::Sender::default(), term: AtomicU64::default() }
+    pub(crate) fn new(status: watch::Receiver<Status>, vitals: Arc<Vitals>) -> LeaderTracker {
+        LeaderTracker { status, vitals, is_led: watch::Sender::default(), term: AtomicU64::default() }
     }
 
     pub(crate) fn knows_leader(&self) -> bool {
@@ -39,12 +41,17 @@ impl LeaderTracker {
         let _ = self.is_led.subscribe().wait_for(|is_led| *is_led).await;
     }
 
-    /// Resolves once this node has known no leader for `time`.
-    pub(crate) async fn leaderless_for(&self, time: Duration) {
+    /// Resolves once this node has known no leader for longer than a failover takes.
+    pub(crate) async fn leaderless(&self) {
         let mut is_led = self.is_led.subscribe();
         while is_led.wait_for(|is_led| !is_led).await.is_ok() {
-            if timeout(time, is_led.wait_for(|is_led| *is_led)).await.is_err() {
-                return;
+            let since = Instant::now();
+            // The timeouts may grow during the election.
+            let end = || since + self.vitals.timeouts().leaderless();
+            while timeout_at(end(), is_led.wait_for(|is_led| *is_led)).await.is_err() {
+                if Instant::now() >= end() {
+                    return;
+                }
             }
         }
     }

@@ -4,12 +4,13 @@ use super::diagnosis::status::{Expiry, Traffic, Vitals};
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
 use paxos_runtime::config::CertificateLogin;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 /// How long a request waits for the probe of an idle disk.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -21,12 +22,14 @@ pub(super) struct Sampler {
     requests: AtomicU64,
     failed: AtomicU64,
     microseconds: AtomicU64,
+    /// The nodes that have been members, since the gauges of a removed peer must be reset.
+    ever_members: Mutex<BTreeSet<u64>>,
 }
 
 impl Sampler {
     pub(super) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> Sampler {
         let [requests, failed, microseconds] = Default::default();
-        Sampler { node, auth, requests, failed, microseconds }
+        Sampler { node, auth, requests, failed, microseconds, ever_members: Mutex::default() }
     }
 
     pub(super) fn count_request(&self, outcome: &str, time: Duration) {
@@ -40,11 +43,28 @@ impl Sampler {
     /// Gives an idle node something to measure: syncs, and at the leader a round of heartbeats.
     pub(super) async fn exercise(&self) {
         if self.node.status().borrow().role == "leader" {
-            self.node.start_barrier(Instant::now() + PROBE_TIMEOUT);
+            self.node.start_barrier(self.node.deadline_after(PROBE_TIMEOUT));
         }
         let (vitals, about) = (self.node.vitals().clone(), self.node.about.clone());
         // The samples report a probe that is late.
         let _ = timeout(PROBE_TIMEOUT, spawn_blocking(move || vitals.probe_if_idle(&about.data))).await;
+    }
+
+    pub(super) fn set_link_gauges(&self, members: impl Iterator<Item = u64>) {
+        let (own, contacts) = (self.node.about.node, self.node.vitals().read().peers);
+        let mut peers = self.ever_members.lock().unwrap_or_else(PoisonError::into_inner);
+        peers.extend(members);
+        for peer in peers.iter().filter(|peer| **peer != own) {
+            let link = contacts.iter().find(|contact| contact.node == *peer).and_then(|contact| contact.link);
+            for (name, value) in [
+                ("paxos_link_round_trip_seconds", link.map(|link| link.round_trip_ms / 1000.0)),
+                ("paxos_link_bytes_per_second", link.map(|link| link.bytes_per_second as f64)),
+                ("paxos_link_utilization", link.map(|link| link.utilization)),
+            ] {
+                let gauge = metrics::gauge!(name, "node" => own.to_string(), "peer" => peer.to_string());
+                gauge.set(value.unwrap_or(f64::NAN));
+            }
+        }
     }
 
     pub(super) fn vitals(&self) -> Vitals {

@@ -53,6 +53,8 @@ pub(crate) struct NodeStatus {
     pub(crate) cluster_id: Option<u64>,
     pub(crate) highest_level: u32,
     pub(crate) voters: Vec<u64>,
+    /// How much longer a request may take than on fast links and disks.
+    pub(crate) allowance_ms: u32,
     /// `None` unless they were asked for.
     pub(crate) vitals: Option<Vitals>,
     /// The peers whose stores it refuses, and why.
@@ -189,6 +191,7 @@ impl Monitor {
                 replica,
                 voters: members.keys().copied().filter(votes).collect(),
                 members,
+                allowance_ms: self.node.timeouts().extend_ms(0),
                 highest_level: self.node.highest_level(),
                 cluster_id: self.cluster_id(),
                 vitals: probed.map(|()| self.sampler.vitals()),
@@ -235,6 +238,7 @@ impl Monitor {
         set("paxos_memory_full", f64::from(u8::from(self.node.lacks_memory())));
         set("paxos_memory_used_bytes", memory::used().map_or(f64::NAN, |bytes| bytes as f64));
         set("paxos_memory_quota_bytes", memory::limit() as f64);
+        set("paxos_election_timeout_seconds", self.node.timeouts().election.as_secs_f64());
         set("paxos_watches", self.watches.count() as f64);
         if let Some(revisions) = revisions {
             set("paxos_revision", revisions.present as f64);
@@ -276,6 +280,7 @@ impl Monitor {
         gauges::tell_node(about.node, &replica, self.node.queued(), store_bytes);
         self.set_store_gauges((!is_loop_late).then(|| revisions.unwrap_or_default()));
         self.set_quorum_gauges(&replica, &voters);
+        self.sampler.set_link_gauges(members.keys().copied());
         metrics::tell_fenced(about.node, fenced.is_some());
         // The gauge of a removed peer must not keep its last value.
         let peers = members.keys().copied().chain(self.node.deployment.refused_stores.ever_refused());

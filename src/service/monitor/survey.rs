@@ -30,13 +30,15 @@ impl Monitor {
         let late = |_| Error::read_failed("the other nodes were not asked in time");
         let mut latest =
             timeout_at(context.deadline, self.latest_diagnosis.clone().lock_owned()).await.map_err(late)?;
+        // A silent member must not use up the caller's time.
+        let allowance = self.node.timeouts().request(0).min((context.deadline - Instant::now()) / 2);
         let monitor = self.clone();
         // The task keeps the lock if the caller gives up, so that rounds never pile up.
         let round = tokio::spawn(async move {
             if let Some((_, shared)) = latest.as_ref().filter(|(at, _)| at.elapsed() < SHARED_FOR) {
                 return shared.clone();
             }
-            let diagnosis = Arc::new(Diagnosis::of(monitor.ask_members(as_answer).await));
+            let diagnosis = Arc::new(Diagnosis::of(monitor.ask_members(as_answer, allowance).await));
             latest.insert((Instant::now(), diagnosis)).1.clone()
         });
         let diagnosis = timeout_at(context.deadline, round).await.map_err(late)?;
@@ -44,14 +46,14 @@ impl Monitor {
         diagnosis.map_err(|_| Error::read_failed("the diagnosis was interrupted"))
     }
 
-    async fn ask_members(&self, as_answer: fn(NodeStatus) -> Value) -> Vec<Answer> {
+    async fn ask_members(&self, as_answer: fn(NodeStatus) -> Value, allowance: Duration) -> Vec<Answer> {
         // A node that has not learned of the users admits callers whom its peers would deny.
         // It sends an invalid token, so that those peers don't admit it by its certificate.
         let users = self.auth.local_users().filter(|users| users.are_enforced());
         let token = Some(users.map_or("none".into(), |users| token_of_nodes(users.secret())));
         let (mut members, mut asked) = (self.node.members.all(), Vec::new());
         let address = members.remove(&self.node.about.node).map_or("this address".into(), |own| own.store);
-        let asker = Asker { tls: self.node.deployment.tls.clone(), token };
+        let asker = Asker { tls: self.node.deployment.tls.clone(), token, allowance };
         // A fenced or removed node is nobody to its peers.
         for (node, member) in members.into_iter().filter(|_| !self.is_excluded()) {
             let (asker, address) = (asker.clone(), member.store.clone());

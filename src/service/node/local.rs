@@ -12,7 +12,7 @@ use paxos_runtime::config::{CertificateLogin, Config, OwnLimits, Port, Serving, 
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
 use paxos_runtime::memory::{self, Pressure};
 use paxos_runtime::node::vitals::Vitals;
-use paxos_runtime::node::{Common, Status};
+use paxos_runtime::node::{Common, Status, Timeouts};
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
 use paxos_runtime::transport::pins::Pins;
@@ -170,6 +170,11 @@ impl Node {
 
     pub(crate) fn vitals(&self) -> &Arc<Vitals> {
         &self.link.vitals
+    }
+
+    /// The timeouts in force.
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        self.link.vitals.timeouts()
     }
 
     /// How large a request may be at this node. `None` means the fixed limits of feature level 2.

@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 /// How long an operation keeps waiting for the node after its deadline. The replica normally
 /// answers by the deadline, but is late if the node waits for its disk or is short of CPU time.
 pub(super) const GRACE: Duration = Duration::from_millis(250);
-/// The time for one attempt of an operation that the node does for itself.
+/// The least time for one attempt of an operation that the node does for itself.
 pub(crate) const OWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a value waits for the node to free its log and its history.
@@ -57,6 +57,11 @@ async fn state_from(mut states: BoxStream<'static, State>, deadline: Instant, sl
 }
 
 impl Node {
+    /// The deadline of a request that begins now, and has `floor` on fast links and disks.
+    pub(crate) fn deadline_after(&self, floor: Duration) -> Instant {
+        Instant::now() + self.timeouts().extend(floor)
+    }
+
     /// The message of a removed node, with the addresses of the other members.
     fn why_removed(&self) -> String {
         let all = self.members.all().into_iter().filter(|(node, _)| *node != self.about.node);
@@ -110,7 +115,7 @@ impl Node {
         }
         let goes_first = matches!(&command, Command::Call(call) if matches!(call.request, mvcc::Request::Renew(_)));
         let _turn =
-            if goes_first { None } else { Some(self.turns.wait(Mvcc::size(&command), context.deadline).await?) };
+            if goes_first { None } else { Some(self.turns.for_write(Mvcc::size(&command), context.deadline).await?) };
         if memory::pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
             let relieved = memory::until(|pressure| pressure < Pressure::Exhausted);
             let end = context.deadline.min(Instant::now() + MEMORY_WAIT);
@@ -151,7 +156,7 @@ impl Node {
         };
         let done = self.act(deadline, Some((OperationId { session, sequence: 1 }, 1)), act).await;
         // The answer does not wait for this. If it fails, the session expires as an unused one.
-        let (node, deadline) = (self.clone(), Instant::now() + OWN_TIMEOUT);
+        let (node, deadline) = (self.clone(), self.deadline_after(OWN_TIMEOUT));
         tokio::spawn(async move { node.act(deadline, None, Act::ExpireSession(session)).await });
         done
     }
@@ -167,7 +172,7 @@ impl Node {
             Consistency::Linearizable => Request::Read(query),
             Consistency::Local => Request::LocalRead(query),
         };
-        let _turn = self.turns.wait(0, deadline).await?;
+        let _turn = self.turns.for_read(deadline).await?;
         match self.submit(deadline, read).await? {
             Outcome::Answer { answer, applied } => Ok((answer, applied)),
             other => Err(Error::unexpected(&other)),

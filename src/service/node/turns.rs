@@ -1,4 +1,7 @@
 //! Lets requests wait for the node loop, in the order of their arrival, where it would refuse them.
+//!
+//! Under lasting overload, every request waits for as long as it may. If that were until its
+//! deadline, none would have time left to finish. So it waits for only a part of its time.
 
 use crate::service::request::Error;
 use paxos_runtime::memory;
@@ -8,6 +11,8 @@ use tokio::time::{Instant, timeout_at};
 /// The most requests in the node loop. The rest of the default `requests_max` is for what keeps the
 /// cluster alive: renewals, the operator, and the node's own commands.
 const REQUESTS_MAX: usize = 3072;
+/// Reads have so many further turns, so that they wait for no write.
+const READS_MAX: usize = 512;
 /// The most bytes of large requests in the node loop.
 const BYTES_MAX: usize = 16 << 20;
 /// A request of up to so many bytes waits for no large one.
@@ -15,6 +20,7 @@ const SMALL_BYTES: usize = 8 << 10;
 
 pub(crate) struct Turns {
     requests: Semaphore,
+    reads: Semaphore,
     bytes: Semaphore,
     bytes_max: usize,
 }
@@ -25,25 +31,58 @@ pub(crate) type Turn<'a> = (SemaphorePermit<'a>, Option<SemaphorePermit<'a>>);
 impl Default for Turns {
     fn default() -> Turns {
         let bytes_max = memory::part(64, BYTES_MAX);
-        Turns { requests: Semaphore::new(REQUESTS_MAX), bytes: Semaphore::new(bytes_max), bytes_max }
+        Turns {
+            requests: Semaphore::new(REQUESTS_MAX),
+            reads: Semaphore::new(READS_MAX),
+            bytes: Semaphore::new(bytes_max),
+            bytes_max,
+        }
     }
+}
+
+/// When a request with this `deadline` leaves a queue that it enters now, and is refused.
+pub(crate) fn queue_deadline(deadline: Instant) -> Instant {
+    let now = Instant::now();
+    now + deadline.saturating_duration_since(now) / 3
 }
 
 async fn take(free: &Semaphore, count: usize, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
     if let Ok(permit) = free.try_acquire_many(count as u32) {
         return Ok(permit);
     }
-    let permit = Box::pin(timeout_at(deadline, free.acquire_many(count as u32))).await;
+    let permit = Box::pin(timeout_at(queue_deadline(deadline), free.acquire_many(count as u32))).await;
     permit.ok().and_then(Result::ok).ok_or_else(Error::overloaded)
 }
 
 impl Turns {
-    /// Waits for the turn of a request of `bytes`.
-    pub(crate) async fn wait(&self, bytes: usize, deadline: Instant) -> Result<Turn<'_>, Error> {
+    pub(crate) async fn for_read(&self, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
+        match self.requests.try_acquire() {
+            Ok(turn) => Ok(turn),
+            Err(_) => take(&self.reads, 1, deadline).await,
+        }
+    }
+
+    /// Waits for the turn of a write of `bytes`.
+    pub(crate) async fn for_write(&self, bytes: usize, deadline: Instant) -> Result<Turn<'_>, Error> {
         let large = match bytes {
             ..=SMALL_BYTES => None,
             _ => Some(take(&self.bytes, bytes.min(self.bytes_max), deadline).await?),
         };
         Ok((take(&self.requests, 1, deadline).await?, large))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[tokio::test]
+    async fn a_full_loop_refuses_a_write_early_and_takes_a_read() {
+        let (turns, start, ms) = (Turns::default(), Instant::now(), Duration::from_millis);
+        let _all = turns.requests.try_acquire_many(REQUESTS_MAX as u32).unwrap();
+        assert!(turns.for_read(start + ms(900)).await.is_ok());
+        let refused = timeout_at(start + ms(800), turns.for_write(1, start + ms(900))).await;
+        assert!(matches!(refused, Ok(Err(Error::Unavailable(..)))) && start.elapsed() >= ms(300));
     }
 }

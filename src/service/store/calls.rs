@@ -1,6 +1,7 @@
 //! The path of requests and reads into the store. Each names its caller, and the state machine
 //! authorizes it against the state that it is applied to or answered from.
 
+use super::renewals::Renewals;
 use crate::service::auth::Authorizer;
 use crate::service::level::Gate;
 use crate::service::node::Node;
@@ -26,8 +27,9 @@ pub(crate) struct Store {
     pub(super) gate: Arc<Gate>,
     /// How long each lease has left, by this node's clock.
     pub(super) lease_timers: Timers,
-    /// When a probe of readiness first found a quorum.
-    pub(super) first_probed: OnceLock<Instant>,
+    pub(super) renewals: Renewals,
+    /// Until when readiness waits for the ages of leases. The first probe with a quorum sets it.
+    pub(super) ages_awaited_until: OnceLock<Instant>,
     /// One permit for each read of many keys that may still begin.
     scans: Arc<Semaphore>,
     /// The same for each connection that has such reads.
@@ -41,7 +43,8 @@ impl Store {
             auth,
             gate,
             lease_timers,
-            first_probed: OnceLock::new(),
+            renewals: Renewals::default(),
+            ages_awaited_until: OnceLock::new(),
             scans: Arc::new(Semaphore::new(SCANS_MAX)),
             scanning: Mutex::default(),
         }

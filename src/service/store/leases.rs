@@ -1,6 +1,7 @@
 //! Grants, renews, revokes and shows leases. The runtime expires them.
 
 use super::calls::Store;
+use super::renewals::Delay;
 use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
 use paxos_model::mvcc::{Bytes, LeaseId, Read, Request, Response};
 use paxos_runtime::node::Consistency;
@@ -10,6 +11,11 @@ use tokio::time::Instant;
 
 /// How long a request waits for this node's timers to catch up with the others'.
 const CATCH_UP: Duration = Duration::from_secs(3);
+/// Each member sends batches of renewals, and all sync each one. So a batch lasts this long for
+/// each member, up to [`BATCH_TIME_MAX`].
+const BATCH_TIME: Duration = Duration::from_millis(100);
+/// etcd's Go client repeats a renewal that is unanswered for so long.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The IDs that a node draws for grants. The state machine would count them from the start in a
 /// rebuilt cluster, where a client of the old one would then renew the lease of another. They have
@@ -45,6 +51,19 @@ impl Store {
             Response::Granted { id, ttl } => Ok((id, ttl)),
             other => Err(other),
         })
+    }
+
+    /// What a renewal that arrives now waits for before [`Store::renew_leases`], to share a sync.
+    pub(crate) fn delay_renewal(&self, id: LeaseId, deadline: Instant) -> Option<Delay<'_>> {
+        let (ttl, remaining) = self.lease_timers.ttl_and_remaining(id)?;
+        // A lease with its whole TTL was renewed within the last tick: its client renews in a loop.
+        if remaining == ttl || remaining < self.node.timeouts().extend(ttl / 3) {
+            return None;
+        }
+        let members = self.node.common().borrow().settings.as_ref()?.latest().members.len();
+        let now = Instant::now();
+        let affordable = (ttl / 10).min(deadline.saturating_duration_since(now) / 4);
+        self.renewals.join(id, affordable.min(BATCH_TIME * members as u32).min(BATCH_TIME_MAX), now)
     }
 
     /// Renews leases. Returns the TTL of each, or `None` if there is no such lease.
@@ -91,7 +110,8 @@ impl Store {
         let mut returned = read().await?.0;
         if consistency == Consistency::Linearizable && matches!(returned.result, Ok(Response::Lease(Some(_), _))) {
             // Half of the time is left for the second read.
-            let wait = CATCH_UP.min(context.deadline.saturating_duration_since(Instant::now()) / 2);
+            let half = context.deadline.saturating_duration_since(Instant::now()) / 2;
+            let wait = self.node.timeouts().extend(CATCH_UP).min(half);
             if self.gate.catch_up(&self.lease_timers, Instant::now() + wait).await {
                 returned = read().await?.0;
             }
@@ -108,7 +128,7 @@ impl Store {
     /// Whether this node has learned the ages of leases since its start, by the `deadline`. A
     /// rolling restart must wait for that, or no node would know them in the end.
     pub(crate) async fn has_learned_lease_ages(&self, deadline: Instant) -> bool {
-        let given_up = *self.first_probed.get_or_init(Instant::now) + CATCH_UP;
+        let given_up = *self.ages_awaited_until.get_or_init(|| self.node.deadline_after(CATCH_UP));
         if Instant::now() >= given_up {
             return true;
         }

@@ -7,6 +7,7 @@ mod foresight;
 mod leases;
 mod ranges;
 mod reads;
+mod renewals;
 mod sessions;
 mod settings;
 mod transactions;

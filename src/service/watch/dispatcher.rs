@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 /// How often a node with watchers makes sure that it is up to date.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
-/// All watches end if that takes longer. It leaves time for an election.
+/// All watches end if that takes longer than this, and longer than a failover.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause after a barrier has failed.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
@@ -48,14 +48,16 @@ async fn follow_state(node: &Node, streams: &Streams) {
 async fn lost_contact(node: &Node) -> Error {
     loop {
         sleep(CONFIRM_EVERY).await;
-        let deadline = Instant::now() + CONFIRM_TIMEOUT;
-        while let Err(error) = node.barrier(deadline, Consistency::Linearizable).await {
+        let since = Instant::now();
+        // The timeouts may grow during an election.
+        let deadline = || since + node.timeouts().across_failover(CONFIRM_TIMEOUT);
+        while let Err(error) = node.barrier(deadline(), Consistency::Linearizable).await {
             if matches!(error, Error::Unavailable(Unavailable::Removed | Unavailable::NotReady, _)) {
                 return error;
             }
             sleep(BUSY_PAUSE).await;
-            if Instant::now() >= deadline {
-                let seconds = CONFIRM_TIMEOUT.as_secs();
+            if Instant::now() >= deadline() {
+                let seconds = since.elapsed().as_secs();
                 return Unavailable::NoLeader.because(format!(
                     "the node has not caught up with a leader for {seconds} s; resume the watch at another one"
                 ));

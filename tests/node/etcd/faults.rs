@@ -4,8 +4,10 @@ use super::grpc::{Client, PUT, RANGE, WATCH, message};
 use super::one_node;
 use crate::levels::raised;
 use paxos_harness::until;
+use serde_json::json;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 const NO_LEADER: &str = "etcdserver: no leader";
 
@@ -46,6 +48,20 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
         let is_true = why == "etcdserver: request timed out" || !keys.contains(&format!("k{number}"));
         assert!(code == 14 && is_true, "{code}: {why}: {keys:?}");
     }
+}
+
+#[test]
+fn watches_wait_longer_for_a_leader_if_elections_take_longer() {
+    let mut cluster = raised(&[("election_timeout_ms", json!([300, 3000]))]);
+    let leader = cluster.leader(0);
+    let client = Client::at(&cluster.stores[(leader + 1) % 3]).with("hasleader", "true");
+    let mut watch = client.open(WATCH);
+    watch.send(message().with(1, message().with(1, "quiet")));
+    watch.next().unwrap();
+    let killed = Instant::now();
+    [leader, (leader + 2) % 3].iter().for_each(|node| cluster.kill(*node));
+    assert_eq!(watch.next(), Err((14, NO_LEADER.into())));
+    assert!(killed.elapsed() >= Duration::from_secs(6), "{:?}", killed.elapsed());
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::history;
 use super::maintenance::{Limits, submit};
-use crate::node::{Consistency, NodeHandle, Status};
+use crate::node::{Consistency, NodeHandle, Status, Timeouts};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use paxos_model::mvcc::{Command, Contact, LEVEL, Lease, LeaseId, LeaseTimers, Maintenance, Mvcc};
@@ -21,7 +21,7 @@ pub const TICK: Duration = Duration::from_millis(100);
 /// the next, which counts it for new timers, too.
 #[doc(hidden)]
 pub const ROUNDING: Duration = Duration::from_millis(1);
-/// How long a read barrier waits for a quorum.
+/// How long a read barrier waits for a quorum, at least.
 #[doc(hidden)]
 pub const BARRIER_TIMEOUT_MS: u32 = 2000;
 /// The pause after a refused barrier. It is short, since clients take a busy node's free permits.
@@ -43,6 +43,14 @@ impl Timers {
     /// The milliseconds that `lease` has left by this node's clock.
     pub fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
         self.lock().remaining_ms(id, lease)
+    }
+
+    /// The TTL of a lease and the time that it has left, if the timers have seen it.
+    #[doc(hidden)]
+    pub fn ttl_and_remaining(&self, id: LeaseId) -> Option<(Duration, Duration)> {
+        let timers = self.lock();
+        let lease = timers.lease(id)?;
+        Some((Duration::from_secs(lease.ttl.unsigned_abs()), Duration::from_millis(timers.remaining_ms(id, lease))))
     }
 
     /// Waits until [`LeaseTimers::is_catching_up`] ends, or until the `deadline`. Returns whether
@@ -88,6 +96,12 @@ impl Ticker {
         self.timers.lock().observe(elapsed_ms, contact, state);
     }
 
+    /// Adopts the timeouts in force. Call it only after a sign of a quorum: what piles up during an
+    /// outage must not make that outage count.
+    pub fn set_timeouts(&self, timeouts: Timeouts) {
+        self.timers.lock().set_allowance(timeouts.extend_ms(0));
+    }
+
     /// For programs of version 0.2. It takes a known leader for a quorum.
     pub fn tick(&mut self, now: std::time::Instant, status: &Status, store: &Mvcc) {
         let elapsed_ms = self.elapsed_ms(now);
@@ -128,7 +142,7 @@ pub async fn run(node: NodeHandle<Mvcc>, timers: Timers, limits: Limits, store_b
 
 async fn tick(node: &NodeHandle<Mvcc>, timers: &Timers) {
     let mut proposal: Option<BoxFuture<'_, bool>> = None;
-    let (mut barrier, mut report) = (None, None);
+    let (mut barrier, mut report, mut applied) = (None, None, 0);
     let mut ticker = Ticker::new(timers.clone(), Instant::now().into_std());
     loop {
         let mut has_passed = false;
@@ -146,6 +160,9 @@ async fn tick(node: &NodeHandle<Mvcc>, timers: &Timers) {
         // A subscription between the ticks would slow every write down.
         let Ok(state) = node.applied_states().next().await else { continue };
         ticker.observe(Instant::now().into_std(), &status, has_passed, &state);
+        if std::mem::replace(&mut applied, state.applied) < state.applied || has_passed {
+            ticker.set_timeouts(node.timeouts());
+        }
         timers.ticked.send_replace(Some(Instant::now()));
         if report.is_none() {
             report = ticker.take_report(&status).map(|act| propose(node, act).boxed());
@@ -160,7 +177,7 @@ async fn tick(node: &NodeHandle<Mvcc>, timers: &Timers) {
 }
 
 async fn barrier_passes(node: &NodeHandle<Mvcc>) -> bool {
-    if let Ok(barrier) = node.queue_barrier(Consistency::Linearizable, BARRIER_TIMEOUT_MS) {
+    if let Ok(barrier) = node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(BARRIER_TIMEOUT_MS)) {
         node.ring();
         if barrier.await.is_ok() {
             return true;

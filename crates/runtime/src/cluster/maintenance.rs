@@ -45,7 +45,7 @@ const SAVED_AFTER: Slot = 2;
 /// retry might free nothing. The node releases that log once the transfer has stalled for this
 /// long.
 const FILL_AGAIN: Duration = Duration::from_secs(20);
-/// The time that one command may take, in milliseconds.
+/// The least time that one command may take, in milliseconds.
 const TIMEOUT_MS: u32 = 5000;
 
 /// Samples of a number that tells how far this node has applied the log, such as a slot.
@@ -220,7 +220,7 @@ async fn submit_in<M: Hosted>(
     session: InSession,
     act: Act<M::Command>,
 ) -> Option<Done<M::Reply>> {
-    let answer = node.request(Request::Write { session, act }, TIMEOUT_MS).ok()?;
+    let answer = node.request(Request::Write { session, act }, node.timeouts().extend_ms(TIMEOUT_MS)).ok()?;
     match answer.await {
         Ok(ClientAnswer::Outcome(Outcome::Done(done))) => Some(done),
         Ok(ClientAnswer::Outcome(Outcome::Answer { .. } | Outcome::Refused(_) | Outcome::Unknown(_)))

@@ -12,6 +12,8 @@ pub mod leases;
 pub mod level;
 pub mod maintenance;
 mod members;
+#[doc(hidden)]
+pub mod patience;
 pub mod promote;
 #[doc(hidden)]
 pub mod questions;

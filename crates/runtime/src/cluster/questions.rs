@@ -9,6 +9,8 @@ use std::time::Duration;
 use ureq::Agent;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// No status makes its reader wait longer than this.
+const ALLOWANCE_MAX: Duration = Duration::from_secs(60);
 
 /// By what a node is known where it asks others over HTTP.
 #[derive(Clone, Default)]
@@ -16,6 +18,20 @@ pub struct Asker {
     pub tls: Option<Arc<Tls>>,
     /// It needs one if the cluster has users.
     pub token: Option<String>,
+    /// How much longer an answer may take than on fast links and disks.
+    pub allowance: Duration,
+}
+
+/// The [`Asker::allowance`] that a node's status suggests.
+pub fn allowance_in(status: &Value) -> Duration {
+    Duration::from_millis(status["allowance_ms"].as_u64().unwrap_or(0)).min(ALLOWANCE_MAX)
+}
+
+impl Asker {
+    /// In whole seconds, since errors name it.
+    fn timeout(&self) -> Duration {
+        TIMEOUT + Duration::from_secs(self.allowance.as_secs())
+    }
 }
 
 /// Returns the body of an answer with status 200. An error says why there is none.
@@ -37,10 +53,9 @@ pub(super) fn get(address: &str, path: &str, asker: &Asker) -> Result<(u16, Valu
     // Neither a proxy of the environment nor a redirect may lead to another host.
     let config = || {
         let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
-        config.timeout_global(Some(TIMEOUT))
+        config.timeout_global(Some(asker.timeout()))
     };
-    let by =
-        |scheme: &str, agent: Agent| get_by(&agent, &format!("{scheme}://{address}{path}"), asker.token.as_deref());
+    let by = |scheme: &str, agent: Agent| get_by(&agent, &format!("{scheme}://{address}{path}"), asker);
     let plain = || by("http", Agent::new_with_config(config().build()));
     let Some(tls) = asker.tls.as_ref().filter(|tls| tls.clients() != TlsMode::Off && !tls.rules().asks_in_plain) else {
         return plain();
@@ -51,12 +66,12 @@ pub(super) fn get(address: &str, path: &str, asker: &Asker) -> Result<(u16, Valu
     }
 }
 
-fn get_by(agent: &Agent, url: &str, token: Option<&str>) -> Result<(u16, Value), String> {
+fn get_by(agent: &Agent, url: &str, asker: &Asker) -> Result<(u16, Value), String> {
     let mut request = agent.get(url);
-    if let Some(token) = token {
+    if let Some(token) = &asker.token {
         request = request.header("authorization", format!("Bearer {token}"));
     }
-    let mut answer = request.call().map_err(|error| no_answer::in_words(&error, TIMEOUT))?;
+    let mut answer = request.call().map_err(|error| no_answer::in_words(&error, asker.timeout()))?;
     let body = answer.body_mut().read_json();
     Ok((answer.status().as_u16(), body.map_err(|error| format!("its answer is not that of a node: {error}"))?))
 }

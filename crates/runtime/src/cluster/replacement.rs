@@ -5,7 +5,7 @@
 //! before it may vote. It also has the checks with which the command refuses a hopeless attempt.
 
 use crate::cluster::maintenance::{submit, submit_apart};
-use crate::cluster::questions::{Asker, ask, get, why_refused};
+use crate::cluster::questions::{Asker, allowance_in, ask, get, why_refused};
 use crate::config::{Config, NodeConfig};
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
@@ -29,8 +29,8 @@ use tokio::time::sleep;
 
 /// How long one attempt to become certain may take, in milliseconds.
 const TIMEOUT_MS: u32 = 2000;
-/// Asks a node whether it is ready. It answers within this time, and says why not.
-const READY: &str = "/readyz?timeout_ms=1000";
+/// How long a node may take to find out whether it is ready, at least.
+const READY_TIME: Duration = Duration::from_secs(1);
 /// The error code of a node that is up to date, but whose store a peer refuses.
 const STORE_REFUSED: &str = "store_refused";
 /// The most steps for one newcomer, before it must call again.
@@ -88,7 +88,7 @@ async fn write_nothing<M: Hosted>(node: &NodeHandle<M>) {
 
 /// The slot below which a linearizable read that begins now sees everything.
 async fn read_index<M: Hosted>(node: &NodeHandle<M>) -> Option<Slot> {
-    let barrier = node.queue_barrier(Consistency::Linearizable, TIMEOUT_MS).ok()?;
+    let barrier = node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(TIMEOUT_MS)).ok()?;
     node.ring();
     barrier.await.ok()
 }
@@ -99,7 +99,9 @@ async fn read_index<M: Hosted>(node: &NodeHandle<M>) -> Option<Slot> {
 /// The error code [`STORE_REFUSED`] counts as success: it means that the asked node is up to date,
 /// but that some peer still refuses its new store.
 fn is_up_to_date(address: &str, asker: &Asker) -> Result<(), String> {
-    match get(address, READY, asker)? {
+    let allowance = ask(address, "/status", asker).map(|status| allowance_in(&status)).unwrap_or_default();
+    let path = format!("/readyz?timeout_ms={}", (READY_TIME + allowance).as_millis());
+    match get(address, &path, &Asker { allowance, ..asker.clone() })? {
         (200, _) => Ok(()),
         (_, body) if body["code"] == STORE_REFUSED => Ok(()),
         (status, body) => Err(why_refused(status, &body)),
@@ -188,7 +190,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         let (address, _) = self.addresses(self.number).next().unwrap_or_default();
         let open = |options| tls::open(self.config, (options, self.config.serving().tls), self.number as u64, &address);
         let tls = self.config.tls.as_ref().map(open).transpose()?.map(Arc::new);
-        Ok(Asker { tls, token: self.state.executor.machine.token_of_nodes() })
+        Ok(Asker { tls, token: self.state.executor.machine.token_of_nodes(), ..Asker::default() })
     }
 
     /// The status of `peer`, if it runs on the store `known`.

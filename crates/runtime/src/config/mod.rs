@@ -49,6 +49,8 @@ pub const WINDOW_MAX: u64 = settings::WINDOW_MAX;
 /// Limits `snapshot_every` to this many slots per MiB of store size. The log between two snapshots
 /// must not fill the store, and even a slot without a value takes space.
 const SLOTS_PER_MIB: u64 = 1024;
+/// The default of `request_timeout_ms`.
+pub(crate) const REQUEST_TIMEOUT_MS: u32 = 5000;
 /// The longest cluster name, in bytes. A datagram has no room for a longer one.
 #[doc(hidden)]
 pub const CLUSTER_NAME_MAX: usize = 64;
@@ -169,9 +171,10 @@ options! {
     requests_max: usize = replica().requests_max,
         check |config| at_least(1, config.requests_max);
 
-    /// The time that a request may take if it has no `timeout_ms` of its own.
+    /// The time that a request may take if it has no `timeout_ms` of its own. The default grows on
+    /// slow links and disks; any other value is fixed.
     #[serde(deserialize_with = "json::milliseconds")]
-    request_timeout_ms: u32 = 5000,
+    request_timeout_ms: u32 = REQUEST_TIMEOUT_MS,
         check |config| between(1..=TIMEOUT_MS_MAX, config.request_timeout_ms);
 
     /// The most client connections that a node keeps open. At this limit, a new connection evicts

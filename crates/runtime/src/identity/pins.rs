@@ -7,6 +7,7 @@ use super::explanation;
 use super::pin_files::{Content, Files, version};
 use super::predecessors::PredecessorFile;
 use super::refused_stores::RefusedStores;
+use crate::cluster::patience::TimeoutSource;
 use crate::node::Admission;
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
@@ -101,6 +102,7 @@ pub struct Pins {
     /// If this node's store is damaged, the record of its successor once the peers have registered
     /// it.
     pub(crate) successor: watch::Sender<Option<Record>>,
+    pub(crate) timeouts: TimeoutSource,
     /// Asks the background task to save now.
     pub(crate) unsaved: Notify,
     /// Told whenever that task has tried to.
@@ -182,6 +184,7 @@ impl Pins {
             awaited: Notify::new(),
             repair_requests: watch::Sender::default(),
             successor: watch::Sender::default(),
+            timeouts: TimeoutSource::default(),
             unsaved: Notify::new(),
             save_tried: watch::Sender::default(),
             refused: Arc::default(),

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Begins a question. No version of the protocol has this number.
 const MARK: u16 = u16::MAX;
-/// How long one member may take to answer.
+/// How long one member may take to answer at first. The time doubles while nobody answers in it.
 const ANSWER_TIME: Duration = Duration::from_secs(3);
 /// The time between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -99,9 +99,11 @@ pub async fn find_place(
     let tls =
         config.serving().peer_tls.map(|(options, rules)| tls::open(config, (&options, rules), 0, first)).transpose()?;
     let (begin, mut logged) = (Instant::now(), String::new());
+    let mut answer_time = ANSWER_TIME;
     loop {
+        let asked_at = Instant::now();
         let asked = questions.iter().map(async |(member, own)| {
-            timeout(ANSWER_TIME, ask(member, (own.to_string(), founder), tls.as_ref())).await
+            timeout(answer_time, ask(member, (own.to_string(), founder), tls.as_ref())).await
         });
         let (mut said, mut answers) = (Vec::new(), Vec::new());
         for ((member, own), answer) in questions.iter().zip(join_all(asked).await) {
@@ -116,6 +118,9 @@ pub async fn find_place(
                 Err(why) => format!("{member}: {why}"),
             });
             answers.extend(answer);
+        }
+        if answers.is_empty() && asked_at.elapsed() >= answer_time {
+            answer_time = (2 * answer_time).min(ASKING_TIME / 4);
         }
         let taken = match Vacancy::of_all(&Vec::from_iter(answers.iter().map(|answer| answer.vacancy.clone()))) {
             Vacancy::Open(node, cluster_id) => {

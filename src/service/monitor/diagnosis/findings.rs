@@ -4,7 +4,7 @@ use super::status::{Expiry, Memory, Status, Vitals};
 use super::{Member, Overview};
 use crate::service::level::without_draft;
 use Severity::{Critical, Note, Warning};
-use paxos_runtime::node::vitals::{EventKind, LAG_TIME, SLOW_SYNC, in_ms};
+use paxos_runtime::node::vitals::{EventKind, LAG_TIME, LinkReading, SLOW_SYNC, in_ms};
 use paxos_runtime::tls::WARN_DAYS;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +17,8 @@ const ELECTIONS_MAX: usize = 5;
 const CONNECT_SECONDS: u64 = 5;
 /// A link is slow from this many milliseconds on, unless `resend_ms` expects more.
 const SLOW_LINK_MS: f64 = 100.0;
+/// A link is saturated if it is busy for more than this part of the time.
+const SATURATED: f64 = 0.8;
 
 /// The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -77,7 +79,7 @@ const NO_QUORUM: Kind = (
 const NO_WINNER: Kind = (
     Critical,
     "no_quorum",
-    "Enough voters run. Repair slow disks, or raise `election_timeout_ms` above several syncs. Otherwise check the \
+    "Enough voters run. Look for disks that hang, or whose syncs take several seconds. Otherwise check the \
      network between the `rpc` addresses, and the certificates.",
 );
 const FENCED: Kind = (Critical, "fenced", "Do what the node says. Do not run `node init` on a disk that was lost.");
@@ -148,12 +150,17 @@ const LAGGING: Kind = (
 const SLOW_LINK: Kind = (
     Warning,
     "slow_link",
-    "Check that node's network and CPU. Between distant sites, set `resend_ms` to several round trips.",
+    "Check that node's network and CPU. Between distant sites this is expected, and the timeouts adapt to it.",
+);
+const SATURATED_LINK: Kind = (
+    Warning,
+    "slow_link",
+    "Write less, or give the link more bandwidth. A node that catches up fills it only for a while.",
 );
 const ELECTIONS: Kind = (
     Warning,
     "elections",
-    "Compare the times of syncs and round trips with `election_timeout_ms`, and look for nodes that restart.",
+    "Look for nodes that restart or lack CPU time, for disks that stall, and for links that fail.",
 );
 const CERTIFICATE: Kind = (
     Warning,
@@ -239,7 +246,9 @@ pub(super) fn of(overview: &Overview) -> Vec<Finding> {
     } else {
         rules.no_answer();
     }
+    rules.saturated_links();
     rules.slow_links();
+    rules.distant_links();
     rules.elections();
     rules.security();
     rules.membership();
@@ -438,6 +447,35 @@ impl Rules<'_> {
         if !missing.is_empty() {
             let title = format!("node {node} has no connection from {}", named(&missing));
             self.add((Warning, "broken_link", CUT_OFF.2), &[node], title, "the next election may need this link");
+        }
+    }
+
+    /// The measured links between members that answer or are in contact: from, to, and the reading.
+    fn measured_links(&self) -> Vec<(u64, u64, LinkReading)> {
+        let peers = || self.overview.members.iter().filter(|it| it.in_contact || it.status.is_some());
+        let pairs = self.overview.statuses().flat_map(|from| peers().map(move |to| (from, to.node)));
+        pairs.filter_map(|(from, to)| Some((from.node, to, from.contact(to)?.link?))).collect()
+    }
+
+    fn saturated_links(&mut self) {
+        for (from, to, link) in self.measured_links().into_iter().filter(|(.., link)| link.utilization > SATURATED) {
+            let (percent, mbit, ms) =
+                (100.0 * link.utilization, link.bytes_per_second as f64 * 8e-6, link.round_trip_ms);
+            let title = format!("the link from node {from} to node {to} is saturated");
+            let detail = format!("it is {percent:.0} % busy at {mbit:.1} Mbit/s, and a round trip takes {ms:.0} ms");
+            self.add(SATURATED_LINK, &[from, to], title, detail);
+        }
+    }
+
+    /// Long round trips that no warning names yet, as between followers or in an idle cluster.
+    fn distant_links(&mut self) {
+        let mut links = self.measured_links();
+        links.retain(|(.., link)| link.round_trip_ms >= SLOW_LINK_MS);
+        if !links.is_empty() && self.found.iter().all(|it| it.code != SLOW_LINK.1) {
+            let nodes = Vec::from_iter(BTreeSet::from_iter(links.iter().flat_map(|(from, to, _)| [*from, *to])));
+            let each =
+                links.iter().map(|(from, to, it)| format!("node {from} to node {to}: {:.0} ms", it.round_trip_ms));
+            self.add((Note, SLOW_LINK.1, SLOW_LINK.2), &nodes, "some links have long round trips", joined(each));
         }
     }
 

@@ -11,7 +11,8 @@ mod tests;
 pub use findings::{Finding, Severity};
 
 use paxos_model::replica::configuration::Configuration;
-use paxos_runtime::node::vitals::{Event, EventKind};
+use paxos_runtime::config::WINDOW_MAX;
+use paxos_runtime::node::vitals::{Event, EventKind, LAG_TIME};
 use serde::Serialize;
 use serde_json::Value;
 use status::Status;
@@ -106,6 +107,10 @@ impl Overview {
         let due = at_leader.map_or(0, |it| {
             it.vitals.as_ref().map_or(it.decided.saturating_sub(LAG_SLOTS), |vitals| vitals.reading.decided_earlier)
         });
+        let allowance_ms = at_leader.map_or(0, |it| it.allowance_ms);
+        let grace_ms = GRACE_MS.saturating_add(allowance_ms);
+        // In a cluster that is this slow, a window of slots may still be on its way.
+        let due = if u128::from(allowance_ms) > LAG_TIME.as_millis() { due.saturating_sub(WINDOW_MAX) } else { due };
         let decided = own().map(|it| it.decided).max().unwrap_or(0);
         let member = |listed: &status::Member| {
             let (node, status) = (listed.node, status_of(listed.node));
@@ -114,9 +119,9 @@ impl Overview {
                 Some(Status { vitals: Some(vitals), .. }) => {
                     let is_recent = contact.is_some_and(|contact| !contact.silent);
                     let is_new =
-                        vitals.reading.events.iter().any(|it| it.kind == EventKind::Elected && it.ms_ago < GRACE_MS);
+                        vitals.reading.events.iter().any(|it| it.kind == EventKind::Elected && it.ms_ago < grace_ms);
                     match status {
-                        Some(status) => is_recent || is_new || status.uptime_seconds < GRACE_MS / 1000,
+                        Some(status) => is_recent || is_new || status.uptime_seconds < grace_ms / 1000,
                         // A process that has ended has closed its connection.
                         None => is_recent && vitals.connected.contains(&node),
                     }

@@ -21,6 +21,7 @@ pub(super) struct Status {
     pub(super) members: Vec<Member>,
     pub(super) refuses: Vec<Refusal>,
     pub(super) uptime_seconds: u64,
+    pub(super) allowance_ms: u64,
     pub(super) removed: bool,
     pub(super) fenced: Option<String>,
     pub(super) full: bool,

@@ -121,7 +121,7 @@ fn the_first_line_counts_the_voters_that_work() {
     );
     let undecided =
         diagnose(3, |all| all.iter_mut().for_each(|it| (it["role"], it["leader"]) = ("candidate".into(), Value::Null)));
-    assert!(undecided.findings[0].remedy.contains("election_timeout_ms"));
+    assert!(undecided.findings[0].remedy.starts_with("Enough voters run"));
     let alone = diagnose(3, |all| (all[0], all[1], all[2]["leader"]) = Default::default());
     assert_eq!((&*codes(&alone), alone.survives), ("no_quorum silent silent", None));
     assert_eq!(diagnose(3, |all| all.fill(Value::Null)).summary, "Not healthy: no node tells its status.");
@@ -141,4 +141,21 @@ fn it_blames_no_node_for_what_it_cannot_see() {
     };
     assert_eq!(with_resend(50).findings[0].title, "the network of node 0 is slow");
     assert!(with_resend(900).healthy);
+}
+
+#[test]
+fn a_saturated_or_distant_link_is_named_with_its_direction() {
+    let with = |link: Value| diagnose(3, |all| all[2]["vitals"]["peers"][1]["link"] = link.clone());
+    assert_eq!(codes(&with(json!({"utilization": 0.5, "round_trip_ms": 30}))), "");
+    let saturated = with(json!({"utilization": 0.9, "round_trip_ms": 300}));
+    assert!(saturated.summary.starts_with("Not healthy: the link from node 2 to node 1 is saturated. "));
+    let distant = with(json!({"round_trip_ms": 300}));
+    assert_eq!((distant.healthy, &*distant.findings[0].detail), (true, "node 2 to node 1: 300 ms"));
+}
+
+#[test]
+fn a_few_slots_are_no_lag_in_a_slow_cluster() {
+    let at =
+        |slot: u64| codes(&diagnose(3, |all| (all[0]["allowance_ms"], all[1]["applied"]) = (9000.into(), slot.into())));
+    assert_eq!([at(89), at(1)], ["", "lagging"]);
 }

@@ -4,6 +4,7 @@
 //! This module only observes. After each turn of the node loop, it compares the replica's view of
 //! the leader with the view after the previous turn.
 
+use super::timeouts::Timeouts;
 use super::vitals::{EventKind, Vitals};
 use crate::telemetry::log_throttle::ChangeLimit;
 use metrics::Counter;
@@ -11,8 +12,6 @@ use paxos_model::replica::ballot::Ballot;
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
-/// After this time without a leader, there is usually no quorum: an election takes a second.
-const ELECTION_TIME: Duration = Duration::from_secs(3);
 /// When a higher ballot preempts the leader, this node waits up to this long before it logs the
 /// loss. By then the owner of that ballot usually leads, so one line can report both the loss and
 /// the new leader.
@@ -80,6 +79,7 @@ pub(crate) struct Leadership {
     unsaid: Option<Why>,
     quorum_lost: bool,
     restarted: bool,
+    timeouts: Timeouts,
     limit: ChangeLimit,
     changes: Counter,
 }
@@ -94,6 +94,7 @@ impl Leadership {
             unsaid: None,
             quorum_lost: false,
             restarted: false,
+            timeouts: Timeouts::default(),
             limit: ChangeLimit::default(),
             changes: metrics::counter!("paxos_leader_changes_total", "node" => usize::from(id).to_string()),
         }
@@ -118,6 +119,9 @@ impl Leadership {
 
     /// Logs what has changed since the last call.
     pub(crate) fn observe(&mut self, view: View, vitals: &Vitals, now: Instant) {
+        if view.following.is_none() {
+            self.timeouts = vitals.timeouts();
+        }
         if let Some(event) = self.changed(view, now) {
             self.record(event, vitals);
             if self.limit.admits(now) {
@@ -168,12 +172,12 @@ impl Leadership {
             }
             (None, None) => {
                 let without = now.saturating_duration_since(self.since);
-                if without >= HANDOVER_TIME
+                if without >= self.timeouts.extend(HANDOVER_TIME)
                     && let Some((last, why)) = self.last.zip(self.unsaid.take())
                 {
                     return Some(Event::Lost(last, why));
                 }
-                (without >= ELECTION_TIME && !std::mem::replace(&mut self.quorum_lost, true))
+                (without >= self.timeouts.leaderless() && !std::mem::replace(&mut self.quorum_lost, true))
                     .then_some(Event::QuorumLost(without))
             }
         }

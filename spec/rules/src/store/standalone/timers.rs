@@ -73,8 +73,11 @@ impl Node {
 
 /// What counts of the time between two signs of a quorum.
 pub(super) fn silences() -> Check {
-    for (silence_ms, counted) in [(499, 499), (2000, 500), (2001, 0)] {
+    let fast = [(0, 499, 499), (0, 2000, 500), (0, 2001, 0)];
+    let slow = [(3000, 3499, 3499), (3000, 5000, 3500), (3000, 5001, 0)];
+    for (allowance_ms, silence_ms, counted) in fast.into_iter().chain(slow) {
         let (mut state, mut timers) = (Executor { machine: raised(), ..Executor::default() }, LeaseTimers::default());
+        timers.set_allowance(allowance_ms);
         timers.observe(0, Contact::Quorum, &state);
         timers.observe(100, Contact::Leader, &state);
         ensure!(!timers.needs_barrier(), "a node without leases sends barriers");
@@ -87,8 +90,34 @@ pub(super) fn silences() -> Check {
             timers.take_report();
             same!(timers.needs_barrier(), waits, "whether a barrier is needed after {ms} ms with {contact:?}");
         }
-        let left = state.machine.lease(1).map(|lease| timers.remaining_ms(1, lease));
+        let left = timers.lease(1).map(|lease| timers.remaining_ms(1, lease));
         same!(left, Some(5000 - counted), "what is left of 5 s after a silence of {silence_ms} ms");
+    }
+    slow_cluster()
+}
+
+/// Answers to reports, and expiries, with an allowance of 3 s.
+fn slow_cluster() -> Check {
+    for (report_ms, is_answered) in [(4249, false), (4250, true)] {
+        let (mut state, mut timers) = (Executor { machine: raised(), ..Executor::default() }, LeaseTimers::default());
+        timers.set_allowance(3000);
+        state.machine.apply(&call(Request::Grant { id: 1, ttl: 5 }));
+        timers.observe(0, Contact::Quorum, &state);
+        let report = timers.take_report();
+        timers.reported(true);
+        for (ms, waits) in [(1999, true), (1, false)] {
+            timers.observe(ms, Contact::Quorum, &state);
+            same!(timers.is_catching_up(0, 3), waits, "whether questions wait in a slow cluster");
+        }
+        if let Some(report) = report {
+            state.machine.apply(&report.into());
+        }
+        timers.observe(report_ms - 2000, Contact::Quorum, &state);
+        same!(timers.take_report().is_some(), is_answered, "whether a report that took {report_ms} ms is answered");
+        for (ms, due) in [(6499 - report_ms, 0), (1, 1)] {
+            timers.observe(ms, Contact::Quorum, &state);
+            same!(timers.due(true).len(), due, "the expiries half an allowance after the TTL");
+        }
     }
     Ok(())
 }
