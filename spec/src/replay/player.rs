@@ -4,7 +4,8 @@ use super::files::{Lines, Part};
 use super::life::Life;
 use super::machine::Traced;
 use super::timeline::Absence;
-use paxos_model::replica::message::Message;
+use paxos_model::replica::Timer;
+use paxos_model::replica::message::{Message, MessageOf};
 use paxos_model::replica::room::Allowance;
 use paxos_model::trace::Input;
 use paxos_model::trace::line::Line;
@@ -31,6 +32,12 @@ pub(super) struct Player<M: Traced> {
     pub(super) place: String,
 }
 
+/// Whether a step can depend on its allowance. To read that, its line is parsed a second time.
+fn uses_allowance<M: Traced>(input: &Input<MessageOf<M>, Timer>) -> bool {
+    use Message::{Fetch, Heartbeat, Part};
+    matches!(input, Input::Timeout(_) | Input::Deliver { msg: Part { .. } | Fetch { .. } | Heartbeat { .. }, .. })
+}
+
 impl<M: Traced> Player<M> {
     pub(super) fn new(node: Id, parts: Vec<Part>) -> Self {
         Player {
@@ -54,7 +61,7 @@ impl<M: Traced> Player<M> {
             if let Some(lines) = &mut self.lines {
                 if let Some(line) = lines.next()? {
                     self.place = lines.place();
-                    let has_one = matches!(&line, Line::Step(taken) if matches!(taken.input, Input::Timeout(_) | Input::Deliver { msg: Message::Part { .. }, .. }));
+                    let has_one = matches!(&line, Line::Step(taken) if uses_allowance::<M>(&taken.input));
                     self.allowance = if has_one { lines.allowance() } else { Allowance::default() };
                     self.next = Some(line);
                     return Ok(());

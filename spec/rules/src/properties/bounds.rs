@@ -18,9 +18,11 @@ use crate::display;
 use crate::messages::{Load, row};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::flow::{Flow, Window};
 use paxos_model::replica::message::{
     Act, Done, Entry, Message, MessageOf, Operation, OperationId, OperationKey, operation_bytes,
 };
+use paxos_model::replica::room::Allowance;
 use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
 use paxos_model::replica::{Options, Role, State, Timer};
 use paxos_model::trace::Input;
@@ -30,16 +32,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Describes the first limit that the replica exceeds, either in its state after the step or in the
 /// messages that it sends. Returns `None` if it keeps all limits.
 pub fn broken<S: Judged>(limits: (&Options, &Configuration), seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
-    broken_on_credit(limits, None, seen, state)
+    broken_within(limits, Allowance::default(), seen, state)
 }
 
-/// The same for a leader whose peers have granted it only so much `credit`.
-pub(crate) fn broken_on_credit<S: Judged>(
+/// The same for a replica with an `allowance`, which takes the place of some options.
+pub(crate) fn broken_within<S: Judged>(
     (options, configuration): (&Options, &Configuration),
-    credit: Option<u64>,
+    allowance: Allowance,
     seen: &Seen<'_, S>,
     state: &State<S>,
 ) -> Option<String> {
+    let credit = if allowance.lacks_memory { Some(0) } else { allowance.credit };
+    let Allowance { flow, window, .. } = allowance;
     let delivered = seen.delivered().map(|(_, message)| message);
     // The founding entry has a fixed size, and cannot be split.
     let is_founding = |message: &_| matches!(message, Message::Accept { slot, entry, .. } if founds(*slot, entry));
@@ -47,10 +51,10 @@ pub(crate) fn broken_on_credit<S: Judged>(
     held(options, configuration, state)
         .or_else(|| outlived(state))
         .or_else(|| beyond_window_bytes(options, seen, state))
-        .or_else(|| too_eager(options, seen, state).filter(|_| !lacks_credit(credit, seen)))
+        .or_else(|| too_eager(options, flow, seen, state).filter(|_| !lacks_credit(credit, seen)))
         .or_else(|| messages().find_map(|message| sent::<S>(options, delivered, message)))
-        .or_else(|| messages().find_map(|message| together::<S>(options, message)))
-        .or_else(|| too_much_again(options, seen))
+        .or_else(|| messages().find_map(|message| together::<S>(options, window, message)))
+        .or_else(|| too_much_again(options, flow, seen))
 }
 
 fn held<S: Judged>(options: &Options, configuration: &Configuration, state: &State<S>) -> Option<String> {
@@ -137,7 +141,7 @@ fn piece_bytes<S: Judged>((place, piece): &(SnapshotKeyOf<S>, SnapshotItemOf<S>)
 }
 
 /// How a message exceeds the limit in bytes. A single item may exceed it; several items may not.
-fn together<S: Judged>(options: &Options, message: &MessageOf<S>) -> Option<String> {
+fn together<S: Judged>(options: &Options, window: Option<Window>, message: &MessageOf<S>) -> Option<String> {
     let of = |operations: &[Operation<S::Command>]| operations.iter().map(bytes::<S>).sum::<usize>();
     let (count, bytes) = match row(message).load {
         Load::Proposed(entry) => (entry.operations().len(), of(entry.operations())),
@@ -146,23 +150,26 @@ fn together<S: Judged>(options: &Options, message: &MessageOf<S>) -> Option<Stri
         Load::Chunk(pieces) => (pieces.len(), pieces.iter().map(piece_bytes::<S>).sum()),
         Load::Nothing | Load::Votes(_) => return None,
     };
-    (count > 1 && bytes > options.bytes_max).then(|| {
-        let (max, message) = (options.bytes_max, display::message::<S>(message));
+    let window = window.filter(|_| matches!(message, Message::Decided { .. } | Message::Part { .. }));
+    let max = window.map_or(options.bytes_max, |window| window.chunk_bytes);
+    (count > 1 && bytes > max).then(|| {
+        let message = display::message::<S>(message);
         format!("sends {count} items of {bytes} bytes in one message, but at most {max} bytes are allowed: {message}")
     })
 }
 
 /// Reports a replica that resends more than `bytes_max` bytes of operations to one node when its
 /// resend timer fires. Such a burst could overload a slow node. The limit does not apply if only
-/// one `Accept` or `Forward` is resent to that node.
-fn too_much_again<S: Judged>(options: &Options, seen: &Seen<'_, S>) -> Option<String> {
+/// one `Accept` or `Forward` is resent to that node, or if the `flow` names that node.
+fn too_much_again<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<'_, S>) -> Option<String> {
     if *seen.input != Input::Timeout(Timer::Resend) {
         return None;
     }
     // A candidate that becomes the leader in this step sends its proposals for the first time.
     let led = matches!(seen.before.role, Role::Leading(_));
     let mut again: BTreeMap<Id, (usize, usize)> = BTreeMap::new();
-    for (dst, message) in seen.sends {
+    let named = flow.map_or([None; 2], |flow| [flow.route, flow.proposals.map(|proposals| proposals.voter)]);
+    for (dst, message) in seen.sends.iter().filter(|(dst, _)| !named.contains(&Some(*dst))) {
         let operations: &[_] = match row(message).load {
             Load::Proposed(entry) if led => entry.operations(),
             Load::Forwarded(operations) => operations,
@@ -203,7 +210,7 @@ fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
 /// A leader may propose such a partial batch only if that empties its queue and leaves at most
 /// `pipeline` slots undecided. No-ops are exempt from the `pipeline` limit, because the leader
 /// needs them to complete a membership change.
-fn too_eager<S: Judged>(options: &Options, seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
+fn too_eager<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
     let Role::Leading(leader) = &state.role else { return None };
     let (last, proposal) = leader.proposals.last_key_value()?;
     let proposes = |(_, message): &_| matches!(message, Message::Accept { slot, .. } if slot == last);
@@ -212,6 +219,7 @@ fn too_eager<S: Judged>(options: &Options, seen: &Seen<'_, S>, state: &State<S>)
     }
     let operations = proposal.entry.operations().len();
     let is_full = operations >= options.batch_max
+        || flow.and_then(|flow| flow.batch_bytes).is_some_and(|least| proposal.bytes >= least)
         || leader.queue.front().is_some_and(|next| proposal.bytes + operation_bytes::<S>(next) > options.bytes_max);
     let waits_for_none = operations == 0 || leader.proposals.len() as u64 <= options.pipeline;
     let may_go = waits_for_none && leader.queue.is_empty();

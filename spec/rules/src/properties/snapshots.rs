@@ -16,6 +16,7 @@ use super::transition::stored_or_empty;
 use crate::display;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::flow::Window;
 use paxos_model::replica::message::{Message, MessageOf, entry_bytes};
 use paxos_model::replica::room::Allowance;
 use paxos_model::replica::snapshot::{OutgoingTransfer, Sent};
@@ -34,7 +35,7 @@ pub fn broken<S: Judged>(
     broken_within((options, Allowance::default()), seen, before, after, extent)
 }
 
-/// The same for a replica that may be short of memory, or too full to save a snapshot.
+/// The same for a replica with an `allowance`, such as a window or a lack of memory.
 pub(crate) fn broken_within<S: Judged>(
     (options, allowance): (&Options, Allowance),
     seen: &Seen<'_, S>,
@@ -65,15 +66,16 @@ fn broken_in_memory<S: Judged>(
         return Some(why);
     }
     let is_early = allowance.takes_snapshot && after.durable.snapshot.applied == after.executor.applied;
+    let counts_tick = *seen.input == Input::Timeout(Timer::Resend) && !allowance.flow.is_some_and(|it| it.awaits_chunk);
     goes_back(seen, before, after)
         .or_else(|| elsewhere((options, is_early), seen, before, after, extent))
-        .or_else(|| cut_elsewhere(options, seen, before, after))
+        .or_else(|| cut_elsewhere((options, counts_tick), seen, before, after))
         .or_else(|| gone_too_soon(seen, after))
         .or_else(|| given_up(options, seen, before, after))
-        .or_else(|| not_continued(seen, before))
+        .or_else(|| not_continued(allowance.window, seen, before))
         .or_else(|| miscounted(before, after, extent))
-        .or_else(|| helped_on(options, seen, before, after))
-        .or_else(|| hurried(seen, before, after))
+        .or_else(|| helped_on((options, counts_tick), seen, before, after))
+        .or_else(|| hurried(seen, before, after).filter(|_| allowance.window.is_none()))
         .or_else(|| forgotten(options, seen, before, after))
         .or_else(|| asks_no_more(seen, after))
         .or_else(|| seen.sends.iter().find_map(|(_, message)| unfounded(seen, message)))
@@ -163,7 +165,7 @@ fn elsewhere<S: Judged>(
 /// A member is too far behind if the log entries that it still needs exceed its byte budget. The
 /// budget is the option `kept_bytes` plus the snapshot bytes that the member has already received.
 fn cut_elsewhere<S: Judged>(
-    options: &Options,
+    (options, counts_tick): (&Options, bool),
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -183,7 +185,7 @@ fn cut_elsewhere<S: Judged>(
         // is unknown, so this transfer is not checked.
         let needs = (served.needs()..slot).map(bytes).sum::<Option<usize>>()?;
         let is_left = !after.serving.contains_key(node);
-        let is_silent = *seen.input == Input::Timeout(Timer::Resend) && served.silent >= options.patience;
+        let is_silent = counts_tick && served.silent >= options.patience;
         (is_left != (is_silent || needs > options.kept_bytes + served.given)).then(|| {
             let (other, verb) = (usize::from(*node), if is_left { "stops" } else { "goes on" });
             let max = options.kept_bytes + served.given;
@@ -279,15 +281,19 @@ fn given_up<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>,
 }
 
 /// Checks that a sender drops an outgoing transfer after `patience` resend ticks without progress.
-/// The transfer's field `silent` counts these ticks, so each tick must raise it. It may fall only
-/// when the receiver asks for later data.
-fn helped_on<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
-    let resends = *seen.input == Input::Timeout(Timer::Resend);
+/// The transfer's field `silent` counts these ticks, so each tick must raise it, unless a chunk is
+/// under way. It may fall only when the receiver asks for later data.
+fn helped_on<S: Judged>(
+    (options, counts_tick): (&Options, bool),
+    seen: &Seen<'_, S>,
+    before: &State<S>,
+    after: &State<S>,
+) -> Option<String> {
     let asked = |node| matches!(seen.delivered(), Some((src, Message::Fetch { .. } | Message::Heartbeat { .. })) if src == node);
     let aged = |(node, earlier): (&Id, &OutgoingTransfer<S>)| {
         let now = after.serving.get(node);
         let ages = now.map(|served| served.silent) == Some(earlier.silent + 1).filter(|age| *age <= options.patience);
-        (resends && !ages).then(|| {
+        (counts_tick && !ages).then(|| {
             let (other, silent) = (usize::from(*node), earlier.silent);
             format!("does not count on from {silent} resend ticks without progress of node {other}")
         })
@@ -349,13 +355,14 @@ fn asks_no_more<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<Strin
 /// - The chunk must come from the snapshot already being sent to the requester. It must come from
 ///   the replica's latest snapshot instead if none is being sent, or if the requester is already
 ///   receiving the latest.
-/// - A chunk that may still be in flight is sent again only after a pause.
+/// - A chunk that may still be in flight is sent again only after a pause. With a `window`, exactly
+///   the entries and items that it names are in flight, and are skipped.
 /// - The snapshot must cover more slots than the requester has decided.
 ///
 /// From feature level 1 on, the requester may be a node that joins. It is sent a snapshot in place
 /// of slot 0: the applied state, unless the latest snapshot has the settings. Which nodes must be
 /// treated so is left to `prefix`.
-fn not_continued<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
+fn not_continued<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
     let passed = match seen.delivered() {
         Some((_, Message::Fetch { from, .. } | Message::Heartbeat { decided: from, .. })) => *from,
         _ => 0,
@@ -373,6 +380,14 @@ fn not_continued<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<Str
         });
         let snapshot = kept.map_or(latest, |(snapshot, ..)| snapshot);
         let after = arriving.as_ref().filter(|_| has(snapshot)).and_then(|arrived| arrived.after.clone());
+        if let Some(window) = window {
+            let items = if window.snapshot == snapshot.applied { window.items } else { 0 };
+            let mut keys = snapshot.pieces(after.as_ref()).map(|(key, _)| key);
+            let after =
+                if items == 0 { after.clone() } else { Some(keys.nth(items - 1).filter(|_| keys.next().is_some())?) };
+            let is_due = window.chunks > 0 && window.next.max(*from) < first.min(snapshot.applied);
+            return is_due.then_some((snapshot.applied, after));
+        }
         let on_its_way = kept.is_some_and(|(_, sent, served)| after <= *sent && served.silent < served.again);
         (*from < first && *from < snapshot.applied && !on_its_way).then_some((snapshot.applied, after))
     };
@@ -395,7 +410,7 @@ fn not_continued<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<Str
     })
 }
 
-/// The pause before a snapshot chunk is resent doubles each time, up to 16 resend ticks.
+/// Without a window, the pause before a chunk is resent doubles each time, up to 16 resend ticks.
 fn hurried<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     seen.sends.iter().find_map(|(dst, message)| {
         let Message::Part { slot, after: place, .. } = message else { return None };

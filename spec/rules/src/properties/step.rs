@@ -36,7 +36,6 @@ pub fn broken_anyway<S: Judged>(
     let limits = settings::configuration_of(configuration, after);
     let acted = !seen.is_idle();
     let allowance = replica.allowance();
-    let credit = allowance.credit.filter(|_| !allowance.lacks_memory).or(allowance.lacks_memory.then_some(0));
     let found = [
         (Rule::PromisesKept, breaks_promises(seen)),
         (
@@ -52,7 +51,7 @@ pub fn broken_anyway<S: Judged>(
         ),
         (Rule::ExactlyOnce, answers::numbers_fall(seen, before, after)),
         (Rule::TimersAsLong, timers::otherwise_long(replica, seen)),
-        (Rule::Bounded, bounds::broken_on_credit((options, limits), credit, seen, after)),
+        (Rule::Bounded, bounds::broken_within((options, limits), allowance, seen, after)),
         (Rule::SentOnce, sent_once::sent_twice(replica, seen)),
         (Rule::LevelIsSupported, settings::beyond_level(replica.level, seen)),
         (Rule::Members, settings::unready_voter(seen)),

@@ -9,6 +9,7 @@ mod clients;
 mod corners;
 mod decisions;
 mod disks;
+pub(super) mod flows;
 mod founding;
 mod handovers;
 mod horizons;
@@ -204,6 +205,7 @@ pub fn scopes() -> Vec<Scope> {
     all.extend(absences::scopes());
     all.extend(recovery::scopes());
     all.extend(invariant::scopes());
+    all.extend(flows::scopes(&all));
     for scope in all.iter_mut().filter(|scope| LONG.contains(&scope.name)) {
         scope.default = false;
     }

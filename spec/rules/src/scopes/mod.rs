@@ -217,6 +217,12 @@ impl<M: Specified> ScopeOf<M> {
             || self.name == combinations::COMBINATIONS && !self.progress.is_empty()
     }
 
+    /// Whether the replicas have a flow and a window during the search.
+    #[doc(hidden)]
+    pub fn has_flow(&self) -> bool {
+        catalogue::flows::allowance(self.name, 0).is_some()
+    }
+
     /// The items of all scripts.
     fn items(&self) -> impl Iterator<Item = &ItemOf<M>> {
         self.clients.iter().flat_map(|client| match client {
@@ -288,6 +294,12 @@ impl<M: Specified> ScopeOf<M> {
         let mut judge = self.judge();
         for node in &self.downgraded {
             judge.differing.insert(Id::from(*node), nodes[*node].clone());
+        }
+        for (node, replica) in nodes.iter_mut().enumerate() {
+            if let Some(allowance) = catalogue::flows::allowance(self.name, node) {
+                replica.allow(allowance);
+                judge.differing.insert(Id::from(node), replica.clone());
+            }
         }
         let parties = self.parties_of(nodes);
         let mut restarts = vec![false; parties.len()];
@@ -414,6 +426,7 @@ impl<M: Specified> ScopeOf<M> {
             (snapshot_every > 0).then(|| format!("a snapshot every {}", plural(snapshot_every as usize, "slot"))),
         );
         bounds.extend(pre_vote.then(|| "pre-vote".into()));
+        bounds.extend(self.has_flow().then(|| "flow control".into()));
         match timers[..] {
             ["election"] => {}
             [] => bounds.push("no timers".into()),

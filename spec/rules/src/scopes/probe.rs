@@ -12,10 +12,12 @@ use paxos_model::replica::configuration::{Configuration, Role as MemberRole};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId};
+use paxos_model::replica::room::Allowance;
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Replica, Role, State, Timer};
 use paxos_model::trace::{Input, step};
 use stateright::actor::{Command as Output, Id};
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -78,6 +80,8 @@ pub(super) struct Probe<'a> {
     /// Where the replica began, in words.
     situation: &'a str,
     inputs: Vec<Input<Msg, Timer>>,
+    /// What its next steps may do.
+    pub(super) allowance: Allowance,
     pub(super) will_flush: bool,
     /// The timers that its last step has set, in order.
     pub(super) timers: Vec<Timer>,
@@ -96,13 +100,17 @@ impl<'a> Probe<'a> {
         situation: &'a str,
     ) -> Self {
         let state = started(replica, node, snapshot);
-        let (inputs, timers) = (Vec::new(), Vec::new());
-        Probe { tally, replica, node, situation, inputs, will_flush: false, timers, saved: None, state }
+        let (inputs, timers, allowance) = (Vec::new(), Vec::new(), replica.allowance());
+        Probe { tally, replica, node, situation, inputs, allowance, will_flush: false, timers, saved: None, state }
     }
 
     fn take(&mut self, input: Input<Msg, Timer>) -> Sends {
         self.tally.step(self.inputs.len() + 1);
-        let taken = step(self.replica, self.node.into(), Some(&self.state), &None, &input);
+        let mut replica = Cow::Borrowed(self.replica);
+        if self.allowance != replica.allowance() {
+            replica.to_mut().allow(self.allowance);
+        }
+        let taken = step(&*replica, self.node.into(), Some(&self.state), &None, &input);
         self.inputs.push(input);
         if let Some(state) = taken.state {
             self.state = state;

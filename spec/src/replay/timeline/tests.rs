@@ -6,10 +6,12 @@ use crate::report::svg::sequence_diagram;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::MessageOf;
+use paxos_model::replica::flow::{Flow, Window};
+use paxos_model::replica::message::{Act, Message, MessageOf, Request};
+use paxos_model::replica::room::Allowance;
 use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::Input;
-use paxos_model::trace::line::{At, Begin, FORMAT, Line, Outputs, Taken};
+use paxos_model::trace::line::{Allowed, At, Begin, FORMAT, Line, Outputs, StepLine, Taken};
 use paxos_rules::recorded::Recorded;
 use serde_json::{Value, json};
 use stateright::actor::Command;
@@ -31,6 +33,7 @@ struct Node {
 struct Cluster {
     nodes: [Node; 3],
     us: u64,
+    allowance: Allowance,
 }
 
 fn options() -> Options {
@@ -62,7 +65,8 @@ impl Cluster {
 
     /// Gives a node an input, and delivers all that follows to the nodes that run.
     fn give(&mut self, number: usize, input: Input<MessageOf<Kv>, Timer>) {
-        let replica = Replica::new(Configuration::of_voters(3), options());
+        let mut replica = Replica::new(Configuration::of_voters(3), options());
+        replica.allow(self.allowance);
         let mut inputs = VecDeque::from([(number, input)]);
         while let Some((number, input)) = inputs.pop_front() {
             let node = &mut self.nodes[number];
@@ -76,11 +80,13 @@ impl Cluster {
             node.steps += 1;
             node.sent += out.sends.len() as u64;
             let lines = [
-                Line::<Kv>::Step(Taken { n, us, input, out }),
-                Line::Committed { step: n, us },
-                Line::Released { messages: node.sent, us },
+                json!(StepLine {
+                    step: Allowed { taken: Taken::<Kv> { n, us, input, out }, allowance: self.allowance }
+                }),
+                json!(Line::<Kv>::Committed { step: n, us }),
+                json!(Line::<Kv>::Released { messages: node.sent, us }),
             ];
-            node.files.last_mut().unwrap().extend(lines.iter().map(|line| format!("{}\n", json!(line))));
+            node.files.last_mut().unwrap().extend(lines.iter().map(|line| format!("{line}\n")));
             for output in step.outputs {
                 match output {
                     Command::Save(stored) => node.stored = Some(stored),
@@ -124,6 +130,26 @@ fn after_a_kill(ticks: usize) -> Cluster {
     cluster.us += 400_000;
     cluster.elect(1, ticks);
     cluster
+}
+
+#[test]
+fn steps_are_replayed_with_their_flow_and_window() {
+    let flow = Some(Flow { route: Some(1.into()), requests_below: u64::MAX, ..Flow::default() });
+    let mut cluster = after_a_kill(1);
+    cluster.allowance = Allowance { flow, window: Some(Window::default()), ..Allowance::default() };
+    let request = Request::Write { session: None, act: Act::OpenSession };
+    cluster.give(2, Input::Deliver { src: 9.into(), msg: Message::Request { number: 0, timeout_ms: 1000, request } });
+    for (node, timer) in [(2, Timer::Flush), (2, Timer::Resend), (1, Timer::Flush)] {
+        cluster.give(node, Input::Timeout(timer));
+    }
+    // The closed window holds the new entry back, from a node that fetches and from a leader whose
+    // first heartbeat arrives again.
+    cluster.start(0);
+    cluster.give(1, Input::Timeout(Timer::Resend));
+    let ballot = cluster.nodes[1].stored.as_ref().unwrap().promised;
+    cluster.give(2, Input::Deliver { src: 1.into(), msg: Message::Heartbeat { ballot, decided: 0, round: 0 } });
+    assert_eq!(cluster.nodes.each_ref().map(|node| node.state.as_ref().unwrap().durable.decided), [0, 1, 1]);
+    cluster.replayed(false);
 }
 
 /// The roles of the nodes in each moment of the page's data.

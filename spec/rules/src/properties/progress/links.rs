@@ -15,6 +15,8 @@ pub struct Links {
     nodes: u8,
     /// For each node, the bits of the nodes that receive its messages.
     up: [u8; NODES_MAX],
+    pub(super) is_slow: bool,
+    pub(super) has_flow: bool,
 }
 
 impl Links {
@@ -32,12 +34,22 @@ impl Links {
 
     /// These directed links. Every node with a link takes part.
     pub fn directed(up: impl IntoIterator<Item = (usize, usize)>) -> Self {
-        let mut links = Links { nodes: 0, up: [0; NODES_MAX] };
+        let mut links = Links { nodes: 0, up: [0; NODES_MAX], is_slow: false, has_flow: false };
         for (a, b) in up {
             links.nodes |= bit(a) | bit(b);
             links.up[a] |= bit(b);
         }
         links
+    }
+
+    /// The same links, with a round trip that is longer than the first election timeout.
+    pub(crate) fn slow(self) -> Self {
+        Links { is_slow: true, ..self }
+    }
+
+    /// The same links, between nodes that give their replicas a fair flow and a window.
+    pub(crate) fn with_flow(self) -> Self {
+        Links { has_flow: true, ..self }
     }
 
     /// These links in both directions.
@@ -116,6 +128,6 @@ impl fmt::Debug for Links {
             write!(f, "{separator}{}{sign}{}", usize::from(a), usize::from(b))?;
             separator = " ";
         }
-        Ok(())
+        f.write_str(if self.is_slow { " (slow)" } else { "" })
     }
 }

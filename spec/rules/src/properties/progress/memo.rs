@@ -2,14 +2,16 @@
 //! continuations of a state, in which the cluster must serve its requests within a limited number
 //! of rounds. Two kinds of result are cached:
 //!
-//! - The result of a handler. It depends only on the node, its state and the input.
+//! - The result of a handler. It depends only on the node, its state, the input and the flow.
 //! - The situations from which a schedule has succeeded. A `Situation` determines the rest of a
 //!   schedule: it holds the nodes' states and timers, the working links and the open requests. A
 //!   later schedule that reaches a cached situation succeeds at once, provided that it has at least
 //!   as many rounds left as the earlier schedule had.
 
+use super::fair_flow::FairFlow;
 use super::links::Links;
 use super::schedule::Timeouts;
+use super::slow::SlowLinks;
 use crate::engine::Arena;
 use crate::properties::audit::AuditOf;
 use crate::properties::participants::MsgOf;
@@ -22,6 +24,7 @@ use paxos_model::trace::{self, Input, OutputOf};
 use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
 use stateright::actor::{Command, Id};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The caches of the `progress` rule, shared by all threads. They store each replica state and
@@ -31,7 +34,7 @@ pub struct Memo<M: Specified = Kv> {
     replicas: Vec<Replica<AuditOf<M>>>,
     states: Arena<State<AuditOf<M>>>,
     inputs: Arena<Input<MsgOf<M>, Timer>>,
-    steps: DashMap<(Id, u32, u32), Arc<Step<M>>, FxBuildHasher>,
+    steps: DashMap<(Id, u32, u32, Option<FairFlow>), Arc<Step<M>>, FxBuildHasher>,
     /// Maps each situation from which a schedule has succeeded to the smallest number of remaining
     /// rounds that is known to be enough.
     passed: DashMap<Situation, u64, FxBuildHasher>,
@@ -59,6 +62,7 @@ pub struct Situation {
     pub(super) earlier: Vec<(Id, Id, u64)>,
     pub(super) unanswered: Vec<(Id, u64)>,
     pub(super) unsent: Vec<(Id, u64)>,
+    pub(super) slow: Option<Box<SlowLinks>>,
 }
 
 /// The step of a handler: the number of the state after it, and its outputs in order.
@@ -124,16 +128,19 @@ impl<M: Specified> Memo<M> {
     /// # Panics
     ///
     /// If the handler panics.
-    pub(super) fn step(&self, node: Id, state: u32, input: u32) -> Arc<Step<M>> {
-        let key = (node, state, input);
+    pub(super) fn step(&self, node: Id, state: u32, input: u32, flow: Option<FairFlow>) -> Arc<Step<M>> {
+        let key = (node, state, input, flow);
         if let Some(known) = self.steps.get(&key) {
             return Arc::clone(&known);
         }
         if (self.ignores)(self.state(state), self.input(input)) {
             return Arc::new(Step { next: state, outputs: Vec::new() });
         }
-        let replica = &self.replicas[usize::from(node)];
-        let taken = trace::step(replica, node, Some(self.state(state)), &None, self.input(input));
+        let mut replica = Cow::Borrowed(&self.replicas[usize::from(node)]);
+        if let Some(allowance) = flow.map(|flow| flow.allowance(replica.options.bytes_max)) {
+            replica.to_mut().allow(allowance);
+        }
+        let taken = trace::step(&*replica, node, Some(self.state(state)), &None, self.input(input));
         let next = taken.state.map_or(state, |state| self.number_of(state));
         let outputs = taken.outputs.into_iter().map(|output| match output {
             Command::Send(dst, msg) if !matches!(msg, Message::Reply { .. }) => {

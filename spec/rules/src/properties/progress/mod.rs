@@ -21,14 +21,19 @@
 //! like this occurs sooner or later. When node 0 has the shortest timeout and there are at least
 //! three nodes, a second run gives every node a different timeout.
 //!
-//! *What it does not see.* Only this kind of schedule is run, with fixed timeouts. Deadlines of
-//! requests never run out in it.
+//! Some scopes give the replicas a flow and a window (`fair_flow.rs`). Some have slow links, where
+//! a round trip outlasts these timeouts until the election backoff has stretched them (`slow.rs`).
+//!
+//! *What it does not see.* Only this kind of schedule is run. Deadlines of requests never run out
+//! in it, syncs take no time, and bandwidth is unlimited.
 
+mod fair_flow;
 mod links;
 mod memo;
 #[doc(hidden)]
 pub mod schedule;
 mod settled;
+mod slow;
 
 pub use links::Links;
 pub use memo::Memo;

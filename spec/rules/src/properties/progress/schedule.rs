@@ -2,7 +2,8 @@
 //! that every timer fires when it is due, and every message over a working link is delivered.
 //!
 //! Time passes in rounds of one resend interval. In each round the timers that are due fire first,
-//! and then messages are delivered until none is left.
+//! and then messages are delivered until none is left. On slow links, a message to another node
+//! arrives some rounds later.
 //!
 //! One node gets a head start in elections: its election timeout is [`ELECTION_ROUNDS`] rounds, and
 //! those of all other nodes are `SPREAD` rounds longer. Deployed nodes draw each timeout at
@@ -14,6 +15,7 @@
 
 use super::links::Links;
 use super::memo::{Memo, Output, Situation};
+use super::slow::SlowLinks;
 use crate::display;
 use crate::properties::audit::{AuditOf, Tagged};
 use crate::properties::participants::MsgOf;
@@ -65,6 +67,7 @@ pub struct Schedule<'a, M: Specified> {
     pub(super) timeouts: Timeouts,
     /// The messages under way: the destination, and the number of the delivery as an input.
     pub network: VecDeque<(Id, u32)>,
+    pub(super) slow: Option<Box<SlowLinks>>,
     /// The unanswered requests that were already pending when faults ended. Each is given as the
     /// node, the client, and the client's number for the request.
     pub(super) earlier: BTreeSet<(Id, Id, u64)>,
@@ -147,6 +150,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
             round: 0,
             timeouts,
             network: VecDeque::new(),
+            slow: links.is_slow.then(Box::default),
             earlier: BTreeSet::new(),
             unanswered: BTreeSet::new(),
             unsent: BTreeSet::new(),
@@ -183,6 +187,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
             earlier: self.earlier.iter().copied().collect(),
             unanswered: self.unanswered.iter().copied().collect(),
             unsent: self.unsent.iter().copied().collect(),
+            slow: self.slow.clone(),
         }
     }
 
@@ -193,6 +198,10 @@ impl<'a, M: Specified> Schedule<'a, M> {
 
     pub(super) fn round(&mut self) -> Result<(), String> {
         self.round += 1;
+        if let Some(slow) = &mut self.slow {
+            self.network.extend(slow.arrivals());
+            self.nodes.iter().for_each(|(id, state)| slow.timer(*id).on_round(self.memo.state(*state).following));
+        }
         for (id, number) in std::mem::take(&mut self.unsent) {
             let probe = Input::Deliver { src: client(id), msg: probe::<M>(number) };
             self.step(id, self.memo.number_of_input(probe))?;
@@ -223,7 +232,11 @@ impl<'a, M: Specified> Schedule<'a, M> {
         let at = match timer {
             Timer::Flush => self.round,
             Timer::Resend => self.round + 1,
-            Timer::Election => self.round + self.timeouts.rounds(id, self.memo.replicas().len()),
+            Timer::Election => {
+                let first = self.timeouts.rounds(id, self.memo.replicas().len());
+                let state = || self.memo.state(self.nodes[&id]);
+                self.round + self.slow.as_mut().map_or(first, |slow| slow.timer(id).rounds(first, state()))
+            }
             // Deadlines last longer than any schedule.
             Timer::Deadline(_) => return,
         };
@@ -232,6 +245,10 @@ impl<'a, M: Specified> Schedule<'a, M> {
 
     fn run_out(&mut self, id: Id, timer: Timer) -> Result<(), String> {
         let input = self.memo.number_of_input(Input::Timeout(timer.clone()));
+        if let (Timer::Election, Some(slow)) = (&timer, &mut self.slow) {
+            let replica = &self.memo.replicas()[usize::from(id)];
+            slow.timer(id).backoff.on_timeout(replica, id, self.memo.state(self.nodes[&id]));
+        }
         self.due.remove(&(id, timer));
         self.step(id, input)
     }
@@ -241,14 +258,18 @@ impl<'a, M: Specified> Schedule<'a, M> {
         if let Some(taken) = &mut self.taken {
             taken.push((self.round, id, self.memo.input(input).clone()));
         }
+        let flow = self.links.has_flow.then(|| self.fair_flow(id));
         let state = self.nodes.get_mut(&id).expect("only who takes part takes a step");
-        let step = self.memo.step(id, *state, input);
+        let step = self.memo.step(id, *state, input, flow);
         *state = step.next;
         for output in &step.outputs {
             match output {
                 Output::Send(dst, message) => {
                     if self.nodes.contains_key(dst) && self.links.up(id, *dst) {
-                        self.network.push_back((*dst, *message));
+                        match &mut self.slow {
+                            Some(slow) if *dst != id => slow.send(*dst, *message),
+                            _ => self.network.push_back((*dst, *message)),
+                        }
                     }
                 }
                 Output::Other(output) => self.take(id, output)?,

@@ -1,6 +1,7 @@
 //! What the fair schedule must lead to: a leader that answers every request and remains the leader.
 
 use super::schedule::{PROBES, Schedule};
+use super::slow::DELAY;
 use crate::properties::audit::AuditOf;
 use crate::properties::specified::Specified;
 use paxos_model::replica::ballot::{Ballot, Slot};
@@ -86,12 +87,15 @@ impl<M: Specified> Schedule<'_, M> {
 
     /// Runs rounds until a leader has answered every request and then stayed the leader for
     /// `STABLE_ROUNDS` rounds. That wait ends early if all nodes and timers return to the state in
-    /// which it began: the schedule is deterministic, so it would repeat this cycle forever.
+    /// which it began: the schedule is deterministic, so it would repeat this cycle forever. Slow
+    /// links get more rounds for both, and the whole wait, because their timeouts shrink during it.
     fn settle(&mut self, watch: &mut impl FnMut(&Self)) -> Result<Settled, String> {
-        let answered_by = self.round + self.timeouts.rounds_to_answer(self.memo.replicas().len());
+        let (stretch, stable_rounds) =
+            if self.links.is_slow { (3 * DELAY, (DELAY + 1) * STABLE_ROUNDS) } else { (1, STABLE_ROUNDS) };
+        let answered_by = self.round + stretch * self.timeouts.rounds_to_answer(self.memo.replicas().len());
         let mut first_to_serve: Option<(Id, Ballot)> = None;
         let mut stable: Option<Stable> = None;
-        while self.round < answered_by + STABLE_ROUNDS {
+        while self.round < answered_by + stable_rounds {
             if self.round <= answered_by && first_to_serve.is_none() && stable.is_none() {
                 let (situation, left) = (self.situation(), answered_by - self.round);
                 if self.memo.passes(&situation, left) {
@@ -114,6 +118,9 @@ impl<M: Specified> Schedule<'_, M> {
                             now.1
                         ));
                     }
+                    // A leader from before may step down while its timeout is still too short. Only
+                    // the answers to all probes show that it has outlasted a round trip.
+                    None if self.links.is_slow && (!self.probed || self.lone) => {}
                     None if self.reaches_quorum(leader) && !self.promised_above(leader) && self.stays(leader) => {
                         first_to_serve = Some(now);
                     }
@@ -130,7 +137,7 @@ impl<M: Specified> Schedule<'_, M> {
             };
             match &stable {
                 Some(stable) if (stable.leader, stable.ballot) == (leader, self.ballot(leader)) => {
-                    if self.round >= stable.since + STABLE_ROUNDS || self.is_as(stable) {
+                    if self.round >= stable.since + stable_rounds || self.is_as(stable) {
                         return Ok(Settled::Anew);
                     }
                 }
@@ -159,7 +166,7 @@ impl<M: Specified> Schedule<'_, M> {
             (None, None) if self.halfway().is_some() => self.halfway().unwrap_or_default(),
             (None, None) => {
                 format!(
-                    "no leader stays for {STABLE_ROUNDS} rounds, though every request is answered; at the end node {leads} leads"
+                    "no leader stays for {stable_rounds} rounds, though every request is answered; at the end node {leads} leads"
                 )
             }
         })
@@ -177,7 +184,10 @@ impl<M: Specified> Schedule<'_, M> {
     }
 
     fn is_as(&self, stable: &Stable) -> bool {
-        self.nodes == stable.nodes && self.timers_left() == stable.timers && self.unsent == stable.unsent
+        !self.links.is_slow
+            && self.nodes == stable.nodes
+            && self.timers_left() == stable.timers
+            && self.unsent == stable.unsent
     }
 
     /// The node that leads in the highest ballot, if a quorum follows it.

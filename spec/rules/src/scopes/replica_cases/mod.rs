@@ -5,6 +5,7 @@
 //! what each rule is meant to do. They do not show that the rule is right.
 
 mod elections;
+mod flows;
 mod leading;
 mod levels;
 mod limits;
@@ -131,5 +132,6 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     requests::cases(&cluster)?;
     transfers::cases(&cluster)?;
     room::cases(tally)?;
-    sizes::cases(&cluster)
+    sizes::cases(&cluster)?;
+    flows::cases(&cluster)
 }

@@ -22,7 +22,7 @@ pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
     passed_over(cluster)
 }
 
-const CLIENT: usize = 9;
+pub(super) const CLIENT: usize = 9;
 
 /// A write in the node's session.
 fn write(number: u64) -> Msg {
@@ -30,7 +30,7 @@ fn write(number: u64) -> Msg {
 }
 
 /// A write in a client's session, which the node does not know.
-fn named_write(number: u64) -> Msg {
+pub(super) fn named_write(number: u64) -> Msg {
     let id = OperationId { session: SessionId { slot: 99, position: 0 }, sequence: number };
     let request = Request::Write { session: Some((id, 1)), act: Act::OpenSession };
     Message::Request { number, timeout_ms: 1000, request }
@@ -42,7 +42,7 @@ fn opening(incarnation: u64) -> Entry<Tagged> {
 }
 
 /// What node 1 is asked for: each operation by its number, and 0 for the opening of a session.
-fn forwarded(sends: &Sends) -> Vec<u64> {
+pub(super) fn forwarded(sends: &Sends) -> Vec<u64> {
     let number = |operation: &Operation<Tagged>| match operation {
         Operation::InSession { id, .. } => id.sequence,
         Operation::Open { .. } => 0,
@@ -61,7 +61,7 @@ fn answered(sends: &Sends) -> Vec<u64> {
     sends.iter().filter_map(number).collect()
 }
 
-fn follower<'a>(cluster: &'a Cluster<'_>, replica: &'a Replica<Audit>) -> Probe<'a> {
+pub(super) fn follower<'a>(cluster: &'a Cluster<'_>, replica: &'a Replica<Audit>) -> Probe<'a> {
     let mut node = cluster.empty(replica, 0, "node 0 has decided nothing");
     node.deliver(1, heartbeat(1, 0));
     node

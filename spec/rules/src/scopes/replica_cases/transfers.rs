@@ -30,28 +30,28 @@ fn snapshot(cluster: &Cluster<'_>, slot: Slot) -> Executor<Audit> {
 const HALF: Option<SnapshotKeyOf<Audit>> = Some(SnapshotKey::Session(SessionId { slot: 0, position: 1 }));
 
 /// The first or the last of the two chunks of a snapshot.
-fn chunk(cluster: &Cluster<'_>, slot: Slot, last: bool) -> Msg {
+pub(super) fn chunk(cluster: &Cluster<'_>, slot: Slot, last: bool) -> Msg {
     let after = HALF.filter(|_| last);
     let pieces = snapshot(cluster, slot).pieces(after.as_ref()).take(2).collect();
     Message::Part { slot, after, pieces, last }
 }
 
-fn options(cluster: &Cluster<'_>) -> Options {
+pub(super) fn options(cluster: &Cluster<'_>) -> Options {
     Options { bytes_max: 128, snapshot_every: 3, tail: 0, patience: 60, source_patience: 3, ..cluster.options() }
 }
 
-fn sender<'a>(cluster: &'a Cluster<'_>, replica: &'a Replica<Audit>) -> Probe<'a> {
+pub(super) fn sender<'a>(cluster: &'a Cluster<'_>, replica: &'a Replica<Audit>) -> Probe<'a> {
     cluster.tally.situation();
     Probe::start(cluster.tally, replica, 0, snapshot(cluster, 3), "node 0 has a snapshot of slot 3, in two chunks")
 }
 
 /// Asks for the log, with the first chunk of the snapshot of `has_half`.
-fn fetch(from: Slot, has_half: Option<Slot>) -> Msg {
+pub(super) fn fetch(from: Slot, has_half: Option<Slot>) -> Msg {
     Message::Fetch { from, arriving: has_half.map(|slot| Arrived { slot, after: HALF }) }
 }
 
 /// Lets the node decide `count` more slots, of 64 bytes each.
-fn decide(node: &mut Probe<'_>, count: usize) {
+pub(super) fn decide(node: &mut Probe<'_>, count: usize) {
     let entries = vec![Entry::Batch(openings(1).collect()); count];
     node.deliver(3, Message::Decided { from: node.state.durable.decided, entries });
 }

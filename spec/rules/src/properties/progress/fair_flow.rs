@@ -1,0 +1,43 @@
+//! The flow and the window of a node that has found out which links work, and whose repeats are all
+//! due. How a real node gets there is up to the runtime, and is tested in the simulation.
+
+use super::schedule::Schedule;
+use crate::properties::specified::Specified;
+use paxos_model::replica::Role;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::flow::{Flow, Proposals, Window};
+use paxos_model::replica::room::Allowance;
+use stateright::actor::Id;
+
+/// The nodes to which a step sends requests, and sends proposals again.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(super) struct FairFlow {
+    route: Option<Id>,
+    voter: Option<Id>,
+}
+
+impl FairFlow {
+    pub(super) fn allowance(self, chunk_bytes: usize) -> Allowance {
+        let proposals = self.voter.map(|voter| Proposals { voter, from: 0, below: Slot::MAX });
+        let flow = Flow { route: self.route, requests_below: u64::MAX, proposals, ..Flow::default() };
+        let window = Window { chunks: 2, chunk_bytes, ..Window::default() };
+        Allowance { flow: Some(flow), window: Some(window), ..Allowance::default() }
+    }
+}
+
+impl<M: Specified> Schedule<'_, M> {
+    pub(super) fn fair_flow(&self, id: Id) -> FairFlow {
+        let mut peers = self.nodes.keys().copied().filter(|peer| *peer != id && self.links.both(id, *peer));
+        let state = self.node(id);
+        let members = state.executor.configurations(&self.memo.replicas()[usize::from(id)].configurations);
+        if let Role::Leading(leader) = &state.role {
+            let voter = leader.proposals.first_key_value().and_then(|(slot, oldest)| {
+                peers.find(|peer| members.at(*slot).is_voter(*peer) && !oldest.votes.contains(peer))
+            });
+            return FairFlow { route: None, voter };
+        }
+        let leader_of = |id| self.node(id).following.map(|it| it.node).filter(|leader| self.links.both(id, *leader));
+        let relays = |peer: &Id| members.latest().1.members.contains_key(peer) && leader_of(*peer).is_some();
+        FairFlow { route: leader_of(id).or_else(|| peers.find(relays)), voter: None }
+    }
+}

@@ -1,0 +1,160 @@
+//! Cases of what a flow and a window let a replica send, and of the backoff of its election timer.
+
+use super::requests::{CLIENT, follower, forwarded, named_write};
+use super::transfers::{chunk, decide, fetch, options, sender};
+use super::{Cluster, ballot, elected, heartbeat, read, to};
+use crate::properties::audit::Audit;
+use crate::scopes::probe::{Broken, Probe, Sends, naming, openings, proposes};
+use paxos_model::replica::backoff::Backoff;
+use paxos_model::replica::flow::{Flow, Proposals, Window};
+use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionId, operation_bytes};
+use paxos_model::replica::{Options, Timer};
+use std::time::Duration;
+
+pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    [routes, repeats, proposals, windows, patience, backoff].into_iter().try_for_each(|each| each(cluster))
+}
+
+fn fire(node: &mut Probe<'_>, timer: Timer, flow: Flow) -> Sends {
+    node.allowance.flow = Some(flow);
+    node.fire(timer)
+}
+
+fn routes(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    for (timer, route, should) in [
+        (Timer::Flush, None, vec![]),
+        (Timer::Flush, Some(1), vec![(1, "Forward")]),
+        (Timer::Flush, Some(2), vec![(2, "Forward")]),
+        (Timer::Resend, None, vec![]),
+        (Timer::Resend, Some(1), vec![(1, "Forward")]),
+        (Timer::Resend, Some(2), vec![(2, "Forward"), (2, "Fetch")]),
+    ] {
+        let mut node = follower(cluster, &cluster.listed);
+        node.deliver(CLIENT, named_write(1));
+        let sends = fire(&mut node, timer, Flow { route: route.map(usize::into), ..Flow::default() });
+        node.expect(&format!("what it sends with the route {route:?}"), to(&sends), should)?;
+    }
+    Ok(())
+}
+
+fn repeats(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let mut node = follower(cluster, &cluster.listed);
+    let polling = |number, act| {
+        let id = OperationId { session: SessionId { slot: 99, position: 0 }, sequence: number };
+        Message::Request { number, timeout_ms: 1000, request: Request::Write { session: Some((id, 1)), act } }
+    };
+    let raise = polling(8, Act::RaiseLevel(cluster.settings.clone().into()));
+    for request in [named_write(5), read(6), named_write(7), raise, polling(9, naming(1, cluster.settings.latest()))] {
+        node.deliver(CLIENT, request);
+    }
+    node.flush();
+    let first = node.state.gateway.writes.keys().next().copied().unwrap_or_default();
+    // The read is in round 1.
+    for (due, should) in (0..).zip([vec![8, 9], vec![5, 8, 9], vec![5, 8, 9, 1], vec![5, 7, 8, 9, 1]]) {
+        let flow = Flow { route: Some(1.into()), requests_below: first + due, ..Flow::default() };
+        let sends = fire(&mut node, Timer::Resend, flow);
+        node.expect(&format!("what it repeats if {due} requests are due"), forwarded(&sends), should)?;
+    }
+    Ok(())
+}
+
+fn proposals(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let mut node = elected(cluster.empty(&cluster.listed, 0, "node 0 has decided nothing, and has a pipeline of 1"));
+    for (operation, lacking) in openings(5).zip([1, 0, 0, 0, 1]) {
+        let batch_bytes = Some(operation_bytes::<Audit>(&operation) + lacking);
+        let is_first = node.allowance.flow.replace(Flow { batch_bytes, ..Flow::default() }).is_none();
+        let is = proposes(&node.forward(&operation), &operation);
+        node.expect(&format!("whether it proposes a batch that lacks {lacking} bytes"), is, is_first || lacking == 0)?;
+    }
+    for (voter, slot) in [(0, 0), (0, 1), (1, 2), (0, 3)] {
+        node.deliver(voter, Message::Accepted { ballot: node.ballot(), slot });
+    }
+    for (voter, should) in
+        [(None, vec![(0, 2)]), (Some(1), vec![(1, 1), (0, 2)]), (Some(2), vec![(2, 1), (0, 2), (2, 2)])]
+    {
+        let proposals = voter.map(|voter: usize| Proposals { voter: voter.into(), from: 1, below: 3 });
+        let sends = fire(&mut node, Timer::Resend, Flow { proposals, ..Flow::default() });
+        let accept = |(dst, sent)| if let Message::Accept { slot, .. } = sent { Some((dst, slot)) } else { None };
+        let is = Vec::from_iter(sends.into_iter().filter_map(accept));
+        node.expect(&format!("the voters and slots of its repeats for {proposals:?}"), is, should)?;
+    }
+    Ok(())
+}
+
+fn windows(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let replica = cluster.with(Options { snapshot_every: 100, ..cluster.options() });
+    let mut node = sender(cluster, &replica);
+    decide(&mut node, 5);
+    let window = |chunks| Window { chunks, chunk_bytes: 128, ..Window::default() };
+    node.allowance.window = Some(window(0));
+    let is = (node.deliver(1, fetch(0, None)).len(), node.state.serving.len());
+    node.expect("its chunks and transfers with a closed window", is, (0, 0))?;
+    for (chunks, next, should) in
+        [(1, 0, vec![(3, 2)]), (2, 0, vec![(3, 2), (5, 2)]), (3, 5, vec![(5, 2), (7, 1)]), (1, 9, vec![])]
+    {
+        node.allowance.window = Some(Window { next, ..window(chunks) });
+        let extent =
+            |(_, sent)| if let Message::Decided { from, entries } = sent { Some((from, entries.len())) } else { None };
+        for asking in [fetch(3, None), heartbeat(1, 3)] {
+            let is = Vec::from_iter(node.deliver(1, asking).into_iter().filter_map(extent));
+            node.expect(&format!("the slots and lengths of up to {chunks} chunks from slot {next} on"), &is, &should)?;
+        }
+    }
+    let both = [false, true].map(|last| (1, chunk(cluster, 3, last)));
+    for (chunks, has_half, snapshot, items, should) in [
+        (1, None, 3, 0, 0..1),
+        (3, None, 3, 0, 0..2),
+        (3, None, 2, 2, 0..2),
+        (3, None, 3, 2, 1..2),
+        (3, None, 3, 9, 2..2),
+        (3, Some(3), 3, 0, 1..2),
+        (3, Some(3), 3, 2, 2..2),
+    ] {
+        let window = *node.allowance.window.insert(Window { snapshot, items, ..window(chunks) });
+        let sends = node.deliver(1, fetch(0, has_half));
+        node.expect(&format!("its answer with {window:?}"), &sends[..], &both[should])?;
+    }
+    Ok(())
+}
+
+fn patience(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let replica = cluster.with(options(cluster));
+    let mut node = sender(cluster, &replica);
+    node.deliver(1, fetch(0, None));
+    node.deliver(2, chunk(cluster, 6, false));
+    for (awaits_chunk, ticks) in [(true, 0), (false, 1)] {
+        fire(&mut node, Timer::Resend, Flow { awaits_chunk, ..Flow::default() });
+        let is = (node.state.stalled, node.state.serving.values().next().map(|transfer| transfer.silent));
+        node.expect("the ticks that it has counted as a receiver and as a sender", is, (ticks, Some(ticks)))?;
+    }
+    Ok(())
+}
+
+fn backoff(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let replica = cluster.with(Options { pre_vote: true, ..cluster.options() });
+    let mut node = cluster.empty(&replica, 0, "node 0 has decided nothing, and its first election timeout is 3 s");
+    let mut backoff = Backoff::default();
+    let seconds = |backoff: Backoff, cap| backoff.timeout(Duration::from_secs(3), Duration::from_secs(cap)).as_secs();
+    let (first, second) = (ballot(1).next(0.into()), ballot(1).next(0.into()).next(0.into()));
+    let promise = Message::Promise { ballot: second, first: 0, votes: Vec::new() };
+    let ack = Message::HeartbeatAck { ballot: second, round: 0 };
+    for (role, messages, should) in [
+        ("a new node", vec![], 3),
+        ("a follower", vec![heartbeat(1, 0)], 6),
+        ("an acceptor", vec![Message::Prepare { ballot: ballot(1) }], 12),
+        ("a node whose pre-votes are unanswered", vec![], 12),
+        ("a candidate", vec![Message::PreVoted { ballot: first }], 24),
+        ("a leader with a quorum", vec![Message::PreVoted { ballot: second }, promise, ack], 24),
+        ("a leader without a quorum", vec![], 48),
+    ] {
+        messages.into_iter().for_each(|message| drop(node.deliver(1, message)));
+        backoff.on_timeout(&replica, 0.into(), &node.state);
+        node.fire(Timer::Election);
+        node.expect(&format!("its next timeout as {role}"), seconds(backoff, 99), should)?;
+    }
+    node.expect("its timeouts with caps of 40 s and 2 s", [40, 2].map(|cap| seconds(backoff, cap)), [40, 3])?;
+    [12, 6, 3, 3].into_iter().try_for_each(|should| {
+        backoff.on_stable();
+        node.expect("its timeout after a stable period", seconds(backoff, 99), should)
+    })
+}
