@@ -50,7 +50,8 @@ fn short_lives_with_faults_keep_every_promise() {
 
 #[test]
 fn clusters_on_slow_links_and_disks_stay_up() {
-    // The later seeds need small batches, TCP in place of datagrams, and several large values at once.
+    // The later seeds need small batches, TCP in place of datagrams, and several large values at
+    // once.
     for seed in (1..=12).chain([128, 20, 35]) {
         costs::run(seed).verdict.unwrap_or_else(|why| panic!("{why}"));
     }

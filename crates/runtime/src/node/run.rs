@@ -497,6 +497,7 @@ impl<M: Hosted> ActorThread<M> {
     fn publish_vitals(&mut self, now: Instant) {
         if now >= self.vitals_due {
             self.vitals_due = now + CHECK_INTERVAL;
+            self.contact.silent_time = self.driver.timeouts().leaderless();
             let (durable, heard, silent_time) =
                 (&self.driver.state().durable, self.contact.last_heard(), self.contact.silent_time);
             let votes = durable.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();

@@ -218,9 +218,11 @@ fn too_eager<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<'_, S
         return None;
     }
     let operations = proposal.entry.operations().len();
+    let batch_bytes = flow.and_then(|flow| flow.batch_bytes);
+    let bytes_max = batch_bytes.unwrap_or(usize::MAX).min(options.bytes_max);
     let is_full = operations >= options.batch_max
-        || flow.and_then(|flow| flow.batch_bytes).is_some_and(|least| proposal.bytes >= least)
-        || leader.queue.front().is_some_and(|next| proposal.bytes + operation_bytes::<S>(next) > options.bytes_max);
+        || batch_bytes.is_some_and(|least| proposal.bytes >= least)
+        || leader.queue.front().is_some_and(|next| proposal.bytes + operation_bytes::<S>(next) > bytes_max);
     let waits_for_none = operations == 0 || leader.proposals.len() as u64 <= options.pipeline;
     let may_go = waits_for_none && leader.queue.is_empty();
     (!is_full && !may_go).then(|| {

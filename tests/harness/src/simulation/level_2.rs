@@ -89,6 +89,9 @@ impl Life {
         barrier.take_if(|_| !matches!(answer, Some(Err(TryRecvError::Empty))));
         let has_passed = matches!(answer, Some(Ok(ClientAnswer::Outcome(Outcome::Answer { .. }))));
         ticker.observe(now, &status, has_passed, up.driver.applied());
+        if has_passed {
+            ticker.set_timeouts(up.driver.timeouts());
+        }
         proposed.take_if(|answer| !matches!(answer.try_recv(), Err(TryRecvError::Empty)));
         if proposed.is_none() {
             *due = ticker.due(&status);
@@ -98,7 +101,8 @@ impl Life {
         }
         let mut wait = if due.is_some() || report.is_some() { ROUNDING } else { TICK };
         if barrier.is_none() && ticker.needs_barrier() {
-            up.expirer.barrier = submit(up, &Request::Read(Mvcc::probe()), BARRIER_TIMEOUT_MS);
+            up.expirer.barrier =
+                submit(up, &Request::Read(Mvcc::probe()), up.driver.timeouts().extend_ms(BARRIER_TIMEOUT_MS));
             wait = wait.min(BARRIER_WAIT);
             self.wake(id);
         }

@@ -1,7 +1,7 @@
 //! Keeps peers from taking a node for dead while it does a long piece of work.
 //!
-//! No message leaves while the replica is in one step, or while the disk commits. A large command, a
-//! snapshot or a slow disk can make that take longer than an election timeout. Meanwhile a thread
+//! No message leaves while the replica is in one step, or while the disk commits. A large command,
+//! a snapshot or a slow disk can make that take longer than an election timeout. Meanwhile a thread
 //! of its own repeats the last heartbeat, or the last acknowledgement of one.
 //!
 //! That is safe, since the network of the check may duplicate any message, too. The repeats end

@@ -288,6 +288,8 @@ impl<M: Hosted> ReplicaDriver<M> {
                 allowance.is_full = self.space.is_full();
                 allowance.takes_snapshot = std::mem::take(&mut self.frees_log);
                 allowance.lacks_memory = self.pressure == Pressure::Exhausted;
+                // A transfer keeps a whole old state, so it gets no more time while memory lacks.
+                allowance.flow.iter_mut().for_each(|flow| flow.awaits_chunk &= !allowance.lacks_memory);
                 allowance.saves_decisions = self.space.granted.room.is_some_and(|it| it.is_tight);
                 self.router.granted().grant.report.free_at_quorum = self.reports.free(&self.replica, state);
             }

@@ -1,8 +1,8 @@
 //! Limits the undecided writes to what the links carry in a short time.
 //!
-//! The leader computes a budget from the bandwidth to its quorum, and tells it in its probes. Each
-//! origin admits writes only within that budget. Further writes wait at their origin, which can
-//! still refuse them as not done.
+//! The leader divides what its links to a quorum carry among the origins that need a share, and
+//! tells that budget in its probes. Each origin admits writes only within that budget. Further
+//! writes wait at their origin, which can still refuse them as not done.
 
 use super::conditions::{Conditions, carried};
 use crate::machine::Hosted;
@@ -16,6 +16,9 @@ use std::time::Duration;
 
 /// A node divides what its links carry into so many batches, which overlap.
 const BATCHES: usize = 8;
+/// A value is received whole before it is passed on. So many keep every link on its way busy,
+/// however large they are.
+const WRITES_MIN: usize = 5;
 /// At this multiple of what the links carry, nothing more is admitted. Writes whose clients have
 /// given up count against no origin's budget, so only this bounds them.
 const EXCESS_MAX: f64 = 4.0;
@@ -30,8 +33,8 @@ const LOSSY_WINDOW_BYTES: f64 = 12_000.0;
 pub(super) struct Capacity {
     /// The bytes of unanswered writes at which an origin stops admitting.
     pub(super) budget: usize,
-    /// Whether more writes are undecided than the links should have.
-    pub(super) is_exceeded: bool,
+    /// So many writes are admitted whatever their size.
+    pub(super) writes_min: u8,
     /// See [`Flow::batch_bytes`](paxos_model::replica::flow::Flow::batch_bytes).
     pub(super) batch_bytes: Option<usize>,
     /// These three are as in [`Timeouts`](crate::node::Timeouts).
@@ -50,7 +53,7 @@ impl Capacity {
     pub(super) fn unlimited(round: Duration) -> Capacity {
         Capacity {
             budget: usize::MAX,
-            is_exceeded: false,
+            writes_min: 0,
             batch_bytes: None,
             round,
             backlog: Duration::ZERO,
@@ -62,11 +65,12 @@ impl Capacity {
     pub(super) fn leaderless(members: &Configuration, conditions: &Conditions) -> Capacity {
         let budget = |peer| carried(conditions.link(peer).bandwidth_in(), conditions.target_latency(peer));
         let budget = members.voters().filter(|peer| *peer != conditions.id).map(budget).min().unwrap_or(usize::MAX);
-        Capacity { budget, is_exceeded: true, ..Capacity::unlimited(conditions.quorum_round(members)) }
+        Capacity { budget, ..Capacity::unlimited(conditions.quorum_round(members)) }
     }
 
     pub(super) fn of_leader<M: Hosted>(
         leader: &Leader<M::Command>,
+        is_origin: bool,
         members: &Configuration,
         conditions: &Conditions,
     ) -> Option<Capacity> {
@@ -87,10 +91,14 @@ impl Capacity {
             link.is_saturated().then(|| carried(speed, link.queue_time(conditions.now)) as f64 / allowed as f64)
         };
         let lag = members.voters().filter_map(lag).fold(1.0, f64::max).min(LAG_EXCESS_MAX);
+        let shares = |peer: &&Id| {
+            conditions.reaches(**peer) && conditions.link(**peer).probe().is_some_and(|it| it.load.is_origin)
+        };
+        let origins = (conditions.links.keys().filter(shares).count() + usize::from(is_origin)).max(1);
         let excess = lag.max(undecided as f64 / allowed as f64);
         Some(Capacity {
-            is_exceeded: excess > 1.0,
-            budget: if excess < EXCESS_MAX { (target as f64 / (excess * excess)) as usize } else { 0 },
+            writes_min: if excess > 1.0 { 0 } else { WRITES_MIN.div_ceil(origins) as u8 },
+            budget: if excess < EXCESS_MAX { (target as f64 / (excess * excess)) as usize / origins } else { 0 },
             batch_bytes: Some(target / BATCHES).filter(|bytes| *bytes < conditions.options.bytes_max),
             round,
             backlog: 2 * transfer_time(undecided, bandwidth),
@@ -109,7 +117,7 @@ impl Capacity {
         let backlog = probe.load.backlog.get() + 2 * transfer_time(admitted, bandwidth);
         let is_congested = conditions.is_congested(peer, backlog);
         Capacity {
-            is_exceeded: is_congested || probe.load.is_exceeded,
+            writes_min: if is_congested { 0 } else { probe.load.writes_min },
             budget: if is_congested { 0 } else { own.min(probe.load.budget as usize) / 2 * 3 },
             batch_bytes: Some(own / BATCHES),
             round: round.max(probe.load.round.get()),

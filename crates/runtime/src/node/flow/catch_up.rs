@@ -92,7 +92,8 @@ impl<M: Hosted> Transfer<M> {
         window
     }
 
-    /// Notes that `message` goes to `member`, while this node has decided the slots below `decided`.
+    /// Notes that `message` goes to `member`, while this node has decided the slots below
+    /// `decided`.
     pub(super) fn sent(&mut self, member: Id, message: &MessageOf<M>, decided: Slot, conditions: &Conditions) {
         let (end, items) = match message {
             Message::Decided { from, entries } if !entries.is_empty() => (from + entries.len() as u64, None),

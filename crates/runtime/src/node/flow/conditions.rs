@@ -22,11 +22,16 @@ pub(super) struct Commits {
     pub(super) done: u64,
     pub(super) running_since: Option<Instant>,
     latest: [Duration; 2],
+    /// The longest recent commit, and until when it counts. One stall says little about the next
+    /// commit, but its peers may be in the same stall.
+    peak: Option<(Duration, Instant)>,
 }
 
 impl Commits {
     pub(super) fn end(&mut self, at: Instant) {
-        self.latest = [since(self.running_since.take(), at), self.latest[0]];
+        let time = since(self.running_since.take(), at).min(COMMIT_TIME_MAX);
+        self.latest = [time, self.latest[0]];
+        self.peak = self.peak.filter(|(_, until)| at < *until).max(Some((time, at + 3 * time)));
         self.done += 1;
     }
 }
@@ -54,7 +59,12 @@ impl Conditions {
 
     /// How long a commit of `node` takes. A peer that does not tell is taken to be like this node.
     pub(super) fn sync(&self, node: Id) -> Duration {
-        let own = || self.commits.latest.into_iter().fold(self.running_commit(), Duration::max);
+        let own = || {
+            let Commits { latest: [last, before], peak, .. } = self.commits;
+            let peak = peak.filter(|(_, until)| self.now < *until).map(|(time, _)| time);
+            let running = (!self.disk_hangs()).then(|| self.running_commit());
+            last.min(before).max(peak.max(running).unwrap_or_default())
+        };
         self.link(node).probe().map_or_else(own, |probe| probe.load.sync.get()).min(COMMIT_TIME_MAX)
     }
 

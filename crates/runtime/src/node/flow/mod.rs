@@ -42,9 +42,6 @@ use std::time::{Duration, Instant};
 
 /// A node sends probes on so many ticks in a row after it has sent more than heartbeats.
 const BUSY_TICKS: u32 = 20;
-/// A value is received whole before it is passed on. So many keep every link on its way busy,
-/// however large they are.
-const WRITES_MIN: usize = 5;
 /// So many writes are admitted however few results a session keeps: clients have sessions, too.
 const SESSION_WRITES_MIN: u64 = 1024;
 
@@ -79,6 +76,8 @@ pub(super) struct FlowControl<M: Hosted> {
     route: Route,
     election: ElectionTimer,
     capacity: Capacity,
+    /// Whether this node used most of its budget at the last tick.
+    is_origin: bool,
     /// The stamp of a probe at the given time. It is random, so that no echo from before a restart
     /// fits.
     epoch: (u64, Instant),
@@ -99,6 +98,7 @@ impl<M: Hosted> FlowControl<M> {
             route: Route::default(),
             election: ElectionTimer::new(now),
             capacity: Capacity { budget, ..Capacity::unlimited(Duration::ZERO) },
+            is_origin: false,
             epoch: (seed >> 16 | 1 << 48, now),
             standing: Standing::default(),
             are_probes_due: false,
@@ -115,8 +115,8 @@ impl<M: Hosted> FlowControl<M> {
     pub(super) fn admits(&self, state: &State<M>, (writes, bytes): (usize, usize)) -> bool {
         // Further writes would wait for this node's session, and renewals behind them.
         let writes_max = state.executor.settings.as_ref().map_or(0, |settings| settings.latest().replies_max);
-        let fits = bytes < self.capacity.budget || writes < WRITES_MIN && !self.capacity.is_exceeded;
-        fits && (writes as u64) < writes_max.max(SESSION_WRITES_MIN)
+        let fits = bytes < self.capacity.budget || writes < self.capacity.writes_min.into();
+        fits && !self.conditions.disk_hangs() && (writes as u64) < writes_max.max(SESSION_WRITES_MIN)
     }
 
     pub(super) fn begin_commit(&mut self, now: Instant) {
@@ -189,8 +189,9 @@ impl<M: Hosted> FlowControl<M> {
     fn estimate(&mut self, replica: &Replica<M>, state: &State<M>, admitted: usize) -> Timeouts {
         let conditions = &self.conditions;
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
+        self.is_origin = admitted >= self.capacity.budget / 4 * 3;
         let measured = match &state.role {
-            Role::Leading(leader) => Capacity::of_leader::<M>(leader, members, conditions),
+            Role::Leading(leader) => Capacity::of_leader::<M>(leader, self.is_origin, members, conditions),
             _ => self.route.next_hop.map(|peer| Capacity::through(peer, admitted, conditions)),
         };
         self.capacity = measured.unwrap_or_else(|| Capacity::leaderless(members, conditions));
@@ -281,7 +282,8 @@ impl<M: Hosted> FlowControl<M> {
             standing,
             sync: Micros::of(self.conditions.sync(self.conditions.id)),
             budget: self.capacity.budget.try_into().unwrap_or(u32::MAX),
-            is_exceeded: self.capacity.is_exceeded,
+            writes_min: self.capacity.writes_min,
+            is_origin: self.is_origin,
             round: Micros::of(self.capacity.round),
             backlog: Micros::of(self.capacity.backlog),
         };

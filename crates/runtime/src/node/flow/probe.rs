@@ -47,7 +47,10 @@ pub(super) struct Load {
     pub(super) sync: Micros,
     /// The bytes of unanswered writes that each origin may have.
     pub(super) budget: u32,
-    pub(super) is_exceeded: bool,
+    /// The number of writes that each may have whatever their size.
+    pub(super) writes_min: u8,
+    /// Whether the sender needs a share of the budget for its own writes.
+    pub(super) is_origin: bool,
     /// See [`Timeouts`](crate::node::Timeouts).
     pub(super) round: Micros,
     pub(super) backlog: Micros,

@@ -34,6 +34,17 @@ fn routes(cluster: &Cluster<'_>) -> Result<(), Broken> {
         let sends = fire(&mut node, timer, Flow { route: route.map(usize::into), ..Flow::default() });
         node.expect(&format!("what it sends with the route {route:?}"), to(&sends), should)?;
     }
+    for (batch_bytes, should) in [(None, 1), (Some(1), 2)] {
+        let mut node = follower(cluster, &cluster.listed);
+        node.deliver(CLIENT, named_write(1));
+        node.deliver(CLIENT, named_write(2));
+        let sends = fire(&mut node, Timer::Flush, Flow { route: Some(1.into()), batch_bytes, ..Flow::default() });
+        node.expect(
+            &format!("the forwards for two writes, with batches of {batch_bytes:?} bytes"),
+            sends.len(),
+            should,
+        )?;
+    }
     Ok(())
 }
 

@@ -114,6 +114,12 @@ impl Plan {
         Path { round_trip: self.access[src].round_trip.max(self.access[dst].round_trip), ..self.access[src] }
     }
 
+    /// With loss, some connections are much slower than others for a while. Under overload the
+    /// quorum does not wait for them.
+    pub(super) fn outruns_minority(&self) -> bool {
+        self.fault == Fault::Overload && self.access[0].lost_per_mille > 0
+    }
+
     /// When the node that the fault has hit must serve again. At half the capacity, catching up
     /// takes as long as the node was away.
     pub(super) fn caught_up(&self) -> Time {
@@ -124,6 +130,7 @@ impl Plan {
     pub(super) fn end(&self) -> Time {
         let has_victim =
             !matches!(self.fault, Fault::Outage | Fault::LargeValue | Fault::LargeValueAndRestart | Fault::Overload);
-        self.recovery + if has_victim { self.caught_up() } else { self.faulty.end + self.recovery }
+        self.recovery
+            + if has_victim || self.outruns_minority() { self.caught_up() } else { self.faulty.end + self.recovery }
     }
 }

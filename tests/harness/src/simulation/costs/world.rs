@@ -11,6 +11,8 @@ use paxos_model::mvcc::{Command, Mvcc};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Message, Outcome, Request};
 use paxos_runtime::RequestOf;
+use paxos_runtime::cluster::patience::DefaultTimeout;
+use paxos_runtime::config::Config;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::{ClientAnswer, is_urgent};
 use paxos_runtime::storage::Store;
@@ -21,8 +23,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
-/// The default deadline of a request on fast links and disks.
-const DEADLINE: Duration = Duration::from_secs(5);
 /// How often the answers and the leader are looked at.
 const LOOK: Time = 50 * MS;
 
@@ -55,6 +55,7 @@ pub(super) struct World<'a> {
     links: BTreeMap<(usize, usize), Link>,
     /// All writes share one value, which saves the simulation's memory.
     put: Put,
+    timeout: DefaultTimeout,
     waiting: Vec<(Call, Receiver<ClientAnswer<Mvcc>>)>,
     observed: Observed,
 }
@@ -88,6 +89,7 @@ impl<'a> World<'a> {
             stores: (0..nodes as u64).map(store).collect(),
             processes: (0..nodes).map(|_| None).collect(),
             put: put_of(plan.value_bytes),
+            timeout: DefaultTimeout::of(&Config::default()),
             waiting: Vec::new(),
             observed: Observed::default(),
         }
@@ -212,7 +214,7 @@ impl<'a> World<'a> {
     fn call(&mut self, node: usize, bytes: usize, request: RequestOf<Mvcc>) {
         let call = Call { node, bytes: bytes as u64, time: self.now..self.now, is_done: false };
         let Some(process) = &mut self.processes[node] else { return };
-        let (timeout, now) = (DEADLINE + process.driver.timeouts().request(bytes), instant(self.now));
+        let (timeout, now) = (self.timeout.for_request(process.driver.timeouts(), bytes), instant(self.now));
         let Ok((number, answer)) = process.router.clients().begin(&request, timeout.as_millis() as u32, now) else {
             return self.observed.calls.push(call);
         };
