@@ -42,6 +42,8 @@ use std::time::{Duration, Instant};
 
 /// A node sends probes on so many ticks in a row after it has sent more than heartbeats.
 const BUSY_TICKS: u32 = 20;
+/// On each tick, the backlog falls to this part at most, less the time of the tick.
+const BACKLOG_DECAY: f64 = 0.995;
 /// So many writes are admitted however few results a session keeps: clients have sessions, too.
 const SESSION_WRITES_MIN: u64 = 1024;
 
@@ -194,7 +196,10 @@ impl<M: Hosted> FlowControl<M> {
             Role::Leading(leader) => Capacity::of_leader::<M>(leader, self.is_origin, members, conditions),
             _ => self.route.next_hop.map(|peer| Capacity::through(peer, admitted, conditions)),
         };
+        // Decided values may still be on their way to some nodes, so the backlog falls gradually.
+        let draining = self.capacity.backlog.mul_f64(BACKLOG_DECAY).saturating_sub(conditions.options.resend);
         self.capacity = measured.unwrap_or_else(|| Capacity::leaderless(members, conditions));
+        self.capacity.backlog = self.capacity.backlog.max(draining);
         let Capacity { round, backlog, bandwidth, .. } = self.capacity;
         Timeouts { election: self.election.tick(state, members, conditions), round, backlog, bandwidth }
     }
