@@ -226,7 +226,7 @@ fn a_default_deadline_follows_the_cluster_and_a_chosen_one_does_not() {
     let (fast, ms) = (node::Timeouts::default(), Duration::from_millis);
     let slow = node::Timeouts { election: ms(4600), round: ms(1300), ..fast };
     let [default, chosen] = [5000, 400].map(|request_timeout_ms| {
-        DefaultTimeout::of(&crate::config::Config { request_timeout_ms, ..Default::default() })
+        DefaultTimeout::of(&paxos_runtime::config::Config { request_timeout_ms, ..Default::default() })
     });
     assert_eq!(default.for_request(fast, 0), ms(5000));
     assert_eq!(default.for_request(slow, 1 << 20), ms(9000) + slow.request(1 << 20));

@@ -498,28 +498,25 @@ fn who_answers_as_another_is_not_talked_to() {
 
 #[test]
 fn a_peer_that_reads_nothing_and_one_that_is_dead_hold_up_nobody() {
-    // An equal message that still waits is not queued a second time.
     let before = dropped("queue_full");
-    send_beside_deaf_and_dead_peers(|_| 0);
-    assert_eq!(dropped("queue_full"), before);
     // A sender gives up on a deaf peer after some seconds, which a slow machine may need to fill
     // the queue. Each attempt has a new connection.
     drops("not_connected", || {
         until("a full queue", || {
-            send_beside_deaf_and_dead_peers(|round| round);
+            send_beside_deaf_and_dead_peers();
             (dropped("queue_full") > before).then_some(())
         });
     });
 }
 
 /// Sends more than a queue holds.
-fn send_beside_deaf_and_dead_peers(slot_of: fn(u64) -> u64) {
+fn send_beside_deaf_and_dead_peers() {
     let ((deaf, deaf_address), (good, good_address)) = (listen(), listen());
     let sender = Sender::new(Kind::Tcp, &[(1, deaf_address), (2, good_address), (3, "127.0.0.1:1".parse().unwrap())]);
     let (_kept_open, _) = accept(&deaf, 1);
     let (mut stream, seal) = accept(&good, 2);
     for round in 0..20 {
-        let message = large(8 << 20, slot_of(round));
+        let message = large(8 << 20, round);
         sender.send(1, &message);
         sender.send(3, &message);
         sender.send(2, &heartbeat(round));

@@ -360,6 +360,8 @@ async def overloaded_links(cluster: Cluster, report: Report) -> None:
 @scenario(on_disk=True)
 async def overloaded_disks(cluster: Cluster, report: Report) -> None:
     """Disks of 8 MiB/s with syncs of 100 ms, three times the peak load: goodput, leader and leases stay."""
+    # The journal grows to its full size first, which would lower the measured peak.
+    await cluster.fill(1000, 64 * KIB)
     # Slow syncs alone limit nothing, because batches grow.
     cluster.hosts.set_disks(100, 8 * MIB)
     await overload(cluster, report, size=64 * KIB, clients=32, peak_min=20, finding="slow_disk")

@@ -60,7 +60,7 @@ impl Store {
         if remaining == ttl || remaining < self.node.timeouts().extend(ttl / 3) {
             return None;
         }
-        let members = self.node.common().borrow().settings.as_ref()?.latest().members.len();
+        let members = self.node.members.all().len();
         let now = Instant::now();
         let affordable = (ttl / 10).min(deadline.saturating_duration_since(now) / 4);
         self.renewals.join(id, affordable.min(BATCH_TIME * members as u32).min(BATCH_TIME_MAX), now)

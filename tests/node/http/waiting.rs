@@ -97,8 +97,8 @@ fn local_reads_are_served_without_a_quorum_once_a_read_was_confirmed() {
     assert_eq!(cluster.get(0, "k").expect("an answer").body["val"], "a");
     cluster.kill(1);
     cluster.kill(2);
-    // The node admits eight writes of this size at a time, and they then wait for a quorum. Send
-    // nine, so that one more is waiting for admission.
+    // The node admits at most eight writes of this size, and they then wait for a quorum. Send
+    // nine, so that some are waiting for admission.
     let body = json!({"val": "v".repeat(VALUE_MAX)}).to_string();
     let length = body.len();
     let write =
@@ -108,8 +108,9 @@ fn local_reads_are_served_without_a_quorum_once_a_read_was_confirmed() {
         stream.write_all(write.as_bytes()).expect("the connection takes all bytes");
         stream
     });
-    let requests = || ask(&cluster, "GET", "/status", None).body["sizes"]["requests"].as_u64();
-    until("writes that wait", || requests().filter(|requests| *requests >= 8));
+    let is_queue =
+        |line: &str| line.starts_with("paxos_queue") && line.contains("\"clients\"") && !line.ends_with(" 0");
+    until("writes that wait", || crate::monitoring::metrics::metrics(&cluster, 0).lines().any(is_queue).then_some(()));
     let local = ask(&cluster, "GET", "/kvstore/k?consistency=local", None);
     assert_eq!((local.status, local.body["val"].as_str()), (200, Some("a")));
     assert_eq!(ask(&cluster, "GET", "/kvstore/?consistency=local", None).body, json!(["k"]));

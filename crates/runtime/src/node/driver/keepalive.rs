@@ -11,7 +11,6 @@ use super::output_router::OutputRouter;
 use super::timers::now;
 use crate::MessageOf;
 use crate::machine::Hosted;
-use crate::node::flow::COMMIT_TIME_MAX;
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::message::Message;
@@ -22,9 +21,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// While a snapshot is written, a message is repeated for this long at most.
+/// While a snapshot is written, a message is repeated for this much longer.
 const REPEATED_MAX: Duration = Duration::from_secs(5);
-/// The same during one step, which waits for no disk, and may delete millions of keys.
+/// The limit during one step, which waits for no disk, and may delete millions of keys.
 const STEP_MAX: Duration = Duration::from_secs(30);
 
 /// What the node is doing, and what it has last told each peer.
@@ -35,7 +34,7 @@ pub(crate) struct Keepalive<M: Hosted> {
     turn: AtomicU64,
     /// The turn at the last look.
     seen: AtomicU64,
-    commits: AtomicBool,
+    commit_ms: AtomicU64,
     writes_snapshot: AtomicBool,
 }
 
@@ -69,23 +68,18 @@ impl<M: Hosted> Keepalive<M> {
         self.writes_snapshot.store(writes, Relaxed);
     }
 
-    /// Notes whether a commit is under way.
-    pub(crate) fn set_commits(&self, commits: bool) {
-        self.commits.store(commits, Relaxed);
+    /// Says for how long messages are repeated during the commit that begins; zero when it ends.
+    pub(crate) fn allow_commit(&self, time: Duration) {
+        self.commit_ms.store(time.as_millis() as u64, Relaxed);
     }
 
     /// The messages to repeat at a look that comes `pause` after the last one.
     pub(super) fn due(&self, pause: Duration, now: Instant) -> Vec<(Vec<Id>, MessageOf<M>)> {
         let turn = self.turn.load(Relaxed);
-        let most = if self.seen.swap(turn, Relaxed) == turn && turn != 0 {
-            STEP_MAX
-        } else if self.writes_snapshot.load(Relaxed) {
-            REPEATED_MAX
-        } else if self.commits.load(Relaxed) {
-            COMMIT_TIME_MAX
-        } else {
-            return Vec::new();
-        };
+        let is_in_long_turn = self.seen.swap(turn, Relaxed) == turn && turn != 0;
+        let of_snapshot = if self.writes_snapshot.load(Relaxed) { REPEATED_MAX } else { Duration::ZERO };
+        let of_commit = of_snapshot + Duration::from_millis(self.commit_ms.load(Relaxed));
+        let most = if is_in_long_turn { STEP_MAX } else { of_commit };
         let last = self.last();
         let due = last.iter().filter(|(_, (sent, _))| (*sent + pause..*sent + most).contains(&now));
         due.map(|(peer, (_, message))| (vec![*peer], message.clone())).collect()
@@ -120,8 +114,9 @@ mod tests {
         assert_eq!(due(later), [(vec![peer], heartbeat)]);
         assert_eq!([due(before), due(later + STEP_MAX)], [[], []]);
         keepalive.begin_turn(0);
-        keepalive.set_commits(true);
-        assert_eq!([due(later).len(), due(before + COMMIT_TIME_MAX).len()], [1, 0]);
+        keepalive.allow_commit(2 * pause);
+        assert_eq!([due(later).len(), due(later + pause).len()], [1, 0]);
+        keepalive.allow_commit(Duration::ZERO);
         keepalive.set_writes_snapshot(true);
         keepalive.follow(Some(ballot));
         assert_eq!([due(later).len(), due(later + REPEATED_MAX).len()], [1, 0]);

@@ -148,7 +148,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let granted = *router.granted();
         let flow =
             router.peers.links().map(|links| FlowControl::new(settings.id, settings.options.clone(), links, seed, now));
-        *router.pace() = flow.is_some().then(|| Pace::new(settings.options.resend));
+        *router.pace() = flow.is_some().then(|| Pace::new(settings.options.resend).into());
         let mut driver = ReplicaDriver {
             replica: Replica::new(settings.configuration.clone(), settings.options.clone()),
             id: settings.id,
@@ -567,8 +567,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         };
         self.disk = Disk::Busy;
         if let Some(flow) = &mut self.flow {
-            flow.begin_commit(now);
-            self.router.keepalive().set_commits(true);
+            self.router.keepalive().allow_commit(flow.begin_commit(now));
         }
         Some(order)
     }
@@ -588,7 +587,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         assert_eq!(self.disk, Disk::Busy, "there is one report for each order");
         self.disk = Disk::Idle;
         self.router.keepalive().set_writes_snapshot(false);
-        self.router.keepalive().set_commits(false);
+        self.router.keepalive().allow_commit(Duration::ZERO);
         let done = self.router.disk_done().take().unwrap_or(now);
         self.flow.iter_mut().for_each(|flow| flow.end_commit(done));
         let (was_refusing, was_full) = (self.space.free() == 0, self.space.is_full());
@@ -625,7 +624,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub fn next_wake(&self) -> Option<Instant> {
         let timer = if self.is_stalled() { None } else { self.timers.next() };
         let probe = if self.disk == Disk::Idle { self.space.next_probe() } else { None };
-        let heartbeat = self.router.pace().as_ref().and_then(Pace::held_until);
+        let heartbeat = self.router.pace().as_deref().and_then(Pace::held_until);
         [timer, probe, heartbeat, self.router.clients().next_due()].into_iter().flatten().min()
     }
 

@@ -64,7 +64,7 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
 pub struct OutputRouter<M: Hosted = Kv> {
     id: Id,
     pub(crate) peers: Arc<dyn Peers<M>>,
-    pace: Mutex<Option<Pace<M>>>,
+    pace: Mutex<Option<Box<Pace<M>>>>,
     /// When the disk finished its last order. The loop may hear of that much later.
     disk_done: Mutex<Option<Instant>>,
     clients: Arc<PendingRequests<M>>,
@@ -118,7 +118,7 @@ impl<M: Hosted> OutputRouter<M> {
         self.granted().start(store, &stored.cloned().unwrap_or_default());
     }
 
-    pub(super) fn pace(&self) -> MutexGuard<'_, Option<Pace<M>>> {
+    pub(super) fn pace(&self) -> MutexGuard<'_, Option<Box<Pace<M>>>> {
         self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -21,6 +21,9 @@ const WINDOW_BYTES_MIN: usize = 64 << 10;
 const WINDOW_BYTES_MAX: usize = 16 << 20;
 /// A window is divided into at least so many chunks, so that it never runs empty.
 const CHUNKS_MIN: usize = 4;
+/// A member with little memory drops what it cannot queue. The window then begins with one chunk,
+/// and grows by one for so many that arrive.
+const CHUNKS_PER_STEP: usize = 16;
 
 struct Chunk<M: Hosted> {
     /// A member that has decided the slots below this one needs the chunk no more.
@@ -37,6 +40,8 @@ pub(super) struct Transfer<M: Hosted> {
     retry: Option<Retry>,
     /// Whether the last chunk ended before the decided entries did.
     has_more: bool,
+    /// How many chunks have arrived since the member last dropped one on this connection.
+    since_loss: Option<usize>,
 }
 
 impl<M: Hosted> Transfer<M> {
@@ -45,8 +50,8 @@ impl<M: Hosted> Transfer<M> {
         self.has_more && !self.under_way.is_empty()
     }
 
-    pub(super) fn is_on_time(&self, conditions: &Conditions) -> bool {
-        !self.under_way.is_empty() && self.retry.as_ref().is_some_and(|retry| retry.is_on_time(conditions))
+    pub(super) fn expects_answer(&self, conditions: &Conditions) -> bool {
+        self.retry.as_ref().is_some_and(|retry| retry.expects_answer(conditions))
     }
 
     fn bytes(&self) -> usize {
@@ -67,6 +72,7 @@ impl<M: Hosted> Transfer<M> {
             (Some((_, last)), Some(arrived)) if arrived.slot == chunk.end => arrived.after < *last,
             _ => from < chunk.end,
         });
+        self.since_loss = self.since_loss.map(|count| count + before - self.under_way.len());
         if self.under_way.len() < before {
             self.retry = (!self.under_way.is_empty()).then(|| Retry::new(member, conditions));
         } else if before > 0 {
@@ -83,6 +89,8 @@ impl<M: Hosted> Transfer<M> {
         // It always has two, so that the link works while the member stores one.
         window.chunks = window.chunks.min(2 * (before - self.under_way.len()).max(1));
         window.chunks = window.chunks.max(2usize.saturating_sub(self.under_way.len()));
+        let chunks_max = self.since_loss.map_or(usize::MAX, |count| 1 + count / CHUNKS_PER_STEP);
+        window.chunks = window.chunks.min(chunks_max.saturating_sub(self.under_way.len()));
         for chunk in &self.under_way {
             match chunk.items {
                 Some((count, _)) => (window.snapshot, window.items) = (chunk.end, window.items + count),
@@ -115,9 +123,8 @@ impl<M: Hosted> Transfer<M> {
     /// Takes the chunks for lost if their answer is overdue. The member's next fetch repeats them.
     pub(super) fn tick(&mut self, conditions: &Conditions) {
         let bytes = self.bytes();
-        if bytes > 0
-            && self.retry.as_mut().is_some_and(|retry| retry.is_due(conditions, bytes, conditions.options.resend))
-        {
+        if self.retry.as_mut().is_some_and(|retry| retry.is_due(conditions, bytes, conditions.options.resend)) {
+            self.since_loss = self.retry.as_ref().is_some_and(Retry::was_ignored).then_some(0);
             self.under_way.clear();
         }
     }

@@ -7,8 +7,10 @@ use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// A commit that takes longer is no longer slow: the disk hangs.
-pub(crate) const COMMIT_TIME_MAX: Duration = Duration::from_millis(2500);
+/// A disk hangs if a commit takes this time, plus so many usual ones. A commit may wait for a
+/// checkpoint, and may take several syncs itself.
+const COMMIT_TIME_MAX: Duration = Duration::from_millis(2500);
+const HANG_COMMITS: u32 = 15;
 /// An idle node sends probes on every so many ticks.
 pub(super) const IDLE_TICKS: u32 = 4;
 /// TCP needs about this many round trips to repair a packet that is lost twice.
@@ -28,6 +30,14 @@ pub(super) struct Commits {
 }
 
 impl Commits {
+    fn usual(&self) -> Duration {
+        self.latest[0].min(self.latest[1])
+    }
+
+    pub(super) fn hang_time(&self) -> Duration {
+        COMMIT_TIME_MAX + HANG_COMMITS * self.usual()
+    }
+
     pub(super) fn end(&mut self, at: Instant) {
         let time = since(self.running_since.take(), at).min(COMMIT_TIME_MAX);
         self.latest = [time, self.latest[0]];
@@ -54,23 +64,22 @@ impl Conditions {
     }
 
     pub(super) fn disk_hangs(&self) -> bool {
-        self.running_commit() > COMMIT_TIME_MAX
+        self.running_commit() > self.commits.hang_time()
     }
 
     /// How long a commit of `node` takes. A peer that does not tell is taken to be like this node.
     pub(super) fn sync(&self, node: Id) -> Duration {
         let own = || {
-            let Commits { latest: [last, before], peak, .. } = self.commits;
-            let peak = peak.filter(|(_, until)| self.now < *until).map(|(time, _)| time);
+            let peak = self.commits.peak.filter(|(_, until)| self.now < *until).map(|(time, _)| time);
             let running = (!self.disk_hangs()).then(|| self.running_commit());
-            last.min(before).max(peak.max(running).unwrap_or_default())
+            self.commits.usual().max(peak.max(running).unwrap_or_default())
         };
         self.link(node).probe().map_or_else(own, |probe| probe.load.sync.get()).min(COMMIT_TIME_MAX)
     }
 
-    /// A round trip to `peer`, and a sync at the slower end.
+    /// A round trip to `peer` without queues, and a sync at the slower end.
     pub(super) fn round(&self, peer: Id) -> Duration {
-        self.link(peer).round_trip() + self.sync(peer).max(self.sync(self.id))
+        self.link(peer).distance + self.sync(peer).max(self.sync(self.id))
     }
 
     /// The longest silence of a healthy link.

@@ -94,7 +94,11 @@ impl ElectionTimer {
             // A leader's heartbeats go on during its syncs.
             (Role::Following, Some(leader)) => grown(STALL_ROUND_TRIPS * conditions.link(leader.node).round_trip()),
             (Role::Polling { .. }, _) => self.drawn + conditions.quorum_round(members),
-            _ => grown(BALLOT_ROUNDS * conditions.quorum_round(members)),
+            _ => {
+                let round_trip = |peer| conditions.link(peer).round_trip();
+                let with_queues = conditions.limiting_peer(members, round_trip).map(round_trip).unwrap_or_default();
+                grown(BALLOT_ROUNDS * conditions.quorum_round(members).max(with_queues))
+            }
         };
         self.started = self.started.max(sign_of_life(state, members, timeout, conditions).unwrap_or(self.started));
         let left = timeout.saturating_sub(since(Some(self.started), conditions.now));

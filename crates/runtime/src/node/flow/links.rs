@@ -11,19 +11,22 @@ use std::time::{Duration, Instant};
 
 /// Heartbeats, votes and probes are smaller. They say nothing about the bandwidth.
 const LARGE_BYTES: usize = 256;
-/// The bandwidth is an average over at most this many bytes and seconds of receiving.
-const AVERAGED_BYTES: f64 = (4 << 20) as f64;
+/// The bandwidth is an average over the bytes of the last second, but at least so many, and over
+/// at most so many seconds of receiving.
+const AVERAGED_BYTES_MIN: f64 = (128 << 10) as f64;
 const AVERAGED_SECONDS: f64 = 1.0;
 /// An outage in the middle of a message looks like a bandwidth of zero.
 const BANDWIDTH_MIN: u64 = 32 << 10;
 /// The time constant of the utilization.
 const UTILIZATION_SECONDS: f64 = 2.0;
+/// A second one notices a queue before it is long.
+const BURST_SECONDS: f64 = 0.2;
 /// A connection that carries little has a small congestion window, whatever the link could do. It
 /// is trusted with this multiple of its present rate, plus so many bytes in each round trip.
 const GROWTH: f64 = 4.0;
 const IDLE_WINDOW_BYTES: f64 = (32 << 10) as f64;
-/// From this utilization on, in percent, round trips include the time in queues.
-const QUEUES_FROM: u8 = 60;
+/// From this utilization on, round trips include the time in queues.
+const QUEUES_FROM: f64 = 0.6;
 /// A longer sample comes from a queue or an outage, not from distance.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// A lost datagram costs about ten rounds, and a lost packet of TCP one round trip. With slower
@@ -69,11 +72,13 @@ struct Meter {
     /// The seconds of receiving and the bytes received. Both decay with [`UTILIZATION_SECONDS`].
     busy: f64,
     recent: f64,
+    /// Like `busy`, with [`BURST_SECONDS`].
+    burst: f64,
 }
 
 impl Default for Meter {
     fn default() -> Self {
-        Meter { bytes: ASSUMED_BANDWIDTH as f64 / 10.0, seconds: 0.1, busy: 0.0, recent: 0.0 }
+        Meter { bytes: ASSUMED_BANDWIDTH as f64 / 10.0, seconds: 0.1, busy: 0.0, recent: 0.0, burst: 0.0 }
     }
 }
 
@@ -81,8 +86,26 @@ impl Meter {
     fn add(&mut self, bytes: usize, waited: Duration) {
         let (waited, recent) = (waited.as_secs_f64().min(AVERAGED_SECONDS), self.recent + bytes as f64);
         let (bytes, seconds) = (self.bytes + bytes as f64, self.seconds + waited);
-        let excess = (bytes / AVERAGED_BYTES).max(seconds / AVERAGED_SECONDS).max(1.0);
-        *self = Meter { bytes: bytes / excess, seconds: seconds / excess, busy: self.busy + waited, recent };
+        let averaged = AVERAGED_BYTES_MIN.max(recent / UTILIZATION_SECONDS);
+        let excess = (bytes / averaged).max(seconds / AVERAGED_SECONDS).max(1.0);
+        *self = Meter {
+            bytes: bytes / excess,
+            seconds: seconds / excess,
+            busy: self.busy + waited,
+            recent,
+            burst: self.burst + waited,
+        };
+    }
+
+    fn age(&mut self, elapsed: Duration) {
+        let decay = |seconds: f64| 1.0 + elapsed.as_secs_f64() / seconds;
+        self.busy /= decay(UTILIZATION_SECONDS);
+        self.recent /= decay(UTILIZATION_SECONDS);
+        self.burst /= decay(BURST_SECONDS);
+    }
+
+    fn is_saturated(&self) -> bool {
+        (self.busy / UTILIZATION_SECONDS).max(self.burst / BURST_SECONDS) >= QUEUES_FROM
     }
 
     fn utilization(&self) -> u8 {
@@ -131,7 +154,7 @@ impl Link {
 
     /// Whether messages to the peer wait in queues.
     pub(super) fn is_saturated(&self) -> bool {
-        self.probe().is_some_and(|probe| probe.utilization >= QUEUES_FROM)
+        self.probe().is_some_and(|probe| probe.is_saturated)
     }
 
     pub(super) fn reading(&self) -> Option<LinkReading> {
@@ -155,15 +178,14 @@ impl Link {
         if !self.is_saturated() && self.round_trips[0] < Some(ROUND_TRIP_MAX) {
             self.offset = probe.stamp.wrapping_sub(probe.echo).wrapping_sub(probe.echo_age.get().as_micros() as u64);
         }
-        if probe.utilization.max(self.meter.utilization()) < QUEUES_FROM || self.round_trip() < self.distance {
+        if !(probe.is_saturated || self.meter.is_saturated()) || self.round_trip() < self.distance {
             self.distance = self.round_trip();
         }
     }
 
     fn next_probe(&mut self, stamp: u64, load: Load, now: Instant) -> Probe {
         let elapsed = since(self.sent.replace((stamp, now)).map(|(_, at)| at), now);
-        let decay = 1.0 + elapsed.as_secs_f64() / UTILIZATION_SECONDS;
-        (self.meter.busy, self.meter.recent) = (self.meter.busy / decay, self.meter.recent / decay);
+        self.meter.age(elapsed);
         Probe {
             stamp,
             echo: self.probe().map_or(0, |probe| probe.stamp),
@@ -172,6 +194,7 @@ impl Link {
             large_quiet: Micros::of(since(self.heard_large, now)),
             bandwidth: self.bandwidth_in() as u32,
             utilization: self.meter.utilization(),
+            is_saturated: self.meter.is_saturated(),
             load,
         }
     }

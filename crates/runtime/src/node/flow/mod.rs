@@ -14,7 +14,6 @@ mod proposals;
 mod retry;
 mod route;
 
-pub(crate) use conditions::COMMIT_TIME_MAX;
 pub use links::Links;
 
 use super::Timeouts;
@@ -121,8 +120,10 @@ impl<M: Hosted> FlowControl<M> {
         fits && !self.conditions.disk_hangs() && (writes as u64) < writes_max.max(SESSION_WRITES_MIN)
     }
 
-    pub(super) fn begin_commit(&mut self, now: Instant) {
+    /// Returns the time after which the disk counts as hanging.
+    pub(super) fn begin_commit(&mut self, now: Instant) -> Duration {
         self.conditions.commits.running_since = Some(now);
+        self.conditions.commits.hang_time()
     }
 
     pub(super) fn end_commit(&mut self, at: Instant) {
@@ -173,7 +174,7 @@ impl<M: Hosted> FlowControl<M> {
             outgoing.is_blocked =
                 !conditions.link(*peer).is_connected || conditions.is_congested(*peer, timeouts.backlog);
             outgoing.transfer.tick(conditions);
-            flow.awaits_chunk |= state.serving.contains_key(peer) && outgoing.transfer.is_on_time(conditions);
+            flow.awaits_chunk |= state.serving.contains_key(peer) && outgoing.transfer.expects_answer(conditions);
             if let Some(promise) = outgoing.promise.as_mut().filter(|promise| !promise.is_due) {
                 promise.is_due = promise.retry.is_due(conditions, promise.bytes, Duration::ZERO);
             }

@@ -70,6 +70,7 @@ pub(super) struct Probe {
     /// Of the link from the receiver to the sender, in bytes per second and in percent.
     pub(super) bandwidth: u32,
     pub(super) utilization: u8,
+    pub(super) is_saturated: bool,
     pub(super) load: Load,
 }
 

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 /// Doubling adds at most this time, so that a peer which recovers is soon served.
 const GROWTH_MAX: Duration = Duration::from_secs(2);
+const HOPEFUL_REPEATS: u32 = 2;
 /// A busy peer decodes and stores at least this many bytes per second.
 const PROCESSED_BYTES: u64 = 10 << 20;
 
@@ -48,9 +49,14 @@ impl Retry {
         *self = Retry { repeats: self.repeats, ..Retry::new(self.peer, conditions) };
     }
 
-    /// Whether the messages have not been repeated, and the peer is in reach.
-    pub(super) fn is_on_time(&self, conditions: &Conditions) -> bool {
-        self.repeats == 0 && conditions.reaches(self.peer)
+    /// Whether an answer can still be expected: the peer is in reach, and has ignored few repeats.
+    pub(super) fn expects_answer(&self, conditions: &Conditions) -> bool {
+        self.repeats <= HOPEFUL_REPEATS && conditions.reaches(self.peer)
+    }
+
+    /// Whether the messages were lost although the connection has lasted.
+    pub(super) fn was_ignored(&self) -> bool {
+        self.repeats > 0
     }
 
     /// Call this on each tick. Returns whether to repeat the messages now. They have `bytes` bytes,

@@ -31,6 +31,11 @@ const QUEUED_BYTES: usize = 64 << 20;
 const ADMITTED_BYTES: usize = 8 << 20;
 /// The node is overloaded while it has refused so many more writes than it has admitted.
 const OVERLOAD_REFUSALS: usize = 16;
+/// How long a write may then wait for admission.
+const OVERLOAD_TIME: Duration = Duration::from_secs(2);
+/// A write whose client is gone is admitted only within this time. A caller may not want an answer,
+/// but one that has waited has given up.
+const ABANDONED_TIME: Duration = Duration::from_millis(500);
 /// A larger request is never urgent.
 const URGENT_BYTES: usize = 64 << 10;
 
@@ -109,12 +114,21 @@ impl<M: Hosted> Pending<M> {
 }
 
 impl<M: Hosted> Table<M> {
+    fn count_refusals(&mut self, count: usize) {
+        // Writes are admitted in bursts, and one burst must not end the overload.
+        self.refusals = (self.refusals + count).min(2 * (OVERLOAD_REFUSALS + self.admitted_writes));
+    }
+
     fn remove(&mut self, number: u64) -> Option<Pending<M>> {
         let waiting = self.waiting.remove(&number)?;
         self.due.remove(&(waiting.due(), number));
         if waiting.admitted {
             self.admitted_bytes -= waiting.cost();
             self.admitted_writes -= usize::from(waiting.queued_at.is_some());
+            if waiting.queued_at.is_some() && waiting.client.is_closed() {
+                // Its client has given up, so it should have been refused instead of admitted.
+                self.count_refusals(2);
+            }
         } else {
             self.answered_in_queue.insert(number, waiting.bytes);
         }
@@ -208,13 +222,14 @@ impl<M: Hosted> PendingRequests<M> {
         let mut table = self.table();
         // A write that is admitted just before its deadline would take capacity, and still fail.
         // Under overload the queue is kept shorter, so that it is gone soon after the overload.
-        let share = if table.refusals >= OVERLOAD_REFUSALS { 4 } else { 2 };
+        let patience = if table.refusals >= OVERLOAD_REFUSALS { OVERLOAD_TIME } else { Duration::MAX };
         let Some(waiting) = table.waiting.get_mut(&number) else {
             table.left_queue(number);
             return None;
         };
-        if waiting.queued_at.map_or(waiting.deadline, |at| at + (waiting.deadline - at) / share) <= now {
-            table.refusals = (table.refusals + 1).min(2 * (OVERLOAD_REFUSALS + table.admitted_writes));
+        let patience = if waiting.client.is_closed() { ABANDONED_TIME } else { patience };
+        if waiting.queued_at.map_or(waiting.deadline, |at| at + patience.min((waiting.deadline - at) / 2)) <= now {
+            table.count_refusals(1);
             let waiting = table.remove(number)?;
             table.left_queue(number);
             drop(table);
@@ -325,6 +340,21 @@ mod tests {
         assert_eq!((clients.insert(now, Some(now), 1).err(), clients.waiting()), (Some(Overloaded), 0));
         let table = clients.table();
         assert_eq!((table.queued_bytes, table.admitted_bytes, table.due.len(), table.waiting.len()), (0, 0, 0, 0));
+    }
+
+    #[test]
+    fn a_write_waits_for_half_its_time_and_less_under_overload() {
+        let (clients, now) = (PendingRequests::<Kv>::default(), Instant::now());
+        let is_admitted = |queued_at, seconds: u32, is_awaited: bool| {
+            let (number, answer) = clients.insert(now + 8 * SECOND, queued_at, 1).unwrap();
+            let _answer = is_awaited.then_some(answer);
+            clients.admit(number, now + seconds * SECOND).is_some()
+        };
+        assert!(is_admitted(Some(now), 3, true) && is_admitted(Some(now), 0, false) && is_admitted(None, 7, true));
+        assert!(!is_admitted(Some(now), 1, false));
+        assert!((0..OVERLOAD_REFUSALS).all(|_| !is_admitted(Some(now), 4, true)));
+        assert!(!is_admitted(Some(now), 3, true));
+        assert!((0..OVERLOAD_REFUSALS).all(|_| is_admitted(Some(now), 1, true)) && is_admitted(Some(now), 3, true));
     }
 
     #[test]
