@@ -299,7 +299,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             }
             Step::Message(_, Message::Part { .. }) => allowance.is_full = self.space.is_full(),
             Step::Message(src, message) => {
-                allowance.window = self.flow.as_mut().and_then(|flow| flow.window(*src, message, state))
+                allowance.window = self.flow.as_mut().and_then(|flow| flow.receive(*src, message, state))
             }
             Step::Timer(Timer::Deadline(_)) => {}
         }

@@ -68,9 +68,11 @@ impl Capacity {
         Capacity { budget, ..Capacity::unlimited(conditions.quorum_round(members)) }
     }
 
+    /// `in_step` are the peers that are not catching up.
     pub(super) fn of_leader<M: Hosted>(
         leader: &Leader<M::Command>,
         is_origin: bool,
+        in_step: impl Iterator<Item = Id>,
         members: &Configuration,
         conditions: &Conditions,
     ) -> Option<Capacity> {
@@ -90,7 +92,8 @@ impl Capacity {
             let speed = link.bandwidth_out().filter(|speed| 2 * speed >= bandwidth && conditions.reaches(peer))?;
             link.is_saturated().then(|| carried(speed, link.queue_time(conditions.now)) as f64 / allowed as f64)
         };
-        let lag = members.voters().filter_map(lag).fold(1.0, f64::max).min(LAG_EXCESS_MAX);
+        let lag =
+            in_step.filter(|peer| members.is_voter(*peer)).filter_map(lag).fold(1.0, f64::max).min(LAG_EXCESS_MAX);
         let shares = |peer: &&Id| {
             conditions.reaches(**peer) && conditions.link(**peer).probe().is_some_and(|it| it.load.is_origin)
         };

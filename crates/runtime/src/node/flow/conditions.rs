@@ -15,6 +15,8 @@ const HANG_COMMITS: u32 = 15;
 pub(super) const IDLE_TICKS: u32 = 4;
 /// TCP needs about this many round trips to repair a packet that is lost twice.
 pub(super) const STALL_ROUND_TRIPS: u32 = 4;
+/// The shortest timeout after which TCP repeats a packet, with a margin.
+const RETRANSMISSION_TIME: Duration = Duration::from_millis(300);
 /// How long values may wait in the queues of a saturated link.
 const QUEUE_TIME: Duration = Duration::from_millis(300);
 
@@ -84,9 +86,7 @@ impl Conditions {
 
     /// The longest silence of a healthy link.
     pub(super) fn silence(&self, peer: Id) -> Duration {
-        self.options.election.start
-            + IDLE_TICKS * self.options.resend
-            + STALL_ROUND_TRIPS * self.link(peer).round_trip()
+        RETRANSMISSION_TIME + IDLE_TICKS * self.options.resend + STALL_ROUND_TRIPS * self.link(peer).round_trip()
     }
 
     /// Whether bytes get through in both directions, as far as this node can tell.

@@ -193,8 +193,9 @@ impl<M: Hosted> FlowControl<M> {
         let conditions = &self.conditions;
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
         self.is_origin = admitted >= self.capacity.budget / 4 * 3;
+        let in_step = self.outgoing.iter().filter(|(_, it)| !it.transfer.is_behind()).map(|(peer, _)| *peer);
         let measured = match &state.role {
-            Role::Leading(leader) => Capacity::of_leader::<M>(leader, self.is_origin, members, conditions),
+            Role::Leading(leader) => Capacity::of_leader::<M>(leader, self.is_origin, in_step, members, conditions),
             _ => self.route.next_hop.map(|peer| Capacity::through(peer, admitted, conditions)),
         };
         // Decided values may still be on their way to some nodes, so the backlog falls gradually.
@@ -205,8 +206,12 @@ impl<M: Hosted> FlowControl<M> {
         Timeouts { election: self.election.tick(state, members, conditions), round, backlog, bandwidth }
     }
 
-    /// The window for the step that handles `message` from `src`, if that step may send chunks.
-    pub(super) fn window(&mut self, src: Id, message: &MessageOf<M>, state: &State<M>) -> Option<Window> {
+    /// Notes `message` from `src`. Returns the window for its step, if that may send chunks.
+    pub(super) fn receive(&mut self, src: Id, message: &MessageOf<M>, state: &State<M>) -> Option<Window> {
+        // A node that catches up completes no request for a while, although its route works.
+        if matches!(message, Message::Decided { .. } | Message::Part { .. }) && self.route.next_hop == Some(src) {
+            self.route.answered();
+        }
         let (from, arrived) = match message {
             Message::Fetch { from, arriving } => (*from, arriving.as_ref()),
             Message::Heartbeat { decided, .. } if *decided < state.durable.decided => (*decided, None),
@@ -277,7 +282,9 @@ impl<M: Hosted> FlowControl<M> {
             _ if self.conditions.disk_hangs() => Standing::Hanging,
             (Role::Leading(leader), _) => Standing::Leader(leader.ballot),
             (Role::Preparing(proposer), _) => Standing::Candidate(proposer.ballot),
-            (_, Some(leader)) if self.route.next_hop == Some(leader.node) => Standing::Follower(leader),
+            (_, Some(leader)) if self.route.next_hop == Some(leader.node) && self.conditions.reaches(leader.node) => {
+                Standing::Follower(leader)
+            }
             _ => Standing::Leaderless,
         };
         let is_news = std::mem::replace(&mut self.standing, standing) != standing;

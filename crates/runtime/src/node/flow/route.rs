@@ -1,6 +1,7 @@
 //! The one way that the requests of this node take to the leader, and when they take it again.
 
-use super::conditions::Conditions;
+use super::conditions::{Conditions, IDLE_TICKS};
+use super::links::since;
 use super::probe::Standing;
 use super::retry::Retry;
 use crate::machine::Hosted;
@@ -31,6 +32,8 @@ pub(super) struct Route {
     /// The answers to the requests below this number are awaited.
     awaited: Option<(u64, Retry)>,
     fruitless_repeats: usize,
+    /// When the leader was last in reach.
+    direct_at: Option<Instant>,
     /// How many of the best ways are passed over, and until when.
     detour: Option<(usize, Instant)>,
 }
@@ -45,7 +48,7 @@ fn unanswered<M: Hosted>(state: &State<M>) -> Option<(u64, u64)> {
 }
 
 impl Route {
-    /// Notes that the cluster has answered a request.
+    /// Notes that the cluster has answered a request or a fetch.
     pub(super) fn answered(&mut self) {
         self.fruitless_repeats = 0;
     }
@@ -69,7 +72,21 @@ impl Route {
             conditions.reaches(peer).then_some((peer, link.connections, leader))
         };
         let mut ways: Vec<_> = conditions.links.keys().copied().filter_map(way).collect();
-        ways.sort_by_key(|(peer, _, leader)| (Reverse(*leader), leader.is_none_or(|leader| leader.node != *peer)));
+        let is_direct = |(peer, _, leader): &(Id, u64, Option<Ballot>)| leader.is_some_and(|it| it.node == *peer);
+        ways.sort_by_key(|way| (Reverse(way.2), !is_direct(way)));
+        if ways.first().is_some_and(is_direct) {
+            self.direct_at = Some(conditions.now);
+        } else {
+            // If the leader has failed, the peers are about to say that they have lost it, too.
+            let notice = |peer| IDLE_TICKS * conditions.options.resend + 2 * conditions.link(peer).round_trip();
+            ways.retain(|(peer, ..)| since(self.direct_at, conditions.now) > notice(*peer));
+            let leader = state.following.map(|leader| (leader.node, conditions.link(leader.node)));
+            ways.extend(
+                leader
+                    .filter(|(_, link)| link.is_connected)
+                    .map(|(node, link)| (node, link.connections, state.following)),
+            );
+        }
         let is_new_leader = ways.first().map(|(.., leader)| *leader) > self.way.map(|(.., leader)| leader);
         self.detour.take_if(|(_, until)| is_new_leader || *until <= conditions.now);
         let chosen = ways.get(self.detour.map_or(0, |(passed, _)| passed) % ways.len().max(1)).copied();
