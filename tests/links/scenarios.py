@@ -322,10 +322,14 @@ async def overload(cluster: Cluster, report: Report, *, size: int, clients: int,
     await sleep(20)
     share = load.calls.goodput(last_s=15) / peak
     report.check(share > 0.7, f"goodput at 3x {100 * share:.0f} % (min 70)")
-    report.at_most("unrenewed leases left", await cluster.at[0].has(b"unrenewed", serializable=True), 0)
 
     load.rate = peak / 2
-    await report.recovers("latency back after", load, latency_s=min(3, 0.25 + 2 * before.latency_ms(0.99) / 1000))
+    if finding == "slow_disk":
+        # A checkpoint holds such a disk for seconds at any load, so the bound is 30 rounds of 1 s.
+        await report.recovers("goodput back after", load, within_s=30, latency_s=10)
+    else:
+        await report.recovers("latency back after", load, latency_s=min(3, 0.25 + 2 * before.latency_ms(0.99) / 1000))
+    report.at_most("unrenewed leases left", await cluster.at[0].has(b"unrenewed", serializable=True), 0)
     alive = [await cluster.at[0].has(b"renewed%d" % node, serializable=True) for node in cluster.nodes]
     report.at_most("renewed leases lost", alive.count(False), 0)
     report.at_most("new terms", await cluster.term() - term, 0)

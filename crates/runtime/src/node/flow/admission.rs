@@ -100,7 +100,7 @@ impl Capacity {
         let origins = (conditions.links.keys().filter(shares).count() + usize::from(is_origin)).max(1);
         let excess = lag.max(undecided as f64 / allowed as f64);
         Some(Capacity {
-            writes_min: if excess > 1.0 { 0 } else { WRITES_MIN.div_ceil(origins) as u8 },
+            writes_min: (WRITES_MIN as f64 / (excess * excess) / origins as f64).round() as u8,
             budget: if excess < EXCESS_MAX { (target as f64 / (excess * excess)) as usize / origins } else { 0 },
             batch_bytes: Some(target / BATCHES).filter(|bytes| *bytes < conditions.options.bytes_max),
             round,
