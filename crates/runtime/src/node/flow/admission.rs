@@ -98,9 +98,12 @@ impl Capacity {
             conditions.reaches(**peer) && conditions.link(**peer).probe().is_some_and(|it| it.load.is_origin)
         };
         let origins = (conditions.links.keys().filter(shares).count() + usize::from(is_origin)).max(1);
-        let excess = lag.max(undecided as f64 / allowed as f64);
+        let excess = (undecided as f64 / allowed as f64).max(1.0);
+        let writes_min = (WRITES_MIN as f64 / (excess * excess) / origins as f64).round() as u8;
+        // One large value makes every follower lag, so that lowers only the budget in bytes.
+        let excess = excess.max(lag);
         Some(Capacity {
-            writes_min: (WRITES_MIN as f64 / (excess * excess) / origins as f64).round() as u8,
+            writes_min,
             budget: if excess < EXCESS_MAX { (target as f64 / (excess * excess)) as usize / origins } else { 0 },
             batch_bytes: Some(target / BATCHES).filter(|bytes| *bytes < conditions.options.bytes_max),
             round,
