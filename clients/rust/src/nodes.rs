@@ -11,7 +11,7 @@ use crate::{not_sent, proxies};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 use std::io::Read;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -32,6 +32,8 @@ const READ_PATIENCE: Duration = Duration::from_millis(250);
 const WRITE_PATIENCE: Duration = Duration::from_secs(1);
 /// The time for ending a session, in milliseconds. Nodes end unused sessions by themselves.
 const END_SESSION_MS: u32 = 1000;
+/// The most that a node can add to a default timeout, in milliseconds.
+const ALLOWANCE_MS_MAX: u32 = 120_000;
 
 /// The client's means of authentication, and the certificate authorities that it trusts.
 #[derive(Clone, Debug, Default)]
@@ -50,6 +52,15 @@ pub struct Endpoint {
     agent: Agent,
     /// Whether the latest request got a response, which shows that TLS handshakes succeed.
     responds: Arc<AtomicBool>,
+    allowance: Arc<Allowance>,
+}
+
+/// The time that a slow cluster asks its clients to add: see [`Client::with_default_timeout`].
+#[derive(Default)]
+struct Allowance {
+    /// The timeout to which it is added; 0 if the caller has chosen the timeout.
+    default_ms: AtomicU32,
+    ms: AtomicU32,
 }
 
 /// A whole response.
@@ -87,12 +98,6 @@ pub struct Request {
 }
 
 impl Request {
-    /// How long the client waits for the response: the node's own time limit, `timeout_ms`, plus a
-    /// margin for the round trip.
-    fn time(&self) -> Duration {
-        Duration::from_millis(u64::from(self.timeout_ms) + 500)
-    }
-
     /// Adds a parameter, `NAME=VALUE`, to the path.
     pub fn add_parameter(&mut self, parameter: &str) {
         self.path = with(&self.path, parameter);
@@ -101,6 +106,17 @@ impl Request {
 }
 
 impl Endpoint {
+    /// The node's time limit for `request`.
+    fn timeout_ms(&self, request: &Request) -> u32 {
+        let is_default = request.timeout_ms == self.allowance.default_ms.load(Ordering::Relaxed);
+        request.timeout_ms + if is_default { self.allowance.ms.load(Ordering::Relaxed) } else { 0 }
+    }
+
+    /// How long the client waits for the response: that limit, plus a margin for the round trip.
+    fn time(&self, request: &Request) -> Duration {
+        Duration::from_millis(u64::from(self.timeout_ms(request)) + 500)
+    }
+
     /// Sends a request, and returns once the head of the response has arrived. With `pause_max`,
     /// the body may take any time, as long as no pause in it is longer. Otherwise the request's
     /// timeout also covers reading the body.
@@ -110,14 +126,14 @@ impl Endpoint {
         path: &str,
         pause_max: Option<Duration>,
     ) -> Result<Response<ureq::Body>, Failure> {
-        let timeout_ms = request.timeout_ms;
+        let timeout_ms = self.timeout_ms(request);
         let uri = format!("{}{}", self.address, with(path, &format!("timeout_ms={timeout_ms}")));
         let mut built = http::Request::builder().method(request.method).uri(uri);
         for (name, value) in &request.headers {
             built = built.header(*name, value);
         }
         let built = built.body(request.body.clone()).map_err(|error| Failure::Usage(error.to_string()))?;
-        let time = Some(request.time());
+        let time = Some(self.time(request));
         let built = self.agent.configure_request(built);
         let built = if pause_max.is_none() {
             built.timeout_global(time)
@@ -126,14 +142,17 @@ impl Endpoint {
         };
         let response = self.agent.run(built.build());
         self.responds.store(response.is_ok(), Ordering::Relaxed);
-        response.map_err(|error| no_answer(&error, request))
+        let response = response.map_err(|error| no_answer(&error, self.time(request)))?;
+        let allowance = response.headers().get("paxos-allowance-ms").and_then(|ms| ms.to_str().ok()?.parse().ok());
+        self.allowance.ms.store(ALLOWANCE_MS_MAX.min(allowance.unwrap_or(0)), Ordering::Relaxed);
+        Ok(response)
     }
 
     /// Sends a request and reads the whole response.
     fn exchange(&self, request: &Request, path: &str) -> Result<Received, Failure> {
         let mut response = self.begin(request, path, None)?;
         let bytes = response.body_mut().with_config().limit(RESPONSE_MAX).read_to_vec();
-        let body = parse(&bytes.map_err(|error| no_answer(&error, request))?);
+        let body = parse(&bytes.map_err(|error| no_answer(&error, self.time(request)))?);
         Ok(Received { status: response.status().as_u16(), body, cluster: cluster_of(&response) })
     }
 
@@ -145,7 +164,7 @@ impl Endpoint {
         match response.body_mut().with_config().limit(bytes_max).read_to_vec() {
             Ok(body) => Ok((response.status().as_u16(), Some(body))),
             Err(ureq::Error::BodyExceedsLimit(_)) => Ok((response.status().as_u16(), None)),
-            Err(error) => Err(no_answer(&error, request)),
+            Err(error) => Err(no_answer(&error, self.time(request))),
         }
     }
 
@@ -175,7 +194,14 @@ impl Endpoint {
         if request.method != "GET" {
             self.confirm_handshake(request)?;
         }
+        let had_allowance = self.timeout_ms(request) > request.timeout_ms;
         let mut received = self.exchange(request, &request.path)?;
+        // The client may learn only from this answer that the cluster needs more time.
+        let is_harmless = request.method == "GET" || request.path == "/session";
+        let may_repeat = is_harmless && matches!(received.status, 503 | 504);
+        if may_repeat && !had_allowance && self.timeout_ms(request) > request.timeout_ms {
+            received = self.exchange(request, &request.path)?;
+        }
         if let Some(path) = &request.released_path
             && is_released(received.status, &received.body)
         {
@@ -222,10 +248,10 @@ fn parse(bytes: &[u8]) -> Value {
 }
 
 /// The failure of a request that got no answer. One that reached no node was not done.
-fn no_answer(error: &ureq::Error, request: &Request) -> Failure {
+fn no_answer(error: &ureq::Error, time: Duration) -> Failure {
     match not_sent::cause(error) {
-        Some(cause) => Failure::Refused(no_answer::in_words(cause, request.time())),
-        None => Failure::Unknown(no_answer::in_words(error, request.time())),
+        Some(cause) => Failure::Refused(no_answer::in_words(cause, time)),
+        None => Failure::Unknown(no_answer::in_words(error, time)),
     }
 }
 
@@ -271,6 +297,7 @@ pub struct Client {
     direct: Agent,
     /// Uses the proxy of the environment.
     proxied: Agent,
+    allowance: Arc<Allowance>,
 }
 
 impl Client {
@@ -282,9 +309,24 @@ impl Client {
         let (direct, proxied) = (not_sent::agent(agent().proxy(None).build()), not_sent::agent(agent().build()));
         let authorization = token.map(|token| format!("Bearer {token}"));
         let last_answered = AtomicUsize::new(0);
-        let mut client = Client { endpoints: Vec::new(), last_answered, timeout_ms, authorization, direct, proxied };
+        let mut client = Client {
+            endpoints: Vec::new(),
+            last_answered,
+            timeout_ms,
+            authorization,
+            direct,
+            proxied,
+            allowance: Arc::default(),
+        };
         client.endpoints = endpoints.iter().map(|address| client.endpoint(address)).collect();
         client
+    }
+
+    /// Says that nobody has chosen the timeout. It then grows by what a slow cluster asks for.
+    #[doc(hidden)]
+    pub fn with_default_timeout(self) -> Client {
+        self.allowance.default_ms.store(self.timeout_ms, Ordering::Relaxed);
+        self
     }
 
     /// The node that clients reach at `HOST:PORT`, by the scheme of the first endpoint.
@@ -297,7 +339,12 @@ impl Client {
     pub fn endpoint(&self, address: &str) -> Endpoint {
         let uri = address.parse::<Uri>().unwrap_or_default();
         let agent = if proxies::is_direct(uri.host().unwrap_or_default()) { &self.direct } else { &self.proxied };
-        Endpoint { address: address.to_owned(), agent: agent.clone(), responds: Arc::default() }
+        Endpoint {
+            address: address.to_owned(),
+            agent: agent.clone(),
+            responds: Arc::default(),
+            allowance: self.allowance.clone(),
+        }
     }
 
     /// A request without a body.

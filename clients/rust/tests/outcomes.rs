@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_types, reason = "the mock nodes listen on loopback")]
 
+use paxos_client::nodes::{Client, Credentials};
 use paxos_client::{Error, Options, Store};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -31,7 +32,7 @@ fn node_with(mut answer: impl FnMut() -> Answer + Send + 'static) -> String {
             let is_for_key = head.first().is_some_and(|line| line.contains("/kvstore/"));
             let (status, body) = if is_for_key { answer() } else { (200, r#"{"session":"7.0","ready":true}"#) };
             let head = format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}", body.len());
-            let _ = write!(stream.get_mut(), "{head}\r\n\r\n{body}");
+            let _ = write!(stream.get_mut(), "{head}\r\npaxos-allowance-ms: 9000\r\n\r\n{body}");
         }
     });
     address
@@ -54,6 +55,15 @@ fn a_refused_retry_leaves_the_outcome_unknown() {
     assert!(matches!(write(UNKNOWN, CONFLICT), Err(Error::Conflict(_))));
     assert!(matches!(write(BUSY, FORBIDDEN), Err(Error::Wrong(_))));
     assert!(write(UNKNOWN, DONE).is_ok());
+}
+
+#[test]
+fn a_read_is_repeated_with_the_allowance_of_a_slow_cluster_unless_its_timeout_was_chosen() {
+    let client = || Client::new(&[node(BUSY, DONE)], 5000, Credentials::default());
+    let succeeds = |client: Client, method| client.endpoints[0].ask(&client.key_request(method, "k")).is_ok();
+    assert!(succeeds(client().with_default_timeout(), "GET"));
+    assert!(!succeeds(client().with_default_timeout(), "PUT"));
+    assert!(!succeeds(client(), "GET"));
 }
 
 /// Two mock nodes. The one that is asked first answers `first`, and the other one `second`.

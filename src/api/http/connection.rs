@@ -82,7 +82,14 @@ pub(super) async fn serve(
             return std::future::ready(error.into_response()).boxed();
         }
         request.extensions_mut().insert(client.clone());
-        routes.call(request).map(|Ok(response)| response).boxed()
+        let monitor = &etcd.monitor;
+        let with_allowance = move |mut response: HttpResponse| {
+            if let Some(ms) = monitor.notable_allowance_ms() {
+                response.headers_mut().insert("paxos-allowance-ms", ms.into());
+            }
+            response
+        };
+        routes.call(request).map(move |Ok(response)| with_allowance(response)).boxed()
     };
     let for_grpc = |idle_timeout, refusal: Option<HttpError>| grpc::Accepted {
         client: client.clone(),

@@ -15,6 +15,7 @@ const TOKEN: &str = "PAXOS_TOKEN";
 const CA: &str = "PAXOS_CA";
 /// The endpoint that is used if there is no other: the first node of a cluster on this machine.
 const ENDPOINT: &str = "http://localhost:4000";
+pub(crate) const TIMEOUT_MS: u32 = 5000;
 
 #[derive(Args)]
 pub(crate) struct Connection {
@@ -35,15 +36,15 @@ pub(crate) struct Connection {
     endpoints: Vec<Endpoints>,
     /// How long a request may take at one node, in milliseconds or as in 2s
     ///
+    /// The default is 5000, plus what a cluster with slow links or disks asks for.
     /// A backup must begin within this time, and may take longer to read.
     #[arg(
         long,
         global = true,
         value_name = "MS",
-        default_value_t = 5000,
         value_parser = duration::<u32>(MILLISECONDS, 1..=TIMEOUT_MS_MAX.into())
     )]
-    pub(crate) timeout_ms: u32,
+    pub(crate) timeout_ms: Option<u32>,
     /// The file with the token that a cluster with users asks for
     ///
     /// Without it, the variable PAXOS_TOKEN is used if it is set.

@@ -42,7 +42,10 @@ pub(crate) fn main() -> ExitCode {
     let Cli { connection, command } = paxos::arguments::parse();
     let client = connection.endpoints().and_then(|endpoints| {
         let credentials = connection.credentials(&endpoints)?;
-        Ok(Client::new(&endpoints, connection.timeout_ms, credentials))
+        Ok(match connection.timeout_ms {
+            Some(timeout_ms) => Client::new(&endpoints, timeout_ms, credentials),
+            None => Client::new(&endpoints, connection::TIMEOUT_MS, credentials).with_default_timeout(),
+        })
     });
     match client.map_err(|why| Failure::Usage(why).into()).and_then(|client| run(&client.into(), command)) {
         Ok(()) => ExitCode::SUCCESS,

@@ -109,6 +109,11 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
+    /// How much longer a request may take than usual, in milliseconds, if clients should know it.
+    pub(crate) fn notable_allowance_ms(&self) -> Option<u32> {
+        Some(self.node.timeouts().extend_ms(0)).filter(|ms| *ms >= 2000)
+    }
+
     pub(crate) fn new(
         node: Arc<Node>,
         auth: Arc<Authorizer>,

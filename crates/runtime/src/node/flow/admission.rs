@@ -17,8 +17,8 @@ use std::time::Duration;
 /// A node divides what its links carry into so many batches, which overlap.
 const BATCHES: usize = 8;
 /// A value is received whole before it is passed on. So many keep every link on its way busy,
-/// however large they are.
-const WRITES_MIN: usize = 5;
+/// however large they are. More would only delay the renewals behind them.
+const WRITES_MIN: usize = 3;
 /// At this multiple of what the links carry, nothing more is admitted. Writes whose clients have
 /// given up count against no origin's budget, so only this bounds them.
 const EXCESS_MAX: f64 = 4.0;
@@ -102,12 +102,15 @@ impl Capacity {
         let writes_min = (WRITES_MIN as f64 / (excess * excess) / origins as f64).round() as u8;
         // One large value makes every follower lag, so that lowers only the budget in bytes.
         let excess = excess.max(lag);
+        // A renewal may wait behind values that have not reached the leader yet.
+        let links = conditions.links.iter().filter(|(peer, _)| conditions.reaches(**peer));
+        let coming = links.map(|(_, link)| link.arriving.max(link.probe().map_or(0, |it| it.load.admitted as usize)));
         Some(Capacity {
             writes_min,
             budget: if excess < EXCESS_MAX { (target as f64 / (excess * excess)) as usize / origins } else { 0 },
             batch_bytes: Some(target / BATCHES).filter(|bytes| *bytes < conditions.options.bytes_max),
             round,
-            backlog: 2 * transfer_time(undecided, bandwidth),
+            backlog: 2 * transfer_time(coming.fold(undecided, usize::max), bandwidth),
             bandwidth: cautious(bandwidth, peer, conditions),
         })
     }
@@ -120,7 +123,7 @@ impl Capacity {
         let bandwidth = out.min(link.bandwidth_in());
         let own =
             carried(bandwidth, conditions.target_latency(peer) + 2 * probe.load.round.get().saturating_sub(round));
-        let backlog = probe.load.backlog.get() + 2 * transfer_time(admitted, bandwidth);
+        let backlog = probe.load.backlog.get().max(2 * transfer_time(admitted + link.arriving, bandwidth));
         let is_congested = conditions.is_congested(peer, backlog);
         Capacity {
             writes_min: if is_congested { 0 } else { probe.load.writes_min },

@@ -53,6 +53,8 @@ pub(super) struct Link {
     /// When a byte last arrived, and a byte of a large message.
     pub(super) heard: Option<Instant>,
     pub(super) heard_large: Option<Instant>,
+    /// The size of the frame that is arriving, or has arrived last.
+    pub(super) arriving: usize,
     round_trips: [Option<Duration>; 4],
     /// The round trip when the queues were last empty.
     pub(super) distance: Duration,
@@ -227,7 +229,7 @@ impl Links {
     /// `waited` is the time since the bytes before them in the same frame.
     pub fn arrived(&self, peer: Id, (bytes, length): (usize, usize), waited: Duration, now: Instant) {
         self.with(peer, |link| {
-            link.heard = Some(now);
+            (link.heard, link.arriving) = (Some(now), length);
             if length >= LARGE_BYTES {
                 link.heard_large = Some(now);
                 link.meter.add(bytes, waited);

@@ -79,6 +79,8 @@ pub(super) struct FlowControl<M: Hosted> {
     capacity: Capacity,
     /// Whether this node used most of its budget at the last tick.
     is_origin: bool,
+    /// The bytes of its unanswered writes at that time.
+    admitted: usize,
     /// The stamp of a probe at the given time. It is random, so that no echo from before a restart
     /// fits.
     epoch: (u64, Instant),
@@ -100,6 +102,7 @@ impl<M: Hosted> FlowControl<M> {
             election: ElectionTimer::new(now),
             capacity: Capacity { budget, ..Capacity::unlimited(Duration::ZERO) },
             is_origin: false,
+            admitted: 0,
             epoch: (seed >> 16 | 1 << 48, now),
             standing: Standing::default(),
             are_probes_due: false,
@@ -192,6 +195,7 @@ impl<M: Hosted> FlowControl<M> {
     fn estimate(&mut self, replica: &Replica<M>, state: &State<M>, admitted: usize) -> Timeouts {
         let conditions = &self.conditions;
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
+        self.admitted = admitted;
         self.is_origin = admitted >= self.capacity.budget / 4 * 3;
         let in_step = self.outgoing.iter().filter(|(_, it)| !it.transfer.is_behind()).map(|(peer, _)| *peer);
         let measured = match &state.role {
@@ -297,6 +301,7 @@ impl<M: Hosted> FlowControl<M> {
             budget: self.capacity.budget.try_into().unwrap_or(u32::MAX),
             writes_min: self.capacity.writes_min,
             is_origin: self.is_origin,
+            admitted: self.admitted.try_into().unwrap_or(u32::MAX),
             round: Micros::of(self.capacity.round),
             backlog: Micros::of(self.capacity.backlog),
         };
@@ -304,3 +309,6 @@ impl<M: Hosted> FlowControl<M> {
         self.links.next_probes(self.epoch.0 + micros, load, self.epoch.1 + Duration::from_micros(micros))
     }
 }
+
+#[cfg(test)]
+mod tests;

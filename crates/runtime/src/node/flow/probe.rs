@@ -51,6 +51,8 @@ pub(super) struct Load {
     pub(super) writes_min: u8,
     /// Whether the sender needs a share of the budget for its own writes.
     pub(super) is_origin: bool,
+    /// The bytes of its unanswered writes.
+    pub(super) admitted: u32,
     /// See [`Timeouts`](crate::node::Timeouts).
     pub(super) round: Micros,
     pub(super) backlog: Micros,

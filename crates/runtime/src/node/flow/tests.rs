@@ -1,0 +1,85 @@
+use super::*;
+use crate::node::driver::timers::now;
+use probe::Probe;
+
+const TICK: Duration = Duration::from_millis(50);
+
+/// Node 0, and its peer. The peer's probes say that it has received those of node 0 up to `echo`.
+struct Pair {
+    links: Links,
+    conditions: Conditions,
+    stamp: u64,
+    echo: u64,
+}
+
+impl Pair {
+    fn new() -> Pair {
+        let (options, links, commits) = Default::default();
+        let conditions = Conditions { id: 0.into(), options, now: now(), links, commits };
+        let mut pair = Pair { links: Links::default(), conditions, stamp: 0, echo: 0 };
+        pair.links.connected(1.into(), true);
+        pair.tick(true, true);
+        pair
+    }
+
+    fn tick(&mut self, reaches_peer: bool, hears_peer: bool) {
+        self.conditions.now += TICK;
+        self.stamp += TICK.as_micros() as u64;
+        self.links.next_probes(self.stamp, Load::default(), self.conditions.now);
+        self.echo = if reaches_peer { self.stamp } else { self.echo };
+        if hears_peer {
+            let probe = Probe { stamp: self.stamp, echo: self.echo, ..Probe::default() };
+            assert!(self.links.take_probe(1.into(), &probe.encode(), self.conditions.now));
+        }
+        self.conditions.links.clone_from(&self.links.all());
+    }
+
+    /// On which of 200 ticks `retry` is due.
+    fn repeats(&mut self, retry: &mut Retry, reaches_peer: bool, hears_peer: bool) -> Vec<u32> {
+        let is_due = |_: &u32| {
+            self.tick(reaches_peer, hears_peer);
+            retry.is_due(&self.conditions, 0, Duration::ZERO)
+        };
+        (1..=200).filter(is_due).collect()
+    }
+}
+
+#[test]
+fn delay_causes_no_repeat_and_a_new_connection_causes_one() {
+    let mut pair = Pair::new();
+    let mut retry = Retry::new(1.into(), &pair.conditions);
+    assert!(pair.repeats(&mut retry, false, true).is_empty());
+    assert!(pair.repeats(&mut retry, true, false).is_empty());
+    pair.links.connected(1.into(), true);
+    assert_eq!(pair.repeats(&mut retry, false, true), [1]);
+}
+
+#[test]
+fn a_message_that_is_ignored_is_repeated_ever_more_slowly_but_for_ever() {
+    let mut pair = Pair::new();
+    let mut retry = Retry::new(1.into(), &pair.conditions);
+    assert_eq!(pair.repeats(&mut retry, true, true), [3, 7, 13, 23, 41, 75, 118, 161]);
+}
+
+#[test]
+fn no_datagram_overtakes_a_large_message() {
+    let mut pair = Pair::new();
+    assert_eq!([true, false, true].map(|fits| pair.links.takes_datagram(1.into(), fits)), [true, false, false]);
+    for is_confirmed in [false, true] {
+        pair.tick(is_confirmed, true);
+        assert_eq!(pair.links.takes_datagram(1.into(), true), is_confirmed);
+    }
+}
+
+#[test]
+fn the_extremes_of_a_probe_overflow_nothing() {
+    let (mut pair, most) = (Pair::new(), Micros::of(Duration::MAX));
+    let load = Load { sync: most, round: most, backlog: most, budget: u32::MAX, ..Load::default() };
+    for (stamp, echo, bandwidth) in [(0, u64::MAX, 0), (u64::MAX, 0, u32::MAX), (u64::MAX, pair.stamp, 0)] {
+        let probe = Probe { stamp, echo, echo_age: most, bandwidth, load, ..Probe::default() }.encode();
+        assert!(!pair.links.take_probe(1.into(), &probe[..probe.len() - 1], pair.conditions.now));
+        assert!(pair.links.take_probe(1.into(), &probe, pair.conditions.now));
+        pair.tick(false, false);
+        assert!(Capacity::through(1.into(), 1 << 30, &pair.conditions).bandwidth > 0);
+    }
+}
