@@ -116,9 +116,11 @@ impl<M: Hosted> FlowControl<M> {
     }
 
     /// Whether the node admits another write, if so many `writes` with `bytes` are unanswered.
-    pub(super) fn admits(&self, state: &State<M>, (writes, bytes): (usize, usize)) -> bool {
+    pub(super) fn admits(&self, state: &State<M>, (writes, bytes, largest): (usize, usize, usize)) -> bool {
         // Further writes would wait for this node's session, and renewals behind them.
         let writes_max = state.executor.settings.as_ref().map_or(0, |settings| settings.latest().replies_max);
+        // One large value must not keep small ones out until they are refused.
+        let bytes = if self.capacity.writes_min > 1 { bytes - largest } else { bytes };
         let fits = bytes < self.capacity.budget || writes < self.capacity.writes_min.into();
         fits && !self.conditions.disk_hangs() && (writes as u64) < writes_max.max(SESSION_WRITES_MIN)
     }

@@ -126,7 +126,7 @@ pub struct Contact {
 pub struct LinkReading {
     /// It includes the time in queues, but no sync.
     pub round_trip_ms: f64,
-    /// The rate at which large messages arrive. It is the link's capacity while the link is busy.
+    /// The estimated bandwidth. It is the link's capacity while the link is busy.
     pub bytes_per_second: u64,
     /// The part of the last seconds in which a large message was arriving, from 0 to 1.
     pub utilization: f64,

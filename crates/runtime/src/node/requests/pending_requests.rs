@@ -97,6 +97,9 @@ struct Table<M: Hosted> {
     /// These two leave out urgent requests.
     admitted_bytes: usize,
     admitted_writes: usize,
+    /// The size and the number of the largest write that was admitted since the last such one
+    /// ended.
+    largest: (usize, u64),
     /// By how many the writes that waited too long have lately outnumbered the admitted ones.
     refusals: usize,
     closed: bool,
@@ -124,6 +127,9 @@ impl<M: Hosted> Table<M> {
         self.due.remove(&(waiting.due(), number));
         if waiting.admitted {
             self.admitted_bytes -= waiting.cost();
+            if self.largest.1 == number {
+                self.largest = (0, 0);
+            }
             self.admitted_writes -= usize::from(waiting.queued_at.is_some());
             if waiting.queued_at.is_some() && waiting.client.is_closed() {
                 // Its client has given up, so it should have been refused instead of admitted.
@@ -209,10 +215,10 @@ impl<M: Hosted> PendingRequests<M> {
     }
 
     /// Whether another write may be admitted. `links_admit` gets the number and the size of the
-    /// admitted ones.
-    pub(crate) fn admits(&self, links_admit: impl FnOnce((usize, usize)) -> bool) -> bool {
-        let Table { admitted_writes, admitted_bytes, .. } = *self.table();
-        admitted_bytes < memory::part(64, ADMITTED_BYTES) && links_admit((admitted_writes, admitted_bytes))
+    /// admitted ones, and the size of the largest.
+    pub(crate) fn admits(&self, links_admit: impl FnOnce((usize, usize, usize)) -> bool) -> bool {
+        let Table { admitted_writes, admitted_bytes, largest, .. } = *self.table();
+        admitted_bytes < memory::part(64, ADMITTED_BYTES) && links_admit((admitted_writes, admitted_bytes, largest.0))
     }
 
     /// Admits request `number`, which the loop took out of its queue. Returns the time until its
@@ -244,6 +250,7 @@ impl<M: Hosted> PendingRequests<M> {
         table.admitted_bytes += cost;
         if cost > 0 {
             table.admitted_writes += 1;
+            table.largest = table.largest.max((cost, number));
             table.refusals = table.refusals.saturating_sub(1);
         }
         table.due.remove(&(before, number));
