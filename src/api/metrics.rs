@@ -118,7 +118,7 @@ pub const METRICS: &[Metric] = &[
         "paxos_link_bytes_per_second",
         Kind::Gauge,
         "node, peer",
-        "rate at which large messages reach a peer; NaN if unknown",
+        "estimated bandwidth to a peer, exact only while the link is busy; NaN if unknown",
     ),
     metric(
         "paxos_link_utilization",

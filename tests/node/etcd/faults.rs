@@ -51,6 +51,7 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "how long the watch lasts is what is tested")]
 fn watches_wait_longer_for_a_leader_if_elections_take_longer() {
     let mut cluster = raised(&[("election_timeout_ms", json!([300, 3000]))]);
     let leader = cluster.leader(0);

@@ -18,7 +18,8 @@ const PROBE_TIME: Duration = Duration::from_millis(1500);
 
 async fn probe(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<Handshake, String> {
     let call = Call { node, address: &address, is_probe: true };
-    let time = pins.timeouts.get().extend(PROBE_TIME);
+    // A probe may be part of a handshake, and must end before that is given up.
+    let time = pins.timeouts.get().extend(PROBE_TIME).min(2 * PROBE_TIME);
     let reached = reach(call, &mut Name::new(address.clone()), None, time, book, pins).await;
     reached.map(|reached| reached.peer).map_err(|not| not.why)
 }

@@ -51,7 +51,7 @@ const DRAIN_MAX: usize = 1024;
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The time between two early snapshots while memory is only tight, as it may be for good.
 const TIGHT_INTERVAL: Duration = Duration::from_millis(150);
-/// How long a node that stops waits for its last commits.
+/// How long a node that stops waits for its last commits, at least.
 const STOP_TIME: Duration = Duration::from_secs(5);
 
 /// How a node ended: an error says why it had to stop.
@@ -453,7 +453,8 @@ impl<M: Hosted> ActorThread<M> {
 
     /// Commits and releases the outputs of all steps so far, and ends.
     fn finish(&mut self) -> Ended {
-        let end = now() + STOP_TIME;
+        let time = STOP_TIME.max(self.driver.hang_time());
+        let end = now() + time;
         self.router.keepalive().begin_turn(0);
         loop {
             self.order_disk();
@@ -472,7 +473,7 @@ impl<M: Hosted> ActorThread<M> {
                 Err(RecvTimeoutError::Disconnected) => return Err("the disk thread ended".into()),
                 Err(RecvTimeoutError::Timeout) if now() >= end => {
                     return Err(format!(
-                        "the disk did not answer for {STOP_TIME:?}, and the node ended without it; no answered write is lost"
+                        "the disk did not answer for {time:.0?}, and the node ended without it; no answered write is lost"
                     ));
                 }
                 Err(RecvTimeoutError::Timeout) => self.clients.end_overdue(now()),

@@ -193,6 +193,7 @@ impl<M: Specified> ClientOf<M> {
 
 /// A replica or a client.
 #[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant, reason = "a scope has a few participants, and no state holds one")]
 pub enum ParticipantOf<M: Specified> {
     /// A replica.
     Replica(Replica<AuditOf<M>>),

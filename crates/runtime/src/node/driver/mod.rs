@@ -567,7 +567,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         };
         self.disk = Disk::Busy;
         if let Some(flow) = &mut self.flow {
-            self.router.keepalive().allow_commit(flow.begin_commit(now));
+            flow.begin_commit(now);
+            self.router.keepalive().allow_commit(flow.hang_time());
         }
         Some(order)
     }
@@ -575,6 +576,11 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Whether the disk is carrying out an order.
     pub fn awaits_disk(&self) -> bool {
         self.disk == Disk::Busy
+    }
+
+    /// How long a commit may take, by the recent ones.
+    pub(super) fn hang_time(&self) -> Duration {
+        self.flow.as_ref().map_or(Duration::ZERO, FlowControl::hang_time)
     }
 
     /// Whether a save or a message waits for the next order.

@@ -125,10 +125,13 @@ impl<M: Hosted> FlowControl<M> {
         fits && !self.conditions.disk_hangs() && (writes as u64) < writes_max.max(SESSION_WRITES_MIN)
     }
 
-    /// Returns the time after which the disk counts as hanging.
-    pub(super) fn begin_commit(&mut self, now: Instant) -> Duration {
-        self.conditions.commits.running_since = Some(now);
+    /// The time for one commit, after which the disk counts as hanging.
+    pub(super) fn hang_time(&self) -> Duration {
         self.conditions.commits.hang_time()
+    }
+
+    pub(super) fn begin_commit(&mut self, now: Instant) {
+        self.conditions.commits.running_since = Some(now);
     }
 
     pub(super) fn end_commit(&mut self, at: Instant) {

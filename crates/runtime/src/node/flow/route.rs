@@ -32,7 +32,7 @@ pub(super) struct Route {
     /// The answers to the requests below this number are awaited.
     awaited: Option<(u64, Retry)>,
     fruitless_repeats: usize,
-    /// When the leader was last in reach.
+    /// When a relay was last not the best way.
     direct_at: Option<Instant>,
     /// How many of the best ways are passed over, and until when.
     detour: Option<(usize, Instant)>,
@@ -74,10 +74,11 @@ impl Route {
         let mut ways: Vec<_> = conditions.links.keys().copied().filter_map(way).collect();
         let is_direct = |(peer, _, leader): &(Id, u64, Option<Ballot>)| leader.is_some_and(|it| it.node == *peer);
         ways.sort_by_key(|way| (Reverse(way.2), !is_direct(way)));
-        if ways.first().is_some_and(is_direct) {
+        if ways.first().is_none_or(is_direct) {
             self.direct_at = Some(conditions.now);
         } else {
             // If the leader has failed, the peers are about to say that they have lost it, too.
+            // After a start or an outage, its connection may be about to follow theirs.
             let notice = |peer| IDLE_TICKS * conditions.options.resend + 2 * conditions.link(peer).round_trip();
             ways.retain(|(peer, ..)| since(self.direct_at, conditions.now) > notice(*peer));
             let leader = state.following.map(|leader| (leader.node, conditions.link(leader.node)));

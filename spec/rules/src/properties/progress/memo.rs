@@ -34,6 +34,7 @@ pub struct Memo<M: Specified = Kv> {
     replicas: Vec<Replica<AuditOf<M>>>,
     states: Arena<State<AuditOf<M>>>,
     inputs: Arena<Input<MsgOf<M>, Timer>>,
+    #[allow(clippy::type_complexity, reason = "the key is used only here")]
     steps: DashMap<(Id, u32, u32, Option<FairFlow>), Arc<Step<M>>, FxBuildHasher>,
     /// Maps each situation from which a schedule has succeeded to the smallest number of remaining
     /// rounds that is known to be enough.
