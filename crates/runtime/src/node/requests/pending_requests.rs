@@ -188,6 +188,10 @@ impl<M: Hosted> PendingRequests<M> {
         if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > most) {
             return Err(Overloaded);
         }
+        // With few, large writes, admissions alone would take long to end an overload.
+        if table.queued_bytes == 0 && table.admitted_writes == 0 {
+            table.refusals = 0;
+        }
         let (client, answer) = oneshot::channel();
         table.latest += 1;
         let number = table.latest;
