@@ -85,7 +85,7 @@ fn a_refusal_by_the_next_node_leaves_the_outcome_of_a_write_unknown() {
 fn a_refusal_says_nothing_about_an_attempt_that_is_still_running() {
     let (_release, released) = mpsc::channel();
     let hanging = node_with(move || released.recv().unwrap_or(DONE));
-    let client = paxos_client::nodes::Client::new(&[hanging, node(FORBIDDEN, FORBIDDEN)], 1500, Default::default());
+    let client = Client::new(&[hanging, node(FORBIDDEN, FORBIDDEN)], 1500, Default::default());
     let written = client.write_in("7.0", 1, client.key_request("PUT", "k"));
     assert!(matches!(written.map_err(Error::from), Err(Error::Unknown(_))));
 }
