@@ -101,7 +101,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                         None => std::future::pending().await,
                     }
                 };
-                let connection = links.connected(id(node), peer.reads_probes);
+                links.connected(id(node), peer.reads_probes);
                 let stalls = limit_stalls(stream.socket(), id(node), links.clone());
                 // Senders write to the connection while `pump` sleeps, so it cannot do this check.
                 let ended = tokio::select! {
@@ -113,7 +113,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                     ended = pump(stream, seal, &mut queue) => ended,
                     never = stalls => match never {},
                 };
-                links.disconnected(id(node), connection);
+                links.disconnected(id(node));
                 queue.reached.set(None);
                 drop(queue.take_back());
                 match ended {

@@ -43,6 +43,8 @@ pub(super) struct Link {
     /// How many connections this node has made to the peer.
     pub(super) connections: u64,
     pub(super) is_connected: bool,
+    /// When a peer moves, the connections to its old and its new address overlap in any order.
+    open: u32,
     reads_probes: bool,
     /// The stamp of the last probe that was sent, and when that was.
     sent: Option<(u64, Instant)>,
@@ -211,18 +213,21 @@ impl Links {
         work(self.all().entry(peer).or_default())
     }
 
-    /// Notes a new connection to `peer`, and returns its number.
-    pub fn connected(&self, peer: Id, reads_probes: bool) -> u64 {
+    /// Notes a new connection to `peer`.
+    pub fn connected(&self, peer: Id, reads_probes: bool) {
         self.with(peer, |link| {
             (link.connections, link.is_connected, link.reads_probes) = (link.connections + 1, true, reads_probes);
             link.received.take_if(|_| !reads_probes);
-            link.connections
-        })
+            link.open += 1;
+        });
     }
 
-    /// Notes that the connection with this number has ended.
-    pub fn disconnected(&self, peer: Id, connection: u64) {
-        self.with(peer, |link| link.is_connected &= link.connections != connection);
+    /// Notes that a connection to `peer` has ended.
+    pub fn disconnected(&self, peer: Id) {
+        self.with(peer, |link| {
+            link.open = link.open.saturating_sub(1);
+            link.is_connected = link.open > 0;
+        });
     }
 
     /// Notes that `bytes` more bytes of a frame of `length` bytes have arrived from `peer`.

@@ -21,7 +21,7 @@ pub(super) struct Retry {
     peer: Id,
     connection: u64,
     stage: Stage,
-    /// The longest time that an answer was expected to take since the messages were sent.
+    /// The longest time that an answer was expected to take since the messages arrived.
     patience: Duration,
     repeats: u32,
 }
@@ -70,7 +70,7 @@ impl Retry {
         // Without probes, nothing shows when the messages have left the queues.
         let rate = if link.probe().is_some() { PROCESSED_BYTES } else { ASSUMED_BANDWIDTH };
         let expected = options.resend + 3 * conditions.sync(self.peer) + transfer_time(bytes, rate) + answer_time;
-        self.patience = self.patience.max(expected);
+        self.patience = if matches!(self.stage, Stage::Arrived(_)) { self.patience.max(expected) } else { expected };
         let mut waited = Duration::ZERO;
         match (self.stage, link.probe()) {
             (Stage::Held(count), _) if commits.running_since.is_some() && commits.done < count => {}

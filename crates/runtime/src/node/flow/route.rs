@@ -6,6 +6,7 @@ use super::probe::Standing;
 use super::retry::Retry;
 use crate::machine::Hosted;
 use crate::node::Timeouts;
+use crate::node::health::timeouts::transfer_time;
 use paxos_model::replica::State;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::client_requests::ReadStage;
@@ -20,6 +21,8 @@ const REPEATS_PER_WAY: usize = 2;
 const DETOUR_TIME: Duration = Duration::from_secs(10);
 /// How many rounds a leader may take from a request's arrival to announcing its decision.
 const ANSWER_ROUNDS: u32 = 5;
+/// A request rarely waits behind more.
+const BACKLOG_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Default)]
 pub(super) struct Route {
@@ -111,7 +114,10 @@ impl Route {
             self.awaited = Some((end, Retry::new(peer, conditions)));
             return std::mem::take(&mut self.stranded_below);
         };
-        if !retry.is_due(conditions, bytes, ANSWER_ROUNDS * timeouts.round + timeouts.backlog) {
+        // The backlog may date from before the link was measured.
+        let most =
+            conditions.link(peer).bandwidth_out().map_or(Duration::MAX, |rate| transfer_time(BACKLOG_BYTES_MAX, rate));
+        if !retry.is_due(conditions, bytes, ANSWER_ROUNDS * timeouts.round + timeouts.backlog.min(most)) {
             return 0;
         }
         self.fruitless_repeats += 1;

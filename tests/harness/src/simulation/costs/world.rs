@@ -41,7 +41,7 @@ enum Event {
 
 struct Link {
     tcp: Tcp<Frame>,
-    connection: Option<u64>,
+    is_connected: bool,
 }
 
 pub(super) struct World<'a> {
@@ -76,7 +76,7 @@ impl<'a> World<'a> {
         let link = |(src, dst)| {
             (
                 (src, dst),
-                Link { tcp: Tcp::new(plan.path(src, dst), Random::new(random.next_u64(), 0)), connection: None },
+                Link { tcp: Tcp::new(plan.path(src, dst), Random::new(random.next_u64(), 0)), is_connected: false },
             )
         };
         World {
@@ -143,7 +143,8 @@ impl<'a> World<'a> {
             }
             Event::Dial(src, dst) => match (&self.processes[src], &self.processes[dst]) {
                 (Some(process), Some(_)) if !self.links[&(src, dst)].tcp.is_out(now) => {
-                    self.link((src, dst)).connection = Some(process.wire.links.connected(dst.into(), true));
+                    process.wire.links.connected(dst.into(), true);
+                    self.link((src, dst)).is_connected = true;
                 }
                 _ => self.after(SECOND + 3 * plan.path(src, dst).round_trip, event),
             },
@@ -245,8 +246,10 @@ impl<'a> World<'a> {
 
     fn disconnect(&mut self, (src, dst): (usize, usize)) {
         self.link((src, dst)).tcp.reset();
-        let Some(connection) = self.link((src, dst)).connection.take() else { return };
-        self.processes[src].iter().for_each(|process| process.wire.links.disconnected(dst.into(), connection));
+        if !std::mem::take(&mut self.link((src, dst)).is_connected) {
+            return;
+        }
+        self.processes[src].iter().for_each(|process| process.wire.links.disconnected(dst.into()));
         self.after(20 * MS + 3 * self.plan.path(src, dst).round_trip, Event::Dial(src, dst));
     }
 
@@ -280,7 +283,7 @@ impl<'a> World<'a> {
         let wire = process.wire.clone();
         for (dst, bytes, frame) in wire.take() {
             let (pair, length) = ((src, dst.into()), codec::HEADER + bytes);
-            if self.link(pair).connection.is_none() {
+            if !self.link(pair).is_connected {
                 continue;
             }
             let message = if let Frame::Message(envelope) = &frame { Some(&envelope.0) } else { None };
