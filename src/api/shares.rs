@@ -6,6 +6,7 @@
 //! - What ends by itself waits in a queue: calls for their *turn*, and large requests for the
 //!   memory of an *upload*.
 
+use crate::service::ALL_TURNS;
 use paxos_runtime::memory;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -53,8 +54,7 @@ pub(super) struct Share {
 
 impl Default for Share {
     fn default() -> Share {
-        // Each call may have a chunk of its answer under way.
-        let turns = [(); 2].map(|()| Semaphore::new((held_bytes() / (64 << 10)).clamp(1, 1024)));
+        let turns = [(); 2].map(|()| Semaphore::new(ALL_TURNS));
         Share { held: AtomicUsize::new(0), turns, uploads: Arc::new(Semaphore::new(upload_bytes() / 2)) }
     }
 }
@@ -80,12 +80,14 @@ impl Share {
         held.grow(bytes).then_some(held)
     }
 
-    /// Waits until few enough reads, or writes, of this connection are under way.
-    pub(super) async fn turn(&self, writes: bool) -> Option<SemaphorePermit<'_>> {
+    /// Waits until fewer than `most` reads, or writes, of this connection are under way.
+    pub(super) async fn turn(&self, writes: bool, most: usize) -> Option<SemaphorePermit<'_>> {
+        // Each call may have a chunk of its answer under way.
+        let part = (ALL_TURNS / (held_bytes() / (64 << 10)).clamp(1, most)) as u32;
         let turns = &self.turns[usize::from(writes)];
-        match turns.try_acquire() {
+        match turns.try_acquire_many(part) {
             Ok(turn) => Some(turn),
-            Err(_) => Box::pin(turns.acquire()).await.ok(),
+            Err(_) => Box::pin(turns.acquire_many(part)).await.ok(),
         }
     }
 

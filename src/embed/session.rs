@@ -8,7 +8,7 @@ use paxos_runtime::node::{ClientAnswer, NodeHandle};
 use paxos_runtime::{OutcomeOf, RequestOf};
 use std::fmt;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 
 /// The pause before a request is sent again.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -50,8 +50,8 @@ pub(super) async fn ask<M: Hosted>(
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-        let answer = match node.request(request.clone(), left_ms.max(1)) {
-            Ok(answer) => timeout_at(deadline + GRACE, answer).await,
+        let answer = match node.queue_for(time.waiter(), request.clone(), left_ms.max(1)).inspect(|_| node.ring()) {
+            Ok(answer) => time.waiter().wait(answer, deadline + GRACE, || node.timeouts()).await.ok_or(()),
             Err(_) if node.has_ended() => {
                 let why = "this node has ended".into();
                 return Err(if open { Error::Unknown(why) } else { Error::NotDone(why) });

@@ -16,6 +16,7 @@ use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::cluster::patience::DefaultTimeout;
 use paxos_runtime::config::Config;
 use paxos_runtime::machine::Hosted;
+use paxos_runtime::node::Waiter;
 use paxos_runtime::node::{Consistency, NodeHandle};
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
@@ -46,7 +47,7 @@ async fn say_when_ready(node: Arc<Node>) {
     seed::until_begun(&node).await;
     let mut status = node.status().clone();
     while status.wait_for(|status| status.leader.is_some()).await.is_ok() {
-        let state = node.confirmed_state(node.deadline_after(OWN_TIMEOUT), Consistency::Linearizable).await;
+        let state = node.state_until(node.deadline_after(OWN_TIMEOUT), Consistency::Linearizable).await;
         if state.is_ok_and(|state| state.machine.ceiling().is_some() && state.machine.check_restored().is_ok()) {
             return tracing::info!("ready to serve client requests");
         }
@@ -157,6 +158,16 @@ impl Service {
     /// The same for a change of members, users or settings.
     pub(crate) fn admin_time(&self) -> Duration {
         self.default_timeout.for_admin(self.node.timeouts())
+    }
+
+    /// How a caller waits, given whether the deadline is its own.
+    pub(crate) fn waiter(&self, has_own_deadline: bool) -> Waiter {
+        if has_own_deadline { Waiter::Punctual } else { self.default_timeout.waiter() }
+    }
+
+    /// How many writes keep the cluster busy.
+    pub(crate) fn writes_under_way(&self) -> usize {
+        self.node.timeouts().writes_under_way()
     }
 
     /// How large a request may be at this node. `None` means the fixed limits of feature level 2.

@@ -187,7 +187,7 @@ impl Gate {
         self.check_limits(context, |limits| request.validate_within(limits)).await?;
         // The state machine would refuse, too. But a session would keep that answer for good.
         if self.node.vitals().intake().awaits_restore {
-            let state = Box::pin(self.node.confirmed_state(context.deadline, Consistency::Linearizable)).await?;
+            let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
             state.machine.check_restored_for(&request)?;
         }
         let attempt = if context.session.is_some() { rand::random::<u64>().max(1) } else { 0 };
@@ -235,7 +235,7 @@ impl Gate {
         if let Some(answer) = self.enter(|legacy| legacy.query(context, &read, consistency).boxed()).await? {
             return Ok(answer);
         }
-        let state = self.node.confirmed_state(context.deadline, consistency).await?;
+        let state = self.node.confirmed_state(context, consistency).await?;
         let returned = state.machine.read(&self.auth.caller_in(context, &state), &read);
         Ok((result_of_read(Arc::new(returned))?, state.applied))
     }
@@ -306,7 +306,7 @@ impl Gate {
             return Ok(true);
         }
         // This node may lag behind the one that opened the session.
-        let state = Box::pin(self.node.confirmed_state(context.deadline, Consistency::Linearizable)).await?;
+        let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
         Ok(session.is_of_cluster(cluster_id_in(&state), &self.auth.users_of(&state.machine.permissions()), &caller))
     }
 

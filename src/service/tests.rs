@@ -14,6 +14,7 @@ use paxos_runtime::MessageOf;
 use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::cluster::patience::DefaultTimeout;
 use paxos_runtime::machine::users::hash;
+use paxos_runtime::node::Waiter;
 use paxos_runtime::node::{self, NodeHandle, Peers, Settings};
 use paxos_runtime::storage::memory::MemoryStore;
 use stateright::actor::Id;
@@ -47,7 +48,7 @@ fn service_of(link: Link) -> (Service, watch::Sender<bool>) {
 }
 
 fn context(caller: &Caller) -> Context<'_> {
-    Context { caller, deadline: Instant::now() + Duration::from_secs(60), session: None }
+    Context { caller, deadline: Instant::now() + Duration::from_secs(60), waiter: Waiter::Punctual, session: None }
 }
 
 async fn raise(service: &Service, level: u32) {

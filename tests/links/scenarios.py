@@ -354,6 +354,16 @@ async def diagnose(cluster: Cluster, report: Report, finding: str) -> None:
 
 
 @scenario()
+async def many_small_puts(cluster: Cluster, report: Report) -> None:
+    """300 ms, syncs of 500 ms: a follower serves 1,000 puts a second, thousands at a time."""
+    cluster.hosts.set_links(300, 100)
+    cluster.hosts.set_disks(500)
+    await retry(cluster.at[1].put, 30)
+    calls = await Load(lambda: cluster.at[1].put(100), 1000).finish(20)
+    report.check(not calls.failures(), str(calls))
+
+
+@scenario()
 async def overloaded_links(cluster: Cluster, report: Report) -> None:
     """30 ms, 10 Mbit/s, three times the peak load: goodput, leader and leases stay."""
     cluster.hosts.set_links(30, 10)

@@ -137,7 +137,8 @@ impl Call {
     /// answers soon enough for it to ask another.
     pub(super) fn context(&self) -> Context<'_> {
         let context = self.context_without_deadline();
-        Context { deadline: self.deadline.map_or(context.deadline, |own| own.min(context.deadline)), ..context }
+        let own = self.deadline.filter(|own| *own < context.deadline);
+        Context { deadline: own.unwrap_or(context.deadline), waiter: self.service.waiter(own.is_some()), ..context }
     }
 
     /// For tidying up after the client has given up.
@@ -146,7 +147,12 @@ impl Call {
             true => self.service.admin_time(),
             false => self.service.request_time(self.work.request_bytes.load(Relaxed)),
         };
-        Context { caller: &self.caller, deadline: Instant::now() + time, session: None }
+        Context {
+            caller: &self.caller,
+            deadline: Instant::now() + time,
+            waiter: self.service.waiter(false),
+            session: None,
+        }
     }
 
     pub(super) fn set_request_bytes(&self, bytes: usize) {
@@ -237,9 +243,11 @@ impl Call {
                 .map(queue_deadline)
                 .unwrap_or_else(|| queue_deadline(self.context().deadline).max(Instant::now() + BURST_TIME));
             inbox.queue_deadline = Some(end);
-            within(|| sleep_until(end), self.share.turn(true)).await.ok_or(TOO_MANY_REQUESTS)?
+            within(|| sleep_until(end), self.share.turn(true, self.service.writes_under_way()))
+                .await
+                .ok_or(TOO_MANY_REQUESTS)?
         } else {
-            self.share.turn(false).await
+            self.share.turn(false, self.service.writes_under_way()).await
         };
         if self.needs_leader && !self.service().leader.knows_leader() {
             if self.service().leader.has_known_leader() {

@@ -15,6 +15,7 @@ use futures_util::future::OptionFuture;
 use futures_util::{Stream, StreamExt};
 use paxos_model::kv::VERSION_MAX;
 use paxos_model::mvcc::Bytes;
+use paxos_runtime::node::Waiter;
 use paxos_runtime::tls::ClientCertificate;
 use paxos_runtime::util::strict_json::{Object, present};
 use paxos_runtime::{TIMEOUT_MS_MAX, VALUE_MAX};
@@ -68,6 +69,7 @@ pub(super) struct HttpRequest {
     pub(super) received: Instant,
     /// When the request must be answered.
     deadline: Instant,
+    waiter: Waiter,
     /// Whether the parameter `key` names the key, and the path does not: `/kvstore/?key=…`.
     pub(super) names_key: bool,
     /// Whether there is an idempotency key, or any header that [`super::conditions`] or
@@ -150,6 +152,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
                 path,
                 received,
                 deadline,
+                waiter: service.waiter(own_time.is_some()),
                 names_key,
                 has_special_headers,
                 caller: Caller::new(credentials).at(from),
@@ -417,7 +420,7 @@ impl HttpRequest {
 
     /// The caller and the deadline, for a route that takes no session.
     pub(super) fn context(&self) -> Context<'_> {
-        Context { caller: &self.caller, deadline: self.deadline, session: None }
+        Context { caller: &self.caller, deadline: self.deadline, waiter: self.waiter, session: None }
     }
 
     /// The same with the session that the headers name, if they do.

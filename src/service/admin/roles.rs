@@ -39,7 +39,7 @@ impl UserAdmin {
     /// Makes a change, and returns the store's revision.
     pub(crate) async fn change_roles(&self, context: &Context<'_>, change: RoleChange) -> Result<Revision, Error> {
         self.check_administrator(context).await?;
-        let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         require_request_limits(&state.machine, "roles and passwords")?;
         drop(state);
         let (audited, node) =
@@ -74,7 +74,7 @@ impl UserAdmin {
         name: &str,
         password: String,
     ) -> Result<AtRevision<Login>, Error> {
-        let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         let (revision, users) = (state.machine.revision(), self.auth.users_of(&state.machine.permissions()));
         drop(state);
         let holder = users.roles().holder(name);

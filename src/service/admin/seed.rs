@@ -13,6 +13,7 @@ use crate::service::request::{Caller, Context, Credentials};
 use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, RESTORE_BATCH_MAX};
 use paxos_model::mvcc::{Mvcc, Record, Request, Response, Restore};
 use paxos_runtime::config::Seed;
+use paxos_runtime::node::Waiter;
 use paxos_runtime::telemetry::log_throttle;
 use std::fs::{self, File};
 use std::sync::Arc;
@@ -110,7 +111,12 @@ fn send_records(
 
 async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<File>) -> Result<(), String> {
     let (node, caller) = (&cluster.node, Caller::new(Credentials::Founder));
-    let context = || Context { caller: &caller, deadline: node.deadline_after(PART_TIME), session: None };
+    let context = || Context {
+        caller: &caller,
+        deadline: node.deadline_after(PART_TIME),
+        waiter: Waiter::Punctual,
+        session: None,
+    };
     let (length, file) = file.and_then(|file| Ok((file.metadata()?.len(), file))).map_err(|error| error.to_string())?;
     let snapshot = spawn_blocking(move || Snapshot::open(file, length)).await.map_err(|error| error.to_string())??;
     let (beginning, leases) = (snapshot.beginning.clone(), Vec::from_iter(snapshot.leases.clone()));

@@ -161,7 +161,7 @@ impl UserAdmin {
     pub(crate) async fn warn_if_open(self: Arc<Self>) {
         let state = loop {
             let deadline = self.node.deadline_after(OWN_TIMEOUT);
-            if let Ok(state) = self.node.confirmed_state(deadline, Consistency::Linearizable).await {
+            if let Ok(state) = self.node.state_until(deadline, Consistency::Linearizable).await {
                 break state;
             }
             sleep(RETRY_PAUSE).await;

@@ -131,7 +131,7 @@ impl Authorizer {
         required: &Required,
     ) -> Result<Arc<Users>, Error> {
         let Some(cache) = &self.cache else { return Ok(Arc::default()) };
-        let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         let users = cache.newest(&state.machine.permissions());
         if let Some(identity) = self.identify(context, &users)? {
             identity.check(required)?;
@@ -185,7 +185,7 @@ impl Authorizer {
 
     /// Authorizes the reply that a session has kept from an earlier attempt of the operation.
     pub(crate) async fn authorize_kept_reply(&self, context: &Context<'_>, reply: &Returned) -> Result<(), Error> {
-        let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await;
+        let state = self.node.confirmed_state(context, Consistency::Linearizable).await;
         Ok(state.map_err(Error::or_unknown)?.machine.may_show(&context.caller.for_store(), reply)?)
     }
 
@@ -196,7 +196,7 @@ impl Authorizer {
         required: &Required,
         consistency: Consistency,
     ) -> Result<State, Error> {
-        let state = self.node.confirmed_state(context.deadline, consistency).await?;
+        let state = self.node.confirmed_state(context, consistency).await?;
         self.authorize_against(context, required, &state.machine.permissions())?;
         Ok(state)
     }

@@ -124,7 +124,7 @@ impl Backups {
         // They are read first, since the caller may have no permission afterwards.
         let users = self.auth.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
         if roles != Roles::default() {
-            let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+            let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
             require_request_limits(&state.machine, "roles and passwords")?;
         }
         let differs = |new: &&Account| users.all().iter().any(|old| old.name == new.name && old.account != **new);

@@ -14,7 +14,7 @@ use paxos_model::replica::message::{Act, Done, Outcome, Request};
 use paxos_runtime::RequestOf;
 use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::config::Config;
-use paxos_runtime::node::{ClientAnswer, NodeHandle, Overloaded};
+use paxos_runtime::node::{ClientAnswer, NodeHandle, Overloaded, Waiter};
 use std::sync::{Arc, Mutex, PoisonError};
 
 struct KvNode {
@@ -37,8 +37,8 @@ impl From<NodeHandle<Kv>> for Link {
 
 impl MachineHandle for KvNode {
     /// Refuses a request of level 2.
-    fn queue(&self, request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded> {
-        let answer = self.handle.queue(request_for_kv(request).ok_or(Overloaded)?, timeout_ms)?;
+    fn queue(&self, waiter: Waiter, request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded> {
+        let answer = self.handle.queue_for(waiter, request_for_kv(request).ok_or(Overloaded)?, timeout_ms)?;
         Ok(Either::Right(answer.map(|answer| answer.map(converted_answer)).boxed()))
     }
 

@@ -52,7 +52,7 @@ impl Legacy {
         let mut session = context.operation();
         loop {
             // This node may be late: only a confirmed state proves a permission or a conflict.
-            let executor = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+            let executor = self.node.confirmed_state(context, Consistency::Linearizable).await?;
             let record = executor.machine.permissions();
             required.iter().try_for_each(|required| self.auth.authorize_against(context, required, &record))?;
             let lacking = match lacking(executor.machine.released().ok_or(Failure::Raised)?.clone(), &puts) {

@@ -60,7 +60,7 @@ impl Legacy {
 
     /// Ends an operation that has no legacy form. A quorum tells whether the level was raised.
     pub(crate) async fn unsupported<T>(&self, context: &Context<'_>) -> Attempt<T> {
-        let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         Err(state.machine.released().map_or(Failure::Raised, |_| mvcc::Error::LevelTooLow.into()))
     }
 }

@@ -4,9 +4,9 @@ use super::link::State;
 use super::local::Node;
 use super::reads::Reads;
 use super::submit::{GRACE, LATE};
-use crate::service::request::Error;
+use crate::service::request::{Context, Error};
 use paxos_model::replica::message::Refusal;
-use paxos_runtime::node::Consistency;
+use paxos_runtime::node::{Consistency, Waiter};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
@@ -67,6 +67,20 @@ impl Node {
     /// An applied state that is as new as `consistency` demands. Whoever shows anything of it must
     /// authorize the caller against it.
     pub(crate) async fn confirmed_state(
+        self: &Arc<Self>,
+        context: &Context<'_>,
+        consistency: Consistency,
+    ) -> Result<State, Error> {
+        let result = self.state_until(context.deadline, consistency).await;
+        let is_late =
+            result.is_err() && context.waiter == Waiter::Patient && Instant::now() + GRACE >= context.deadline;
+        match is_late.then(|| self.timeouts().extension()).flatten() {
+            Some(time) => Box::pin(self.state_until(context.deadline + time, consistency)).await,
+            None => result,
+        }
+    }
+
+    pub(crate) async fn state_until(
         self: &Arc<Self>,
         deadline: Instant,
         consistency: Consistency,

@@ -21,7 +21,7 @@ use paxos_runtime::cluster::{Member, Members, quotas};
 use paxos_runtime::config::{Config, Serving};
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
 use paxos_runtime::node::vitals::Vitals;
-use paxos_runtime::node::{BarrierError, ClientAnswer, Common, Consistency, NodeHandle, Overloaded, Status};
+use paxos_runtime::node::{BarrierError, ClientAnswer, Common, Consistency, NodeHandle, Overloaded, Status, Waiter};
 use paxos_runtime::transport::PeerVersions;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ type Barrier = BoxFuture<'static, Result<Slot, BarrierError>>;
 
 /// The methods of [`NodeHandle`] that name types of the state machine.
 pub(crate) trait MachineHandle: Send + Sync {
-    fn queue(&self, request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded>;
+    fn queue(&self, waiter: Waiter, request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded>;
     /// The present state, and then the latest one after each change. It ends with the loop.
     fn states(&self) -> BoxStream<'static, State>;
     /// The task that expires leases and frees history at the node with this `number`.
@@ -97,8 +97,8 @@ pub(crate) fn states_of<M: Hosted>(handle: &NodeHandle<M>) -> BoxStream<'static,
 }
 
 impl MachineHandle for NodeHandle<Mvcc> {
-    fn queue(&self, request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded> {
-        NodeHandle::queue(self, request, timeout_ms).map(Either::Left)
+    fn queue(&self, waiter: Waiter, request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded> {
+        self.queue_for(waiter, request, timeout_ms).map(Either::Left)
     }
 
     fn states(&self) -> BoxStream<'static, State> {

@@ -12,7 +12,7 @@ use paxos_model::mvcc::{self, Answer, Command, Mvcc, Query, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request, Uncertainty};
 use paxos_runtime::memory::{self, Pressure};
-use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency};
+use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency, Waiter};
 use paxos_runtime::{OutcomeOf, RequestOf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -82,26 +82,33 @@ impl Node {
     }
 
     /// Submits an operation to the node loop and waits for its one outcome.
-    async fn submit(&self, deadline: Instant, operation: RequestOf<Mvcc>) -> Result<OutcomeOf<Mvcc>, Error> {
+    async fn submit(
+        &self,
+        waiter: Waiter,
+        deadline: Instant,
+        operation: RequestOf<Mvcc>,
+    ) -> Result<OutcomeOf<Mvcc>, Error> {
         self.check_serving()?;
         let no_outcome = match &operation {
             Request::Write { .. } => Error::write_unknown,
             Request::Read(_) | Request::LocalRead(_) => Error::read_failed,
         };
         let in_session = matches!(operation, Request::Write { session: Some(_), .. });
-        let answer = self.link.machine.queue(operation, remaining_ms(deadline)).map_err(|_| Error::overloaded())?;
+        let answer =
+            self.link.machine.queue(waiter, operation, remaining_ms(deadline)).map_err(|_| Error::overloaded())?;
         self.queued.notify_one();
-        match timeout_at(deadline + GRACE, answer).await.map(|answer| answer.unwrap_or(ClientAnswer::Interrupted)) {
-            Ok(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(refusal.into()),
+        let answer = waiter.wait(answer, deadline + GRACE, || self.timeouts()).await;
+        match answer.map(|answer| answer.unwrap_or(ClientAnswer::Interrupted)) {
+            Some(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(refusal.into()),
             // The write was in the session of this node, of which the caller knows nothing.
-            Ok(ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired))) if !in_session => {
+            Some(ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired))) if !in_session => {
                 Err(Error::write_unknown("the node has lost sight of the write"))
             }
-            Ok(ClientAnswer::Outcome(Outcome::Unknown(uncertainty))) => Err(uncertainty.into()),
-            Ok(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),
-            Ok(ClientAnswer::Full) => Err(if self.lacks_memory() { no_memory() } else { store_full() }),
-            Ok(ClientAnswer::Interrupted) => Err(no_outcome(INTERRUPTED)),
-            Err(_) => Err(no_outcome(LATE)),
+            Some(ClientAnswer::Outcome(Outcome::Unknown(uncertainty))) => Err(uncertainty.into()),
+            Some(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),
+            Some(ClientAnswer::Full) => Err(if self.lacks_memory() { no_memory() } else { store_full() }),
+            Some(ClientAnswer::Interrupted) => Err(no_outcome(INTERRUPTED)),
+            None => Err(no_outcome(LATE)),
         }
     }
 
@@ -114,14 +121,17 @@ impl Node {
             self.awaits_seed.fetch_and(!state.machine.is_seeded(), Relaxed);
         }
         let goes_first = matches!(&command, Command::Call(call) if matches!(call.request, mvcc::Request::Renew(_)));
-        let _turn =
-            if goes_first { None } else { Some(self.turns.for_write(Mvcc::size(&command), context.deadline).await?) };
+        let _turn = if goes_first {
+            None
+        } else {
+            Some(self.turns.for_write(self.timeouts(), Mvcc::size(&command), context.deadline).await?)
+        };
         if memory::pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
             let relieved = memory::until(|pressure| pressure < Pressure::Exhausted);
             let end = context.deadline.min(Instant::now() + MEMORY_WAIT);
             Box::pin(timeout_at(end, relieved)).await.map_err(|_| no_memory())?;
         }
-        let done = self.act(context.deadline, context.operation(), Act::Apply(command)).await;
+        let done = self.act_for(context.waiter, context.deadline, context.operation(), Act::Apply(command)).await;
         match done.inspect_err(|_| metrics::counter!("paxos_writes_failed_total").increment(1))? {
             Done::Applied(reply) => Ok(reply),
             other => Err(Error::unexpected(&other)),
@@ -137,7 +147,17 @@ impl Node {
         session: Option<(OperationId, u64)>,
         act: Act<Command>,
     ) -> Result<Done<Reply>, Error> {
-        match self.submit(deadline, Request::Write { session, act }).await? {
+        self.act_for(Waiter::Punctual, deadline, session, act).await
+    }
+
+    async fn act_for(
+        &self,
+        waiter: Waiter,
+        deadline: Instant,
+        session: Option<(OperationId, u64)>,
+        act: Act<Command>,
+    ) -> Result<Done<Reply>, Error> {
+        match self.submit(waiter, deadline, Request::Write { session, act }).await? {
             Outcome::Done(done) => Ok(done),
             other => Err(Error::unexpected(&other)),
         }
@@ -172,8 +192,8 @@ impl Node {
             Consistency::Linearizable => Request::Read(query),
             Consistency::Local => Request::LocalRead(query),
         };
-        let _turn = self.turns.for_read(deadline).await?;
-        match self.submit(deadline, read).await? {
+        let _turn = self.turns.for_read(self.timeouts(), deadline).await?;
+        match self.submit(Waiter::Punctual, deadline, read).await? {
             Outcome::Answer { answer, applied } => Ok((answer, applied)),
             other => Err(Error::unexpected(&other)),
         }

@@ -5,16 +5,18 @@
 
 use crate::service::request::Error;
 use paxos_runtime::memory;
+use paxos_runtime::node::Timeouts;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
-/// The most requests in the node loop. The rest of the default `requests_max` is for what keeps the
-/// cluster alive: renewals, the operator, and the node's own commands.
-const REQUESTS_MAX: usize = 3072;
+/// The permits of a semaphore whose limit varies. Under a limit of n, a turn takes the nth part.
+pub(crate) const ALL_TURNS: usize = 1 << 28;
+/// So many requests may be queued in the node loop, beside the writes that are under way.
+const QUEUED_MAX: usize = 2048;
 /// Reads have so many further turns, so that they wait for no write.
 const READS_MAX: usize = 512;
 /// The most bytes of large requests in the node loop.
-const BYTES_MAX: usize = 16 << 20;
+const BYTES_MAX: usize = 32 << 20;
 /// A request of up to so many bytes waits for no large one.
 const SMALL_BYTES: usize = 8 << 10;
 
@@ -32,7 +34,7 @@ impl Default for Turns {
     fn default() -> Turns {
         let bytes_max = memory::part(64, BYTES_MAX);
         Turns {
-            requests: Semaphore::new(REQUESTS_MAX),
+            requests: Semaphore::new(ALL_TURNS),
             reads: Semaphore::new(READS_MAX),
             bytes: Semaphore::new(bytes_max),
             bytes_max,
@@ -54,21 +56,30 @@ async fn take(free: &Semaphore, count: usize, deadline: Instant) -> Result<Semap
     permit.ok().and_then(Result::ok).ok_or_else(Error::overloaded)
 }
 
+fn one_turn(timeouts: Timeouts) -> usize {
+    ALL_TURNS / (timeouts.writes_under_way() + QUEUED_MAX)
+}
+
 impl Turns {
-    pub(crate) async fn for_read(&self, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
-        match self.requests.try_acquire() {
+    pub(crate) async fn for_read(&self, timeouts: Timeouts, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
+        match self.requests.try_acquire_many(one_turn(timeouts) as u32) {
             Ok(turn) => Ok(turn),
             Err(_) => take(&self.reads, 1, deadline).await,
         }
     }
 
     /// Waits for the turn of a write of `bytes`.
-    pub(crate) async fn for_write(&self, bytes: usize, deadline: Instant) -> Result<Turn<'_>, Error> {
+    pub(crate) async fn for_write(
+        &self,
+        timeouts: Timeouts,
+        bytes: usize,
+        deadline: Instant,
+    ) -> Result<Turn<'_>, Error> {
         let large = match bytes {
             ..=SMALL_BYTES => None,
             _ => Some(take(&self.bytes, bytes.min(self.bytes_max), deadline).await?),
         };
-        Ok((take(&self.requests, 1, deadline).await?, large))
+        Ok((take(&self.requests, one_turn(timeouts), deadline).await?, large))
     }
 }
 
@@ -80,9 +91,9 @@ mod tests {
     #[tokio::test]
     async fn a_full_loop_refuses_a_write_early_and_takes_a_read() {
         let (turns, start, ms) = (Turns::default(), Instant::now(), Duration::from_millis);
-        let _all = turns.requests.try_acquire_many(REQUESTS_MAX as u32).unwrap();
-        assert!(turns.for_read(start + ms(900)).await.is_ok());
-        let refused = timeout_at(start + ms(800), turns.for_write(1, start + ms(900))).await;
+        let _all = turns.requests.try_acquire_many(ALL_TURNS as u32).unwrap();
+        assert!(turns.for_read(Timeouts::default(), start + ms(900)).await.is_ok());
+        let refused = timeout_at(start + ms(800), turns.for_write(Timeouts::default(), 1, start + ms(900))).await;
         assert!(matches!(refused, Ok(Err(Error::Unavailable(..)))) && start.elapsed() >= ms(300));
     }
 }

@@ -4,6 +4,7 @@ use super::caller::{Caller, Identity};
 use super::error::Error;
 use super::session_name::SessionName;
 use paxos_model::replica::message::OperationId;
+use paxos_runtime::node::Waiter;
 use std::fmt::Debug;
 use tokio::time::Instant;
 
@@ -13,6 +14,8 @@ pub(crate) struct Context<'a> {
     pub(crate) caller: &'a Caller,
     /// When the operation must be answered.
     pub(crate) deadline: Instant,
+    /// Says whether the deadline may be extended.
+    pub(crate) waiter: Waiter,
     /// With a session, a write may be sent again to any node, and is done once.
     pub(crate) session: Option<InSession>,
 }

@@ -130,7 +130,7 @@ impl Store {
     ) -> Result<(Arc<Returned>, Stored), Error> {
         self.gate.require_revisions(context).await?;
         self.gate.check_limits(context, |limits| read.validate_within(limits)).await?;
-        let state = self.node.confirmed_state(context.deadline, consistency).await?;
+        let state = self.node.confirmed_state(context, consistency).await?;
         let (slot, caller) = (state.applied, self.auth.caller_in(context, &state));
         if matches!(read, Read::Range(_) | Read::Txn(_))
             && let Some(returned) = state.machine.read_few(&caller, &read, FEW_VISITS)
@@ -178,7 +178,10 @@ impl Store {
             store.expand(caller, (&txn, revision), &mut response).map(|listings| (response, listings))
         };
         // The write has taken its own time.
-        let context = &Context { deadline: context.deadline + crate::service::node::OWN_TIMEOUT, ..context.clone() };
+        let context = &Context {
+            deadline: context.deadline.max(tokio::time::Instant::now()) + crate::service::node::OWN_TIMEOUT,
+            ..context.clone()
+        };
         let expanded = async {
             let (response, listings) = self.scan(context, 0, expand).await??;
             // Keys may have been added since they were counted, and it is too late to refuse.

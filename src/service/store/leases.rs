@@ -83,7 +83,7 @@ impl Store {
 
     /// Those of `ids` that the caller may renew.
     pub(crate) async fn renewable(&self, context: &Context<'_>, ids: &[LeaseId]) -> Result<Vec<LeaseId>, Error> {
-        let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         state.machine.check_restored()?;
         Ok(state.machine.renewable(&context.caller.for_store(), ids))
     }

@@ -89,7 +89,7 @@ impl Store {
         let mut rest = KeyRange::prefix(prefix);
         let required = Required::Read(rest.clone());
         self.gate.authorize(context, &required, consistency).await?;
-        let state = self.node.confirmed_state(context.deadline, consistency).await?;
+        let state = self.node.confirmed_state(context, consistency).await?;
         self.auth.authorize_against(context, &required, &state.machine.permissions())?;
         state.machine.check_restored()?;
         rest.key = rest.key.max(start.into());

@@ -16,7 +16,7 @@ impl Store {
             (self.auth.authorize_by_quorum(context, &Required::WriteAny).await?, context.caller.for_store());
         let cluster_id = match self.gate.cluster_id() {
             // This node may not have published the first entry of its cluster yet.
-            None => cluster_id_in(&self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?),
+            None => cluster_id_in(&self.node.confirmed_state(context, Consistency::Linearizable).await?),
             known => known,
         };
         match self.node.act(context.deadline, None, Act::OpenSession).await? {

@@ -114,7 +114,7 @@ impl Watches {
         if !keys.contains(&keys.key) {
             return Err(Rejection::InvalidKey.because("the range is empty: its end must be above its first key"));
         }
-        let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         let (revision, cursor) = (state.machine.revision(), state.machine.watch(keys, start));
         // A watch that would end at its first poll is refused.
         match state.machine.poll_page(&context.caller.for_store(), &cursor, (0, 0)) {

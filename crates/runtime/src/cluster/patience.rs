@@ -3,11 +3,12 @@
 
 use crate::TIMEOUT_MS_MAX;
 use crate::config::{Config, REQUEST_TIMEOUT_MS};
-use crate::node::Timeouts;
 use crate::node::vitals::Vitals;
+use crate::node::{Timeouts, Waiter};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// A node may be without a leader for at least this long before that counts as a lost quorum.
 const LEADERLESS_MIN: Duration = Duration::from_secs(3);
@@ -73,6 +74,11 @@ impl DefaultTimeout {
         if is_chosen { DefaultTimeout::Fixed(time) } else { DefaultTimeout::AtLeast(time) }
     }
 
+    /// How a caller with this time waits.
+    pub fn waiter(self) -> Waiter {
+        if matches!(self, DefaultTimeout::Fixed(_)) { Waiter::Punctual } else { Waiter::Patient }
+    }
+
     /// For a read or a write of `bytes` bytes.
     pub fn for_request(self, timeouts: Timeouts, bytes: usize) -> Duration {
         self.with(timeouts.election, timeouts.request(bytes))
@@ -92,5 +98,23 @@ impl DefaultTimeout {
                 (floor.max(ms(REQUEST_TIMEOUT_MS) + longer_election) + work).min(ms(TIMEOUT_MS_MAX))
             }
         }
+    }
+}
+
+impl Waiter {
+    /// Waits for the loop's `answer` until `end`, and beyond if the loop may have extended the
+    /// deadline. `None` if the loop is late.
+    pub async fn wait<F: Future + Unpin>(
+        self,
+        mut answer: F,
+        end: Instant,
+        timeouts: impl FnOnce() -> Timeouts,
+    ) -> Option<F::Output> {
+        match timeout_at(end, &mut answer).await {
+            Ok(answer) => return Some(answer),
+            Err(_) if self != Waiter::Patient => return None,
+            Err(_) => {}
+        }
+        Box::pin(timeout(timeouts().extension()?, answer)).await.ok()
     }
 }

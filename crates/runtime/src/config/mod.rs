@@ -168,7 +168,7 @@ options! {
         check |config| between(0..=1 << 20, config.tail);
 
     /// How many requests may wait at one node. Further ones are refused.
-    requests_max: usize = replica().requests_max,
+    requests_max: usize = 32 * 1024,
         check |config| at_least(1, config.requests_max);
 
     /// The time that a request may take if it has no `timeout_ms` of its own. The default grows on

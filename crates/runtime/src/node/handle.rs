@@ -7,7 +7,7 @@ use super::doorbell::Doorbell;
 use super::driver::timers::now;
 use super::health::vitals::Vitals;
 use super::requests::applied_state::{AppliedStates, StateChannel};
-use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, is_urgent};
+use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, Waiter, is_urgent};
 use super::requests::sizes;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::{MessageOf, RequestOf, memory};
@@ -161,7 +161,18 @@ impl<M: Hosted> NodeHandle<M> {
         request: RequestOf<M>,
         timeout_ms: u32,
     ) -> Result<oneshot::Receiver<ClientAnswer<M>>, Overloaded> {
-        let (number, answer) = self.clients.begin(&request, timeout_ms, now())?;
+        self.queue_for(Waiter::Detached, request, timeout_ms)
+    }
+
+    /// The same for any kind of `waiter`.
+    #[doc(hidden)]
+    pub fn queue_for(
+        &self,
+        waiter: Waiter,
+        request: RequestOf<M>,
+        timeout_ms: u32,
+    ) -> Result<oneshot::Receiver<ClientAnswer<M>>, Overloaded> {
+        let (number, answer) = self.clients.begin_for(waiter, &request, timeout_ms, now())?;
         let requests = if is_urgent::<M>(&request) { &self.urgent } else { &self.requests };
         if requests.try_send((number, request)).is_err() {
             self.clients.forget(number);

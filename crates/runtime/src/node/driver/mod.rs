@@ -12,27 +12,25 @@ pub(crate) mod granted;
 pub(crate) mod keepalive;
 pub(crate) mod output_router;
 pub(crate) mod pacing;
+mod requests;
+mod status;
 pub(crate) mod timers;
 
 use super::flow::FlowControl;
-use super::handle::{NumberedRequest, Status};
-use super::health::leadership::View;
-use super::requests::pending_requests::ClientAnswer;
 use crate::machine::{Hosted, Intake};
 use crate::memory::Pressure;
 use crate::storage::{self, Usage};
 use crate::telemetry::log_throttle::dropped;
-use crate::{MessageOf, RequestOf, StoredOf};
+use crate::{MessageOf, StoredOf};
 use batch::Batch;
 use disk::{Order, Report};
 use disk_space::DiskSpace;
 use output_router::{Envelope, NOBODY, OutputRouter};
 use pacing::Pace;
-use paxos_model::identity::{self, Participation};
+use paxos_model::identity::Participation;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request};
+use paxos_model::replica::message::{Message, Request};
 use paxos_model::replica::retained::Retained;
 use paxos_model::replica::room::{self, Allowance, Reports};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
@@ -283,7 +281,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 allowance.lacks_memory = self.pressure == Pressure::Exhausted;
             }
             Step::Timer(Timer::Resend) => {
-                let (admitted, vitals) = (self.router.clients().admitted_bytes(), &self.router.vitals);
+                let (admitted, vitals) = (self.router.clients().admitted(), &self.router.vitals);
                 allowance.flow = self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, vitals, now));
                 allowance.is_full = self.space.is_full();
                 allowance.takes_snapshot = std::mem::take(&mut self.frees_log);
@@ -312,16 +310,6 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.reports.note(self.id, self.space.granted.grant.report);
         self.free_at_quorum = None;
         self.router.vitals.set_space(usage, self.space.granted.room);
-    }
-
-    /// Whether `request` brings a value for which this node or a quorum has no space, or a voter
-    /// has no memory.
-    fn lacks_space_for(&mut self, request: &RequestOf<M>) -> bool {
-        let Request::Write { act: Act::Apply(command), .. } = request else { return false };
-        let at_quorum = self.free_at_quorum.unwrap_or_else(|| self.reports.free(&self.replica, self.state()));
-        self.free_at_quorum = Some(at_quorum);
-        let free = self.space.free().min(at_quorum);
-        M::brings_values(command) && (self.intake.lacks_memory || M::size(command) as u64 >= free)
     }
 
     /// Makes the replica take a snapshot on its next resend tick.
@@ -384,11 +372,6 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.participation = participation;
     }
 
-    /// What the rules of identity read of the replica.
-    pub fn view(&self) -> identity::View {
-        identity::View::of(self.replica.configurations.at(0).members.len(), self.state(), &self.stored)
-    }
-
     /// Whether the applied state or the [`view`](Self::view) may have changed since the last call.
     pub(super) fn take_progress(&mut self) -> bool {
         if self.has_progressed {
@@ -408,13 +391,6 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// the disk's reports.
     pub fn is_stalled(&self) -> bool {
         self.batch.len() >= WAITING_MAX
-    }
-
-    /// Whether the driver takes another write of a client now. Reads are always taken.
-    pub fn admits(&self) -> bool {
-        self.router
-            .clients()
-            .admits(|admitted| self.flow.as_ref().is_none_or(|flow| flow.admits(self.state(), admitted)))
     }
 
     /// Handles the next message that this node sent to itself, and returns true. Returns false if
@@ -462,31 +438,6 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.deliver(src, message, now);
     }
 
-    /// Hands a client's request to the replica. Refuses the request if its deadline has passed, or
-    /// if it writes a value for which this node or a quorum has no space.
-    pub fn take_request(&mut self, (number, request): NumberedRequest<M>, now: Instant) {
-        let Some(left) = self.router.clients().admit(number, now) else { return };
-        if let Request::LocalRead(query) = &request
-            && self.participation != Participation::Excluded
-            && let Some(outcome) = self.retained.answer(self.state(), query)
-        {
-            self.router.clients().answer(number, ClientAnswer::Outcome(outcome));
-            return;
-        }
-        if self.lacks_space_for(&request) {
-            self.router.clients().answer(number, ClientAnswer::Full);
-            return;
-        }
-        // Rounded up, so that the replica's deadline is never earlier than the client's.
-        let timeout_ms = u32::try_from(left.as_millis() + 1).unwrap_or(u32::MAX);
-        let message = Message::Request { number, timeout_ms, request };
-        if !self.participation.takes_message(&message) {
-            self.router.clients().answer(number, ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline)));
-        } else if !self.step(Step::Message(Id::from(CLIENT), message), now) {
-            self.router.clients().answer(number, ClientAnswer::Full);
-        }
-    }
-
     /// Asks the replica to let another node lead: `to`, or any other voter.
     pub fn hand_over(&mut self, to: Option<Id>, now: Instant) {
         self.deliver(Id::from(CLIENT), Message::HandOver { to }, now);
@@ -501,18 +452,23 @@ impl<M: Hosted> ReplicaDriver<M> {
                 break;
             }
             // An earlier step of this loop may have cancelled the timer, or set it anew.
-            if self.timers.is_set(&timer, at) && !(timer == Timer::Election && self.postpones_election(now)) {
+            if self.timers.is_set(&timer, at) && !self.postpones(&timer, now) {
                 self.run_out(&timer, now);
             }
         }
+        self.adapt_settings(now);
         self.router.clients().end_overdue(now);
     }
 
-    /// Sets the election timer again if the links or the disks need more than the configured time.
-    fn postpones_election(&mut self, now: Instant) -> bool {
+    /// Sets `timer` again if the links or the disks need more time.
+    fn postpones(&mut self, timer: &Timer, now: Instant) -> bool {
         let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return false };
-        let left = flow.postpone_election(&self.replica, state, now);
-        left.map(|left| self.timers.set(Timer::Election, left..left, now)).is_some()
+        let left = match timer {
+            Timer::Election => flow.postpone_election(&self.replica, state, now),
+            Timer::Deadline(number) => self.extend_deadline(*number, now),
+            Timer::Flush | Timer::Resend => None,
+        };
+        left.map(|left| self.timers.set(timer.clone(), left..left, now)).is_some()
     }
 
     /// All timers that are set, whether they have run out or not.
@@ -636,51 +592,6 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     pub(super) fn state(&self) -> &State<M> {
         self.state.as_ref().expect("the state is back after every step")
-    }
-
-    /// The applied state. It holds decided entries only, and a decision is never undone, so it may
-    /// be shown even before this node has saved it, or after the save has found no space.
-    pub fn applied(&self) -> &Executor<M> {
-        self.retained.latest_state(self.state())
-    }
-
-    /// The timeouts in force.
-    #[doc(hidden)]
-    pub fn timeouts(&self) -> super::Timeouts {
-        self.router.vitals.timeouts()
-    }
-
-    /// What the replica says about its leader.
-    pub(super) fn leadership(&self) -> View {
-        let state = self.state();
-        View { following: state.following, promised: state.durable.promised }
-    }
-
-    /// What the node reports about itself.
-    pub fn status(&self) -> Status {
-        let state = self.state();
-        let role = match state.role {
-            Role::Leading(_) => "leader",
-            Role::Following => "follower",
-            Role::Polling { .. } | Role::Preparing(_) => "candidate",
-        };
-        Status {
-            role,
-            leader: state.following.map(|ballot| ballot.node),
-            ballot: state.durable.promised,
-            decided: state.durable.decided,
-            applied: state.executor.applied,
-            level: state.executor.level(),
-            snapshot: state.durable.snapshot.applied,
-            first: state.durable.first(),
-            log_slots: state.durable.log.len(),
-            sessions: state.executor.sessions.len(),
-            tombstones: state.executor.machine.tombstones(),
-            requests: state.gateway.writes.len() + state.gateway.reads.len(),
-            differs: state.differs,
-            removed: state.has_left(self.id),
-            full: self.space.free() == 0,
-        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! The state of the links and of the disk at one resend tick, and the times that follow from it.
 
+use super::commits::{COMMIT_TIME_MAX, Commits, DISK_BANDWIDTH_MIN};
 use super::links::{Link, since};
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
@@ -7,10 +8,6 @@ use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// A disk hangs if a commit takes this time, plus so many usual ones. A commit may wait for a
-/// checkpoint, and may take several syncs itself.
-const COMMIT_TIME_MAX: Duration = Duration::from_millis(2500);
-const HANG_COMMITS: u32 = 15;
 /// An idle node sends probes on every so many ticks.
 pub(super) const IDLE_TICKS: u32 = 4;
 /// TCP needs about this many round trips to repair a packet that is lost twice.
@@ -19,34 +16,6 @@ pub(super) const STALL_ROUND_TRIPS: u32 = 4;
 const RETRANSMISSION_TIME: Duration = Duration::from_millis(300);
 /// How long values may wait in the queues of a saturated link.
 const QUEUE_TIME: Duration = Duration::from_millis(300);
-
-/// The commits of this node.
-#[derive(Default)]
-pub(super) struct Commits {
-    pub(super) done: u64,
-    pub(super) running_since: Option<Instant>,
-    latest: [Duration; 2],
-    /// The longest recent commit, and until when it counts. One stall says little about the next
-    /// commit, but its peers may be in the same stall.
-    peak: Option<(Duration, Instant)>,
-}
-
-impl Commits {
-    fn usual(&self) -> Duration {
-        self.latest[0].min(self.latest[1])
-    }
-
-    pub(super) fn hang_time(&self) -> Duration {
-        COMMIT_TIME_MAX + HANG_COMMITS * self.usual()
-    }
-
-    pub(super) fn end(&mut self, at: Instant) {
-        let time = since(self.running_since.take(), at).min(COMMIT_TIME_MAX);
-        self.latest = [time, self.latest[0]];
-        self.peak = self.peak.filter(|(_, until)| at < *until).max(Some((time, at + 3 * time)));
-        self.done += 1;
-    }
-}
 
 pub(super) struct Conditions {
     pub(super) id: Id,
@@ -100,6 +69,15 @@ impl Conditions {
     /// that the link carries in this time keep it busy.
     pub(super) fn target_latency(&self, peer: Id) -> Duration {
         QUEUE_TIME + 3 * self.link(peer).distance + 5 * self.sync(peer).max(self.sync(self.id))
+    }
+
+    /// The same bytes for the disks of this node and of `peer`. Their latency counts in place of
+    /// the time of their commits, which grows with the bytes under way.
+    pub(super) fn disk_target(&self, peer: Id) -> usize {
+        let (link, own) = (self.link(peer), self.commits.speed());
+        let other = link.probe().map_or(own, |probe| probe.load.disk);
+        let bandwidth = DISK_BANDWIDTH_MIN.max(own.bandwidth.min(other.bandwidth).into());
+        carried(bandwidth, QUEUE_TIME + 3 * link.distance + 5 * own.latency.get().max(other.latency.get()))
     }
 
     /// Whether the queues to `peer` are so much longer than the expected `backlog` that further

@@ -6,6 +6,7 @@
 
 mod admission;
 mod catch_up;
+mod commits;
 mod conditions;
 mod election;
 mod links;
@@ -14,11 +15,13 @@ mod proposals;
 mod retry;
 mod route;
 
+pub(super) use admission::UNMEASURED_BYTES;
 pub use links::Links;
 
 use super::Timeouts;
-use super::health::timeouts::ASSUMED_BANDWIDTH;
+use super::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_MIN};
 use super::health::vitals::Vitals;
+use super::requests::pending_requests::Admitted;
 use super::requests::sizes;
 use crate::MessageOf;
 use crate::machine::Hosted;
@@ -29,6 +32,8 @@ use election::ElectionTimer;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::flow::{Flow, Window};
 use paxos_model::replica::message::Message;
+use paxos_model::replica::operation::entry_bytes;
+use paxos_model::replica::settings::Change;
 use paxos_model::replica::{Options, Replica, Role, State};
 use probe::{Load, Micros, Standing};
 use proposals::Replication;
@@ -43,8 +48,8 @@ use std::time::{Duration, Instant};
 const BUSY_TICKS: u32 = 20;
 /// On each tick, the backlog falls to this part at most, less the time of the tick.
 const BACKLOG_DECAY: f64 = 0.995;
-/// So many writes are admitted however few results a session keeps: clients have sessions, too.
-const SESSION_WRITES_MIN: u64 = 1024;
+/// The value to which a node raises the default `replies_max` if its writes need more.
+const RAISED_REPLIES: u64 = 16 * 1024;
 
 /// What is under way to one peer.
 #[derive(Default)]
@@ -79,8 +84,11 @@ pub(super) struct FlowControl<M: Hosted> {
     capacity: Capacity,
     /// Whether this node used most of its budget at the last tick.
     is_origin: bool,
-    /// The bytes of its unanswered writes at that time.
-    admitted: usize,
+    /// Its unanswered writes at that time, and how many it can use.
+    admitted: Admitted,
+    writes_wanted: usize,
+    /// When it last asked for a [change](Self::wanted_change).
+    asked_at: Option<Instant>,
     /// The stamp of a probe at the given time. It is random, so that no echo from before a restart
     /// fits.
     epoch: (u64, Instant),
@@ -88,6 +96,11 @@ pub(super) struct FlowControl<M: Hosted> {
     standing: Standing,
     are_probes_due: bool,
     idle_ticks: u32,
+}
+
+/// The window of a session; 0 at level 0, where it cannot be changed.
+fn replies_max<M: Hosted>(state: &State<M>) -> usize {
+    state.executor.settings.as_ref().map_or(0, |settings| settings.latest().replies_max as usize)
 }
 
 impl<M: Hosted> FlowControl<M> {
@@ -100,9 +113,11 @@ impl<M: Hosted> FlowControl<M> {
             outgoing: BTreeMap::new(),
             route: Route::default(),
             election: ElectionTimer::new(now),
-            capacity: Capacity { budget, ..Capacity::unlimited(Duration::ZERO) },
+            capacity: Capacity { budget, ..Capacity::unmeasured(Duration::ZERO) },
             is_origin: false,
-            admitted: 0,
+            admitted: Admitted::default(),
+            writes_wanted: WRITES_MIN,
+            asked_at: None,
             epoch: (seed >> 16 | 1 << 48, now),
             standing: Standing::default(),
             are_probes_due: false,
@@ -115,14 +130,26 @@ impl<M: Hosted> FlowControl<M> {
         self.conditions.links.clone_from(&self.links.all());
     }
 
-    /// Whether the node admits another write, if so many `writes` with `bytes` are unanswered.
-    pub(super) fn admits(&self, state: &State<M>, (writes, bytes, largest): (usize, usize, usize)) -> bool {
+    /// Whether the node admits another write.
+    pub(super) fn admits(&self, state: &State<M>, Admitted { writes, bytes, largest }: Admitted) -> bool {
         // Further writes would wait for this node's session, and renewals behind them.
-        let writes_max = state.executor.settings.as_ref().map_or(0, |settings| settings.latest().replies_max);
+        let writes_max = self.capacity.writes_max.min(replies_max(state)).min(self.writes_wanted).max(WRITES_MIN);
         // One large value must not keep small ones out until they are refused.
         let bytes = if self.capacity.writes_min > 1 { bytes - largest } else { bytes };
         let fits = bytes < self.capacity.budget || writes < self.capacity.writes_min.into();
-        fits && !self.conditions.disk_hangs() && (writes as u64) < writes_max.max(SESSION_WRITES_MIN)
+        fits && !self.conditions.disk_hangs() && writes < writes_max
+    }
+
+    /// The change to ask for now, if the default window of this node's session is about to hold
+    /// back its writes. The default stays small because it is part of what a log at level 0 means.
+    pub(super) fn wanted_change(&mut self, state: &State<M>, timeout: Duration) -> Option<Change> {
+        let is_needed = replies_max(state) == WRITES_MIN
+            && self.admitted.writes >= WRITES_MIN / 2
+            && self.capacity.writes_max.min(self.writes_wanted) >= 2 * WRITES_MIN;
+        (is_needed && links::since(self.asked_at, self.conditions.now) > timeout).then(|| {
+            self.asked_at = Some(self.conditions.now);
+            Change::RepliesMax(RAISED_REPLIES)
+        })
     }
 
     /// The time for one commit, after which the disk counts as hanging.
@@ -131,7 +158,7 @@ impl<M: Hosted> FlowControl<M> {
     }
 
     pub(super) fn begin_commit(&mut self, now: Instant) {
-        self.conditions.commits.running_since = Some(now);
+        self.conditions.commits.begin(now);
     }
 
     pub(super) fn end_commit(&mut self, at: Instant) {
@@ -155,12 +182,12 @@ impl<M: Hosted> FlowControl<M> {
         Flow { route: self.route.next_hop, batch_bytes: self.capacity.batch_bytes, ..Flow::default() }
     }
 
-    /// The flow for a resend tick. The unanswered writes have `admitted` bytes.
+    /// The flow for a resend tick.
     pub(super) fn tick(
         &mut self,
         replica: &Replica<M>,
         state: &State<M>,
-        admitted: usize,
+        admitted: Admitted,
         vitals: &Vitals,
         now: Instant,
     ) -> Flow {
@@ -170,10 +197,12 @@ impl<M: Hosted> FlowControl<M> {
         self.route.choose(state, &self.conditions);
         let timeouts = self.estimate(replica, state, admitted);
         let conditions = &self.conditions;
+        self.writes_wanted = timeouts.writes_under_way().min(conditions.options.requests_max / 4 * 3);
         let readings = conditions.links.iter().filter(|(peer, _)| conditions.reaches(**peer));
         vitals.set_timeouts(timeouts, readings.filter_map(|(peer, link)| Some((*peer, link.reading()?))).collect());
 
-        let mut flow = Flow { requests_below: self.route.due(state, conditions, &timeouts, admitted), ..self.flush() };
+        let mut flow =
+            Flow { requests_below: self.route.due(state, conditions, &timeouts, admitted.bytes), ..self.flush() };
         flow.awaits_chunk = state.source.is_some_and(|source| {
             let pause = conditions.options.resend + 4 * conditions.round(source);
             links::since(conditions.link(source).heard_large, now) < pause
@@ -197,15 +226,16 @@ impl<M: Hosted> FlowControl<M> {
     }
 
     /// Updates the capacity, and returns the timeouts in force.
-    fn estimate(&mut self, replica: &Replica<M>, state: &State<M>, admitted: usize) -> Timeouts {
+    fn estimate(&mut self, replica: &Replica<M>, state: &State<M>, admitted: Admitted) -> Timeouts {
         let conditions = &self.conditions;
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
         self.admitted = admitted;
-        self.is_origin = admitted >= self.capacity.budget / 4 * 3;
+        self.is_origin =
+            admitted.bytes >= self.capacity.budget / 4 * 3 || admitted.writes >= self.capacity.writes_max / 3;
         let in_step = self.outgoing.iter().filter(|(_, it)| !it.transfer.is_behind()).map(|(peer, _)| *peer);
         let measured = match &state.role {
             Role::Leading(leader) => Capacity::of_leader::<M>(leader, self.is_origin, in_step, members, conditions),
-            _ => self.route.next_hop.map(|peer| Capacity::through(peer, admitted, conditions)),
+            _ => self.route.next_hop.map(|peer| Capacity::through(peer, admitted.bytes, conditions)),
         };
         // Decided values may still be on their way to some nodes, so the backlog falls gradually.
         let draining = self.capacity.backlog.mul_f64(BACKLOG_DECAY).saturating_sub(conditions.options.resend);
@@ -236,6 +266,9 @@ impl<M: Hosted> FlowControl<M> {
 
     /// Whether `message`, which the replica in `state` has just sent, leaves for `dst`.
     pub(super) fn passes(&mut self, dst: Id, message: &MessageOf<M>, state: &State<M>) -> bool {
+        if let Message::Accepted { slot, .. } = message {
+            self.conditions.commits.waiting_bytes += state.durable.log.get(slot).map_or(0, entry_bytes::<M>);
+        }
         let conditions = &self.conditions;
         if dst == conditions.id
             || matches!(message, Message::Reply { .. } | Message::Heartbeat { .. } | Message::HeartbeatAck { .. })
@@ -306,9 +339,11 @@ impl<M: Hosted> FlowControl<M> {
             budget: self.capacity.budget.try_into().unwrap_or(u32::MAX),
             writes_min: self.capacity.writes_min,
             is_origin: self.is_origin,
-            admitted: self.admitted.try_into().unwrap_or(u32::MAX),
+            admitted: self.admitted.bytes.try_into().unwrap_or(u32::MAX),
             round: Micros::of(self.capacity.round),
             backlog: Micros::of(self.capacity.backlog),
+            disk: self.conditions.commits.speed(),
+            writes_max: self.capacity.writes_max.try_into().unwrap_or(u32::MAX),
         };
         let micros = now.saturating_duration_since(self.epoch.1).as_micros() as u64;
         self.links.next_probes(self.epoch.0 + micros, load, self.epoch.1 + Duration::from_micros(micros))

@@ -39,6 +39,13 @@ pub(super) enum Standing {
     Hanging,
 }
 
+/// A commit takes the latency, plus its bytes at the bandwidth, which is in bytes per second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct DiskSpeed {
+    pub(super) latency: Micros,
+    pub(super) bandwidth: u32,
+}
+
 /// What a node tells all its peers alike.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Load {
@@ -56,6 +63,9 @@ pub(super) struct Load {
     /// See [`Timeouts`](crate::node::Timeouts).
     pub(super) round: Micros,
     pub(super) backlog: Micros,
+    pub(super) disk: DiskSpeed,
+    /// The most unanswered writes that each origin may have.
+    pub(super) writes_max: u32,
 }
 
 /// The layout is append-only.

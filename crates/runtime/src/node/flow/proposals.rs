@@ -35,7 +35,7 @@ impl Replication {
             proposals.map(|(_, it)| it.bytes).reduce(usize::saturating_add)
         };
         if let Some((from, last)) = self.withheld.take() {
-            self.awaited = None;
+            self.awaited.iter_mut().for_each(|(below, _)| *below = from.min(*below));
             return Some(Proposals { voter, from, below: last + 1 });
         }
         if let Some((below, retry)) = &mut self.awaited

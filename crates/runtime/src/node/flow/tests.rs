@@ -83,3 +83,20 @@ fn the_extremes_of_a_probe_overflow_nothing() {
         assert!(Capacity::through(1.into(), 1 << 30, &pair.conditions).bandwidth > 0);
     }
 }
+
+#[test]
+fn a_disk_with_a_high_latency_gets_many_bytes_and_one_with_a_low_bandwidth_few() {
+    let target = |latency_ms, bandwidth| {
+        let Pair { mut conditions, .. } = Pair::new();
+        for _ in 0..200 {
+            let bytes = conditions.disk_target(0.into()).min(32 << 20) / 3;
+            conditions.commits.waiting_bytes = bytes;
+            conditions.commits.begin(conditions.now);
+            conditions.now += Duration::from_millis(latency_ms + 1000 * bytes as u64 / bandwidth);
+            conditions.commits.end(conditions.now);
+        }
+        conditions.disk_target(0.into()) >> 20
+    };
+    let (slow_syncs, slow_writes) = (target(1000, 200 << 20), target(10, 4 << 20));
+    assert!(slow_syncs >= 8 && slow_writes <= 2, "{slow_syncs} and {slow_writes} MiB");
+}

@@ -1,6 +1,7 @@
 //! The timeouts in force. Whatever waits for the cluster derives its patience from them, so that
 //! no fixed time judges a cluster whose links or disks are slow.
 
+use crate::TIMEOUT_MS_MAX;
 use paxos_model::replica::Options;
 use std::time::Duration;
 
@@ -8,6 +9,13 @@ use std::time::Duration;
 pub(crate) const ASSUMED_BANDWIDTH: u64 = 1_250_000;
 /// A write at a follower passes five steps, each of which may wait for two syncs.
 const ROUNDS_PER_REQUEST: u32 = 10;
+/// A node can have this many writes under way for each second that a round takes, within these
+/// bounds. A write takes up to five rounds, so that is enough for 10,000 writes a second.
+const WRITES_PER_ROUND_SECOND: f64 = 50_000.0;
+pub(crate) const WRITES_MIN: usize = 1024;
+const WRITES_MAX: usize = 14 * 1024;
+/// A shorter backlog is not why a request is late.
+const EXTENSION_MIN: Duration = Duration::from_secs(1);
 
 /// What a node currently expects of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +49,17 @@ impl Timeouts {
     pub fn request(&self, bytes: usize) -> Duration {
         // A value travels to the leader, and from there to the followers.
         ROUNDS_PER_REQUEST * self.round + self.backlog + 2 * transfer_time(bytes, self.bandwidth)
+    }
+
+    /// By how much a default deadline that runs out now is extended. A request may have been
+    /// ordered behind large values of which its node did not know when it arrived.
+    pub fn extension(&self) -> Option<Duration> {
+        (self.backlog >= EXTENSION_MIN).then(|| self.request(0).min(Duration::from_millis(TIMEOUT_MS_MAX.into())))
+    }
+
+    /// How many writes of one node keep the cluster busy. More would only delay urgent requests.
+    pub fn writes_under_way(&self) -> usize {
+        ((self.round.as_secs_f64() * WRITES_PER_ROUND_SECOND) as usize).clamp(WRITES_MIN, WRITES_MAX)
     }
 }
 

@@ -28,16 +28,21 @@ const GRACE: Duration = Duration::from_millis(100);
 const QUEUED_BYTES: usize = 64 << 20;
 /// Admission pauses while admitted, unanswered writes take at least this many bytes, however fast
 /// the links are. Further writes stay queued.
-const ADMITTED_BYTES: usize = 8 << 20;
+const ADMITTED_BYTES: usize = 32 << 20;
 /// The node is overloaded while it has refused so many more writes than it has admitted.
 const OVERLOAD_REFUSALS: usize = 16;
 /// How long a write may then wait for admission.
 const OVERLOAD_TIME: Duration = Duration::from_secs(2);
-/// A write whose client is gone is admitted only within this time. A caller may not want an answer,
-/// but one that has waited has given up.
+/// A write whose [`Waiter`] has given up is admitted only within this time.
 const ABANDONED_TIME: Duration = Duration::from_millis(500);
 /// A larger request is never urgent.
 const URGENT_BYTES: usize = 64 << 10;
+
+/// For how many refusals or admissions a write counts. Large writes are few, so their number alone
+/// would show the beginning and the end of an overload too late.
+fn weight(bytes: usize) -> usize {
+    (bytes / URGENT_BYTES).clamp(1, OVERLOAD_REFUSALS / 2)
+}
 
 /// Whether `request` is admitted even under overload: a read, a renewal, or an act of an operator.
 pub fn is_urgent<M: Hosted>(request: &RequestOf<M>) -> bool {
@@ -61,6 +66,27 @@ pub enum ClientAnswer<M: Hosted = Kv> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overloaded;
 
+/// How the sender of a request waits for its answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Waiter {
+    /// It may drop the receiver, and still want the request done.
+    Detached,
+    /// It drops the receiver only if it gives up.
+    Punctual,
+    /// The same, and its deadline is a default, which may get one
+    /// [extension](crate::node::Timeouts::extension).
+    Patient,
+}
+
+/// The admitted, unanswered writes that are not urgent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Admitted {
+    pub(crate) writes: usize,
+    pub(crate) bytes: usize,
+    /// The size of the largest that was admitted since the last such one ended.
+    pub(crate) largest: usize,
+}
+
 #[derive(Debug)]
 struct Pending<M: Hosted> {
     client: oneshot::Sender<ClientAnswer<M>>,
@@ -68,6 +94,9 @@ struct Pending<M: Hosted> {
     /// `None` for an urgent request.
     queued_at: Option<Instant>,
     bytes: usize,
+    waiter: Waiter,
+    /// Whether it has waited long for its admission.
+    was_held: bool,
     /// Whether the replica was given the request. If not, the request was certainly not carried
     /// out.
     admitted: bool,
@@ -110,6 +139,10 @@ impl<M: Hosted> Pending<M> {
         if self.admitted { self.deadline + GRACE } else { self.deadline }
     }
 
+    fn is_abandoned(&self) -> bool {
+        self.waiter != Waiter::Detached && self.client.is_closed()
+    }
+
     /// What it counts against the budget while it is admitted.
     fn cost(&self) -> usize {
         self.queued_at.map_or(0, |_| self.bytes)
@@ -131,7 +164,7 @@ impl<M: Hosted> Table<M> {
                 self.largest = (0, 0);
             }
             self.admitted_writes -= usize::from(waiting.queued_at.is_some());
-            if waiting.queued_at.is_some() && waiting.client.is_closed() {
+            if waiting.was_held && waiting.is_abandoned() {
                 // Its client has given up, so it should have been refused instead of admitted.
                 self.count_refusals(2);
             }
@@ -169,15 +202,28 @@ impl<M: Hosted> PendingRequests<M> {
         timeout_ms: u32,
         now: Instant,
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
+        self.begin_for(Waiter::Detached, request, timeout_ms, now)
+    }
+
+    /// The same for any kind of `waiter`.
+    #[doc(hidden)]
+    pub fn begin_for(
+        &self,
+        waiter: Waiter,
+        request: &RequestOf<M>,
+        timeout_ms: u32,
+        now: Instant,
+    ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
         let timeout = Duration::from_millis(timeout_ms.into());
         let queued_at = (!is_urgent::<M>(request)).then_some(now);
-        self.insert(now + timeout, queued_at, sizes::of_request::<M>(request))
+        self.insert(waiter, now + timeout, queued_at, sizes::of_request::<M>(request))
     }
 
     /// Adds a request that takes `bytes` bytes and must be answered by `deadline`. Returns its
     /// number and the receiver of its answer, like [`PendingRequests::begin`].
     fn insert(
         &self,
+        waiter: Waiter,
         deadline: Instant,
         queued_at: Option<Instant>,
         bytes: usize,
@@ -188,7 +234,6 @@ impl<M: Hosted> PendingRequests<M> {
         if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > most) {
             return Err(Overloaded);
         }
-        // With few, large writes, admissions alone would take long to end an overload.
         if table.queued_bytes == 0 && table.admitted_writes == 0 {
             table.refusals = 0;
         }
@@ -197,7 +242,9 @@ impl<M: Hosted> PendingRequests<M> {
         let number = table.latest;
         table.queued_bytes += bytes;
         table.due.insert((deadline, number));
-        table.waiting.insert(number, Pending { client, deadline, queued_at, bytes, admitted: false });
+        table
+            .waiting
+            .insert(number, Pending { client, deadline, queued_at, bytes, waiter, was_held: false, admitted: false });
         Ok((number, answer))
     }
 
@@ -213,16 +260,25 @@ impl<M: Hosted> PendingRequests<M> {
         self.table().waiting.len()
     }
 
-    /// The size of the admitted, unanswered writes that are not urgent.
-    pub(crate) fn admitted_bytes(&self) -> usize {
-        self.table().admitted_bytes
+    pub(crate) fn admitted(&self) -> Admitted {
+        let Table { admitted_writes: writes, admitted_bytes: bytes, largest: (largest, _), .. } = *self.table();
+        Admitted { writes, bytes, largest }
     }
 
-    /// Whether another write may be admitted. `links_admit` gets the number and the size of the
-    /// admitted ones, and the size of the largest.
-    pub(crate) fn admits(&self, links_admit: impl FnOnce((usize, usize, usize)) -> bool) -> bool {
-        let Table { admitted_writes, admitted_bytes, largest, .. } = *self.table();
-        admitted_bytes < memory::part(64, ADMITTED_BYTES) && links_admit((admitted_writes, admitted_bytes, largest.0))
+    /// Whether another write may be admitted, given whether the links and disks allow it.
+    pub(crate) fn admits(&self, flow_admits: impl FnOnce(Admitted) -> bool) -> bool {
+        let admitted = self.admitted();
+        admitted.bytes < memory::part(64, ADMITTED_BYTES) && flow_admits(admitted)
+    }
+
+    /// Moves the deadline of request `number`, if its waiter is patient. Returns whether it did.
+    pub(crate) fn extend(&self, number: u64, deadline: Instant) -> bool {
+        let Table { waiting, due, .. } = &mut *self.table();
+        let waiting = waiting.get_mut(&number).filter(|it| it.waiter == Waiter::Patient && !it.is_abandoned());
+        let Some(waiting) = waiting else { return false };
+        due.remove(&(waiting.due(), number));
+        (waiting.deadline, waiting.waiter) = (deadline, Waiter::Punctual);
+        due.insert((waiting.due(), number))
     }
 
     /// Admits request `number`, which the loop took out of its queue. Returns the time until its
@@ -237,10 +293,10 @@ impl<M: Hosted> PendingRequests<M> {
             table.left_queue(number);
             return None;
         };
-        let patience = if waiting.client.is_closed() { ABANDONED_TIME } else { patience };
+        let patience = if waiting.is_abandoned() { ABANDONED_TIME } else { patience };
         if waiting.queued_at.map_or(waiting.deadline, |at| at + patience.min((waiting.deadline - at) / 2)) <= now {
-            table.count_refusals(1);
             let waiting = table.remove(number)?;
+            table.count_refusals(weight(waiting.bytes));
             table.left_queue(number);
             drop(table);
             let refusal = if waiting.deadline <= now { Refusal::Deadline } else { Refusal::Busy };
@@ -249,13 +305,14 @@ impl<M: Hosted> PendingRequests<M> {
         }
         let (deadline, bytes, before) = (waiting.deadline, waiting.bytes, waiting.due());
         waiting.admitted = true;
+        waiting.was_held = waiting.queued_at.is_some_and(|at| at + ABANDONED_TIME <= now);
         let (due, cost) = (waiting.due(), waiting.cost());
         table.queued_bytes -= bytes;
         table.admitted_bytes += cost;
         if cost > 0 {
             table.admitted_writes += 1;
             table.largest = table.largest.max((cost, number));
-            table.refusals = table.refusals.saturating_sub(1);
+            table.refusals = table.refusals.saturating_sub(weight(cost));
         }
         table.due.remove(&(before, number));
         table.due.insert((due, number));
@@ -330,9 +387,11 @@ mod tests {
     fn each_request_is_answered_once_and_the_counts_return_to_zero() {
         let clients = PendingRequests::<Kv>::default();
         let now = Instant::now();
-        let (first, mut first_answer) = clients.insert(now + SECOND, Some(now + SECOND), 10).unwrap();
-        let (second, mut second_answer) = clients.insert(now + 2 * SECOND, Some(now + 2 * SECOND), 10).unwrap();
-        let (third, mut third_answer) = clients.insert(now + 3 * SECOND, Some(now + 3 * SECOND), 10).unwrap();
+        let (first, mut first_answer) = clients.insert(Waiter::Punctual, now + SECOND, Some(now + SECOND), 10).unwrap();
+        let (second, mut second_answer) =
+            clients.insert(Waiter::Punctual, now + 2 * SECOND, Some(now + 2 * SECOND), 10).unwrap();
+        let (third, mut third_answer) =
+            clients.insert(Waiter::Punctual, now + 3 * SECOND, Some(now + 3 * SECOND), 10).unwrap();
         assert_eq!(clients.admit(second, now), Some(2 * SECOND));
         assert_eq!(clients.next_due(), Some(now + SECOND));
         clients.end_overdue(now + SECOND);
@@ -348,7 +407,10 @@ mod tests {
         clients.close();
         assert_eq!(third_answer.try_recv(), Ok(ClientAnswer::Interrupted));
         assert_eq!(clients.admit(third, now), None);
-        assert_eq!((clients.insert(now, Some(now), 1).err(), clients.waiting()), (Some(Overloaded), 0));
+        assert_eq!(
+            (clients.insert(Waiter::Punctual, now, Some(now), 1).err(), clients.waiting()),
+            (Some(Overloaded), 0)
+        );
         let table = clients.table();
         assert_eq!((table.queued_bytes, table.admitted_bytes, table.due.len(), table.waiting.len()), (0, 0, 0, 0));
     }
@@ -357,7 +419,7 @@ mod tests {
     fn a_write_waits_for_half_its_time_and_less_under_overload() {
         let (clients, now) = (PendingRequests::<Kv>::default(), Instant::now());
         let is_admitted = |queued_at, seconds: u32, is_awaited: bool| {
-            let (number, answer) = clients.insert(now + 8 * SECOND, queued_at, 1).unwrap();
+            let (number, answer) = clients.insert(Waiter::Punctual, now + 8 * SECOND, queued_at, 1).unwrap();
             let _answer = is_awaited.then_some(answer);
             clients.admit(number, now + seconds * SECOND).is_some()
         };
@@ -369,22 +431,38 @@ mod tests {
     }
 
     #[test]
+    fn a_default_deadline_is_extended_once_and_a_detached_write_is_not_abandoned() {
+        let (clients, now) = (PendingRequests::<Kv>::default(), Instant::now());
+        let begin = |waiter| clients.insert(waiter, now + 4 * SECOND, Some(now), 1).unwrap();
+        let detached = begin(Waiter::Detached).0;
+        assert!(clients.admit(detached, now + SECOND).is_some());
+        let [punctual, patient] = [Waiter::Punctual, Waiter::Patient].map(begin);
+        assert_eq!(
+            [punctual.0, patient.0, patient.0].map(|it| clients.extend(it, now + 9 * SECOND)),
+            [false, true, false]
+        );
+        clients.end_overdue(now + 8 * SECOND);
+        assert_eq!((clients.waiting(), clients.next_due()), (1, Some(now + 9 * SECOND)));
+    }
+
+    #[test]
     fn waiting_requests_are_bounded_in_bytes() {
         let clients = PendingRequests::<Kv>::default();
         let at = Instant::now() + SECOND;
-        let (large, _answer) =
-            clients.insert(at, Some(at), 2 * QUEUED_BYTES).expect("a single request may be larger than the limit");
-        assert_eq!(clients.insert(at, Some(at), 1).err(), Some(Overloaded));
+        let (large, _answer) = clients
+            .insert(Waiter::Punctual, at, Some(at), 2 * QUEUED_BYTES)
+            .expect("a single request may be larger than the limit");
+        assert_eq!(clients.insert(Waiter::Punctual, at, Some(at), 1).err(), Some(Overloaded));
         assert!(clients.admits(|_| true));
         clients.admit(large, Instant::now()).expect("there is time");
         assert!(!clients.admits(|_| true));
-        let (small, _answer) = clients.insert(at, Some(at), 1).expect("there is room in the queue");
+        let (small, _answer) = clients.insert(Waiter::Punctual, at, Some(at), 1).expect("there is room in the queue");
         // `small` times out while admission is paused. So it stays in the loop's queue, and its
         // bytes still count towards the queue's limit.
         clients.end_overdue(at);
-        assert_eq!(clients.insert(at, Some(at), QUEUED_BYTES).err(), Some(Overloaded));
+        assert_eq!(clients.insert(Waiter::Punctual, at, Some(at), QUEUED_BYTES).err(), Some(Overloaded));
         assert_eq!(clients.admit(small, Instant::now()), None);
-        clients.insert(at, Some(at), QUEUED_BYTES).expect("there is room again");
+        clients.insert(Waiter::Punctual, at, Some(at), QUEUED_BYTES).expect("there is room again");
         clients.answer(large, ClientAnswer::Full);
         assert!(clients.admits(|_| true));
     }

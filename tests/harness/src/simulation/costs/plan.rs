@@ -69,8 +69,9 @@ impl Plan {
         let mut up_to = |most| if is_equal || random.percent(50) { most } else { spread(random, MS, most) };
         let mut access: Vec<_> = (0..nodes).map(|_| Path { round_trip: up_to(worst.round_trip), ..worst }).collect();
         let syncs = (0..nodes).map(|_| up_to(sync)).collect();
-        // A node admits 8 MiB at a time, which is what limits slow disks on fast links.
-        let capacity = worst.capacity().min((8 << 20) * SECOND / (3 * worst.round_trip + 7 * sync)).min(12_500_000);
+        // A disk syncs at most the 16 MiB for which it holds space back, and a slot needs them
+        // until its decision is synced, too.
+        let capacity = worst.capacity().min((16 << 20) * SECOND / (2 * worst.round_trip + 4 * sync)).min(12_500_000);
         let value_bytes = spread(random, capacity / 2 / RATE_MAX, capacity.min(LARGE_BYTES));
         let (to_leader, from_leader) = *random.pick(&[(true, true), (true, false), (false, true)]);
         let fault = *random.pick(&[

@@ -216,7 +216,9 @@ impl<'a> World<'a> {
         let call = Call { node, bytes: bytes as u64, time: self.now..self.now, is_done: false };
         let Some(process) = &mut self.processes[node] else { return };
         let (timeout, now) = (self.timeout.for_request(process.driver.timeouts(), bytes), instant(self.now));
-        let Ok((number, answer)) = process.router.clients().begin(&request, timeout.as_millis() as u32, now) else {
+        let Ok((number, answer)) =
+            process.router.clients().begin_for(self.timeout.waiter(), &request, timeout.as_millis() as u32, now)
+        else {
             return self.observed.calls.push(call);
         };
         if is_urgent::<Mvcc>(&request) {

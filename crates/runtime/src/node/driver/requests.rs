@@ -1,0 +1,75 @@
+//! Which requests of clients the driver hands to the replica, and how long they may take there.
+
+use super::{CLIENT, ReplicaDriver, Step};
+use crate::RequestOf;
+use crate::machine::Hosted;
+use crate::node::flow::UNMEASURED_BYTES;
+use crate::node::handle::NumberedRequest;
+use crate::node::requests::pending_requests::ClientAnswer;
+use paxos_model::identity::Participation;
+use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request};
+use stateright::actor::Id;
+use std::time::{Duration, Instant};
+
+/// The time for a request of the driver itself.
+const OWN_TIMEOUT_MS: u32 = 30_000;
+
+impl<M: Hosted> ReplicaDriver<M> {
+    /// Whether the driver takes another write of a client now. Reads are always taken.
+    pub fn admits(&self) -> bool {
+        self.router.clients().admits(|admitted| {
+            self.flow.as_ref().map_or(admitted.bytes < UNMEASURED_BYTES, |flow| flow.admits(self.state(), admitted))
+        })
+    }
+
+    /// Hands a client's request to the replica. Refuses the request if its deadline has passed, or
+    /// if it writes a value for which this node or a quorum has no space.
+    pub fn take_request(&mut self, (number, request): NumberedRequest<M>, now: Instant) {
+        let Some(left) = self.router.clients().admit(number, now) else { return };
+        if let Request::LocalRead(query) = &request
+            && self.participation != Participation::Excluded
+            && let Some(outcome) = self.retained.answer(self.state(), query)
+        {
+            self.router.clients().answer(number, ClientAnswer::Outcome(outcome));
+            return;
+        }
+        if self.lacks_space_for(&request) {
+            self.router.clients().answer(number, ClientAnswer::Full);
+            return;
+        }
+        // Rounded up, so that the replica's deadline is never earlier than the client's.
+        let timeout_ms = u32::try_from(left.as_millis() + 1).unwrap_or(u32::MAX);
+        let message = Message::Request { number, timeout_ms, request };
+        if !self.participation.takes_message(&message) {
+            self.router.clients().answer(number, ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline)));
+        } else if !self.step(Step::Message(Id::from(CLIENT), message), now) {
+            self.router.clients().answer(number, ClientAnswer::Full);
+        }
+    }
+
+    /// Whether `request` brings a value for which this node or a quorum has no space, or a voter
+    /// has no memory.
+    fn lacks_space_for(&mut self, request: &RequestOf<M>) -> bool {
+        let Request::Write { act: Act::Apply(command), .. } = request else { return false };
+        let at_quorum = self.free_at_quorum.unwrap_or_else(|| self.reports.free(&self.replica, self.state()));
+        self.free_at_quorum = Some(at_quorum);
+        let free = self.space.free().min(at_quorum);
+        M::brings_values(command) && (self.intake.lacks_memory || M::size(command) as u64 >= free)
+    }
+
+    /// Extends the deadline of the write that has `number` in the replica, if it may be extended.
+    /// Returns the new time that is left.
+    pub(super) fn extend_deadline(&self, number: u64, now: Instant) -> Option<Duration> {
+        let client = self.state().gateway.writes.get(&number).filter(|write| write.handed_on)?.client;
+        self.timeouts().extension().filter(|time| self.router.clients().extend(client.number, now + *time))
+    }
+
+    /// Asks for the setting that flow control needs, if any. No client waits for number 0.
+    pub(super) fn adapt_settings(&mut self, now: Instant) {
+        let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return };
+        let Some(change) = flow.wanted_change(state, Duration::from_millis(OWN_TIMEOUT_MS.into())) else { return };
+        tracing::info!(to = change.value(), "raising replies_max: on these links and disks it holds back writes");
+        let request = Request::Write { session: None, act: Act::ChangeSettings(vec![change]) };
+        self.deliver(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: OWN_TIMEOUT_MS, request }, now);
+    }
+}

@@ -1,0 +1,62 @@
+//! What the driver shows of its replica to the rest of the node.
+
+use super::ReplicaDriver;
+use crate::machine::Hosted;
+use crate::node::Timeouts;
+use crate::node::handle::Status;
+use crate::node::health::leadership::View;
+use paxos_model::identity;
+use paxos_model::replica::Role;
+use paxos_model::replica::executor::Executor;
+
+impl<M: Hosted> ReplicaDriver<M> {
+    /// What the rules of identity read of the replica.
+    pub fn view(&self) -> identity::View {
+        identity::View::of(self.replica.configurations.at(0).members.len(), self.state(), &self.stored)
+    }
+
+    /// The applied state. It holds decided entries only, and a decision is never undone, so it may
+    /// be shown even before this node has saved it, or after the save has found no space.
+    pub fn applied(&self) -> &Executor<M> {
+        self.retained.latest_state(self.state())
+    }
+
+    /// The timeouts in force.
+    #[doc(hidden)]
+    pub fn timeouts(&self) -> Timeouts {
+        self.router.vitals.timeouts()
+    }
+
+    /// What the replica says about its leader.
+    pub(in crate::node) fn leadership(&self) -> View {
+        let state = self.state();
+        View { following: state.following, promised: state.durable.promised }
+    }
+
+    /// What the node reports about itself.
+    pub fn status(&self) -> Status {
+        let state = self.state();
+        let role = match state.role {
+            Role::Leading(_) => "leader",
+            Role::Following => "follower",
+            Role::Polling { .. } | Role::Preparing(_) => "candidate",
+        };
+        Status {
+            role,
+            leader: state.following.map(|ballot| ballot.node),
+            ballot: state.durable.promised,
+            decided: state.durable.decided,
+            applied: state.executor.applied,
+            level: state.executor.level(),
+            snapshot: state.durable.snapshot.applied,
+            first: state.durable.first(),
+            log_slots: state.durable.log.len(),
+            sessions: state.executor.sessions.len(),
+            tombstones: state.executor.machine.tombstones(),
+            requests: state.gateway.writes.len() + state.gateway.reads.len(),
+            differs: state.differs,
+            removed: state.has_left(self.id),
+            full: self.space.free() == 0,
+        }
+    }
+}
