@@ -171,6 +171,7 @@ impl<M: Hosted> Running<M> {
         let open = |(options, rules)| tls::open(config, (options, rules), number, &own.rpc).map(Arc::new);
         let tls = config.tls.as_ref().map(|options| open((options, serving.tls.clone()))).transpose()?;
         let peer_tls = serving.peer_tls.as_ref().map(|(options, rules)| open((options, rules.clone()))).transpose()?;
+        pins.is_restored = serving.seed.is_some();
         pins.tls = peer_tls.clone().or(tls.clone());
         let hello = Hello {
             protocol: PROTOCOL,
@@ -230,8 +231,16 @@ impl<M: Hosted> Running<M> {
             store: store_id.to_string().into(),
             promotion: Promotion::default(),
         };
+        let (refused, counted) = (pins.refused.clone(), node.clone());
         let mut background = vec![
-            of_peers.spawn(transport::follow_log(book.clone(), pins.clone(), queues, node.common())),
+            tokio::spawn(async move { refused.other_clusters.count_keys(counted).await }),
+            of_peers.spawn(transport::follow_log(
+                book.clone(),
+                pins.clone(),
+                queues,
+                node.clone(),
+                serving.named_peers.clone(),
+            )),
             tokio::spawn(transport::follow_store(pins.clone())),
             tokio::spawn(register::run(node.clone(), id, (registration, serving.is_like_etcd), pins.clone())),
             tokio::spawn(promote::run(node.clone(), book.clone(), pins.clone())),

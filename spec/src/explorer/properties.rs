@@ -53,7 +53,8 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
             "A node that has lost its disk, and so its promises, does not vote as if it had them."
         }
         "counted-by-store" => "A promise or vote counts only for the disk that gave it, and never for its replacement.",
-        "one-cluster-serves" => "Two clusters that can hear of each other never both serve under one name.",
+        "one-cluster-serves" => "Empty disks that hear of their cluster in time bootstrap no second one.",
+        "quorum-keeps-serving" => "A quorum that serves goes on serving, whichever other nodes start.",
         "healthy-is-not-fenced" => "No empty, copied, removed or foreign node can stop a healthy one.",
         "removed-is-nobody" => "The members do not listen to a node that was removed.",
         "every-member-votes" => "Once faults end and the operator has acted, every member votes again.",

@@ -139,6 +139,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
             "counted-by-store",
             "one-cluster-serves",
             "healthy-is-not-fenced",
+            "quorum-keeps-serving",
             "removed-is-nobody",
             "every-member-votes",
             "repair-is-allowed",

@@ -39,6 +39,11 @@ fn status_body(status: NodeStatus) -> Value {
     let NodeStatus { about, replica, members, refuses, refused_by, removed, fenced, store_bytes, revisions, .. } =
         status;
     let learner = members.contains_key(&about.node) && !status.voters.contains(&about.node);
+    let other_clusters = status.other_clusters.iter().map(|other| {
+        let (revision, keys) = other.extent.map(|it| (it.revision, it.keys)).unzip();
+        let cluster_id = other.cluster_id.map(|id| format!("{id:x}"));
+        json!({"address": other.address, "cluster_id": cluster_id, "revision": revision, "keys": keys})
+    });
     let refuses: Vec<Value> = refuses.iter().map(|(peer, why)| json!({"node": peer, "why": why})).collect();
     let member = |(number, member): (u64, Member)| {
         let votes = status.voters.contains(&number);
@@ -67,6 +72,7 @@ fn status_body(status: NodeStatus) -> Value {
         "members": members,
         "refuses": refuses,
         "refused_by": refused_by,
+        "other_clusters": Value::from_iter(other_clusters),
         "allowance_ms": status.allowance_ms,
         "uptime_seconds": about.started.elapsed().as_secs(),
         "removed": removed,

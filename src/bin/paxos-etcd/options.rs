@@ -168,6 +168,9 @@ pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
         ));
     }
     (serving.labels, serving.founders) = (labels(name, &client_urls, &bootstrap), bootstrap.digest_of_founders());
+    // As in etcd, a member that has joined starts even if this flag is unusable.
+    let named = urls::initial_cluster(flags).unwrap_or_default().into_iter();
+    serving.named_peers = named.map(|(name, urls)| (name, urls[0].address.clone())).collect();
     let is_listed = |url: &Url| flags.list("initial-cluster").iter().any(|it| it.ends_with(&url.address));
     // After `member update`, the flags have the address at which the node is now.
     let has_moved = flags.given("initial-advertise-peer-urls").is_some()

@@ -72,7 +72,8 @@ impl Restored {
         let node = members.iter().take_while(|member| member.id != self.cluster.own).count();
         tracing::info!(members = members.len(), "this node founds a cluster from a snapshot of etcd");
         Ok(Bootstrap {
-            cluster: cluster_name::restored(&name_of_token(flags), self.cluster.id),
+            // Members that join later know the snapshot only by this name.
+            cluster: cluster_name::restored(&name_of_token(flags), self.cluster.id ^ digest),
             node: node as u64,
             peer_urls: founders[node].1.clone(),
             others: members.iter().filter(|it| it.id != self.cluster.own).map(|it| it.name.clone()).collect(),

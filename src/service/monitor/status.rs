@@ -61,6 +61,7 @@ pub(crate) struct NodeStatus {
     pub(crate) refuses: Vec<(u64, String)>,
     /// The peers that refuse its store.
     pub(crate) refused_by: Vec<u64>,
+    pub(crate) other_clusters: Vec<paxos_runtime::transport::ClusterSketch>,
     pub(crate) removed: bool,
     /// Why it neither votes nor serves.
     pub(crate) fenced: Option<Arc<str>>,
@@ -191,6 +192,7 @@ impl Monitor {
             let settings = self.gate.membership(settings);
             let members = self.node.members.of(Some(&settings));
             let votes = |node: &u64| settings.latest().is_voter((*node as usize).into());
+            let others = &self.node.deployment.refused_stores.other_clusters;
             NodeStatus {
                 about: self.node.about.clone(),
                 replica,
@@ -203,7 +205,8 @@ impl Monitor {
                 refuses: self.node.deployment.refused_stores.of_peers(self.node.about.node),
                 refused_by: self.refused_by(),
                 removed: self.node.is_removed(),
-                fenced: self.node.fenced(),
+                fenced: self.node.fenced().map(|why| others.appended_to(&why).into()),
+                other_clusters: others.nodes(),
                 store_bytes,
                 store_limit_bytes: self.node.vitals().space().0.limit,
                 is_too_full_to_vote: self.node.vitals().is_too_full_to_vote(),

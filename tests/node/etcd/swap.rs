@@ -193,6 +193,43 @@ fn members_join_and_move_and_a_wiped_one_founds_no_second_cluster() {
 }
 
 #[test]
+fn a_wiped_member_that_has_served_alone_pauses_while_its_peers_call() {
+    let mut members = Members::new(2);
+    let list = members.list(0..2);
+    (0..2).for_each(|n| members.start(n, &list, &[]));
+    (0..2).for_each(|n| members.until_ready(n));
+    (0..2).for_each(|n| members.cluster.kill(n));
+    fs::remove_dir_all(members.cluster.directory.path().join("m1.etcd")).unwrap();
+    members.start(1, &members.list([1]), &[]);
+    members.until_ready(1);
+    members.put(1, "alone");
+    members.start(0, &list, &[]);
+    until("the pause", || members.get(1, "/status").1["fenced"].as_str()?.find("1 keys"));
+    assert!(!members.has(1, "alone"));
+    members.cluster.kill(0);
+    until("its end", || members.has(1, "alone").then_some(()));
+}
+
+#[test]
+fn the_clone_of_a_member_that_joined_calls_the_addresses_in_its_flags() {
+    let mut members = Members::new(2);
+    members.start(0, &members.list([0]), &[]);
+    members.until_ready(0);
+    members.post(0, "cluster/member/add", json!({"peerURLs": [members.peers[1]]}));
+    members.start(1, &members.list(0..2), &["--initial-cluster-state=existing"]);
+    members.until_ready(1);
+    members.until_listed(1, &[0, 1]);
+    ["old", "saved"].into_iter().for_each(|key| drop(members.put(1, key)));
+    (0..2).for_each(|n| members.cluster.kill(n));
+    let original = members.peers[0].replace("http://", "");
+    members.peers = (0..2).map(|_| format!("http://{}", members.cluster.address())).collect();
+    [1, 0].into_iter().for_each(|n| members.start(n, &members.list(0..=n), &[]));
+    until("the clones to serve", || members.has(1, "old").then_some(()));
+    let log = members.log(1);
+    assert!(!log.split_once("all nodes have new addresses").unwrap().1.contains(&original), "{log}");
+}
+
+#[test]
 fn a_survivor_goes_on_with_its_flags_and_fences_a_member_that_is_wiped_later() {
     // The two tokens differ only beyond what fits into the name of a restored cluster.
     let token = "--initial-cluster-token=etcd-cluster-of-the-shop-in-production-1";

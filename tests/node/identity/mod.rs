@@ -239,22 +239,18 @@ fn with_a_survivor_that_is_down(level: u64) -> Cluster {
 }
 
 #[test]
-fn a_cluster_that_empty_disks_have_founded_is_fenced_when_the_survivor_returns() {
+fn a_cluster_that_empty_disks_have_founded_and_the_survivor_only_report_each_other() {
     let mut cluster = with_a_survivor_that_is_down(3);
     (1..3).for_each(|node| cluster.start(node));
     // Nobody can tell this from a first start.
     write(&cluster, 1, "of a second cluster");
     cluster.start(0);
-    (1..3).for_each(|node| drop(until_fenced(&cluster, node)));
-    assert_eq!(cluster.status(0).expect("an answer")["fenced"], Value::Null);
-
-    // The operator decides for the second cluster.
-    (0..3).for_each(|node| cluster.kill(node));
-    for node in ["1", "2"] {
-        assert_eq!(run(&cluster, "init", &[node]).0, 1);
-        succeed(&cluster, "init", &[node, "--force"]);
+    for (node, other) in [(0, 1), (1, 0)] {
+        let heard =
+            until("a count", || Some(cluster.status(node)?["other_clusters"][0].clone()).filter(|it| it["keys"] == 1));
+        let status = cluster.status(other).expect("an answer");
+        assert_eq!((&heard["cluster_id"], &status["fenced"]), (&status["cluster_id"], &Value::Null));
     }
-    (1..3).for_each(|node| cluster.start(node));
     are_healthy(&cluster, &[1, 2], "of a second cluster");
 }
 

@@ -22,7 +22,8 @@ pub fn is_unambiguous(token: &str) -> bool {
     token.len() <= STEM_MAX && !token.contains(RESTORED) && lineage(token).nth(1).is_none()
 }
 
-/// The name of the cluster that members with this `token` restore. `id` is etcd's for that cluster.
+/// The name of the cluster that members with this `token` restore. `id` stands for the members
+/// and the snapshot.
 pub fn restored(token: &str, id: u64) -> String {
     format!("{}{RESTORED}{id:016x}", cut(token, STEM_MAX))
 }
@@ -58,6 +59,18 @@ pub(crate) fn descends_from(name: &str, is_recovered: bool, first: &str) -> bool
         return token == cut(first, STEM_MAX);
     }
     is_recovered && lineage(name).skip(1).any(|earlier| earlier == kept(first))
+}
+
+/// Whether two clusters have come from one name.
+pub(crate) fn are_related(one: &str, other: &str) -> bool {
+    let [one, other] =
+        [one, other].map(|name| name.split_once(RESTORED).map(|(token, _)| token).or(lineage(name).last()));
+    one == other
+}
+
+pub(crate) fn are_different_restores(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|name| lineage(name).last()?.split_once(RESTORED));
+    one.zip(other).is_some_and(|(one, other)| one.0 == other.0 && one.1 != other.1)
 }
 
 #[cfg(test)]

@@ -33,6 +33,8 @@ pub struct Serving {
     pub labels: Vec<Label>,
     /// A digest of the founders, which all of them must have. 0 matches any.
     pub founders: u64,
+    /// The names of members, each with the address that the present flags have for it.
+    pub named_peers: Vec<(String, String)>,
     /// How much of the history is kept, if not by the store's own rule.
     pub kept: Option<Kept>,
     /// The size from which it is to refuse values, if the operator has named one.

@@ -1,6 +1,6 @@
 //! Fences and refusals in words, each with its remedy.
 
-use paxos_model::identity::{Fence, Origin, Record, Refusal};
+use paxos_model::identity::{Fence, Identity, Origin, Record, Refusal, View};
 
 /// How to free a node's place for a new store. No node can know that its directory is dispensable:
 /// the peer that refuses it may be the one with the wrong disk.
@@ -16,6 +16,24 @@ pub(crate) fn of_exclusion(record: &Record, node: u64) -> Option<String> {
         )
     };
     record.fence.map(of_fence).or_else(|| (record.origin == Origin::Awaiting).then(awaits))
+}
+
+/// Why the node pauses, if it does.
+pub(crate) fn of_pause(identity: &Identity, view: &View) -> Option<String> {
+    if let Some(witness) = identity.waits_for().map(usize::from) {
+        return Some(format!(
+            "it waits with its restored snapshot, because node {witness} of an earlier restore of that snapshot still runs. It goes on by \
+             itself once all such nodes are stopped. To keep their cluster instead, stop this node, {MOVE_ASIDE}, and run \
+             `etcdctl member remove` and `member add` there"
+        ));
+    }
+    identity.is_paused(view).then(|| {
+        format!(
+            "it has founded a cluster of one, and another cluster calls its address as that of a member. It pauses until the calls \
+             end. Either cluster may have your data. If this node has lost its disk, stop it, {MOVE_ASIDE}, and replace it in the \
+             other cluster. To keep this node's cluster, stop the other one, or stop this node and run `node init DATA-DIR --force`"
+        )
+    })
 }
 
 pub(crate) fn of_fence(fence: Fence) -> String {

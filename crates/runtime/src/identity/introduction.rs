@@ -6,8 +6,10 @@
 //! also list the same number of nodes.
 
 use super::explanation;
+use super::other_clusters::ClusterSketch;
 use super::pins::{Pins, id, now_ms};
 use super::refused_stores::Reason;
+use crate::machine::Extent;
 use crate::storage::identity::StoreId;
 use crate::transport::peers::address_book::AddressBook;
 use crate::transport::peers::follow::abandon_with_peer;
@@ -15,7 +17,7 @@ use crate::transport::wire::codec::{Hello, PROTOCOL};
 use crate::transport::wire::handshake::{Addendum, Handshake};
 use crate::transport::wire::rejection::Rejection;
 use crate::transport::wire::versions::Versions;
-use paxos_model::identity::{Contact, Greeting, Refusal};
+use paxos_model::identity::{Contact, Greeting, History, Refusal};
 use stateright::actor::Id;
 
 /// The most admitted peers that are remembered. Anybody can claim a number that is not given out.
@@ -56,7 +58,10 @@ impl AddressBook {
     /// This node's side of a handshake with `peer`.
     pub(crate) fn handshake(&self, peer: u64, contact: Contact, pins: &Pins) -> Handshake {
         pins.name(self.me.from, self.me.store);
-        let greeting = pins.apply_in(self.me.nodes, |identity, view| identity.greet(id(peer), contact, view));
+        let connected = pins.versions.levels().into_keys().map(id);
+        let (greeting, lacks_quorum) = pins.apply_in(self.me.nodes, |identity, view| {
+            (identity.greet(id(peer), contact, view), identity.lacks_quorum(id(peer), connected, view))
+        });
         let abandoned = pins.roster.known.borrow().calling.told();
         Handshake {
             hello: Hello { to: peer, ..self.me.clone() },
@@ -73,6 +78,8 @@ impl AddressBook {
             successor: greeting.successor,
             reads_reports: true,
             reads_probes: true,
+            lacks_quorum,
+            extent: pins.extent(),
             predecessors: pins.predecessors(),
             founders: pins.roster.founders(),
         }
@@ -119,6 +126,7 @@ impl AddressBook {
             pins.successor.send_replace(Some(record));
         }
         pins.conclude(&greeting, judged)?;
+        pins.refused.other_clusters.forget(&told.address);
         pins.versions.note_draft(hello.from, peer.draft);
         pins.versions.note_reads_reports(hello.from, peer.reads_reports);
         pins.predecessors.adopt(&peer.predecessors);
@@ -199,6 +207,32 @@ impl AddressBook {
 }
 
 impl Pins {
+    fn extent(&self) -> Option<Extent> {
+        self.refused.other_clusters.own_extent()
+    }
+
+    /// Tells the operator of `peer`, which is refused, if it has the data of another cluster.
+    pub(crate) fn note_if_foreign(&self, peer: &Handshake) {
+        let (greeting, record) = (peer.greeting(), self.lock().identity.record().clone());
+        let has_data = greeting.testimony.as_ref().is_some_and(|told| told.history != History::Blank);
+        let is_foreign = match record.cluster.zip(greeting.cluster) {
+            Some((own, other)) => own != other,
+            None => {
+                has_data
+                    && record
+                        .pins
+                        .get(&greeting.node)
+                        .is_none_or(|pin| pin.holder.store().is_some_and(|it| it != greeting.store))
+            }
+        };
+        if is_foreign {
+            self.refused.other_clusters.note(
+                ClusterSketch { address: self.roster.own_address(), cluster_id: record.cluster, extent: self.extent() },
+                ClusterSketch { address: peer.told.address.clone(), cluster_id: greeting.cluster, extent: peer.extent },
+            );
+        }
+    }
+
     /// Carries out the `verdict` on `peer`: tells the operator, and the task that admits new
     /// stores.
     pub(crate) fn conclude(&self, peer: &Greeting, verdict: Result<(), Refusal>) -> Result<(), Refused> {

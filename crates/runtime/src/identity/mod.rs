@@ -5,6 +5,7 @@
 
 pub(crate) mod explanation;
 pub(crate) mod introduction;
+pub(crate) mod other_clusters;
 pub(crate) mod pin_files;
 pub mod pins;
 pub mod predecessors;

@@ -40,7 +40,7 @@ pub(crate) fn id(node: u64) -> Id {
 }
 
 /// The creation time of a store that is created now.
-#[allow(clippy::disallowed_methods, reason = "the time only says which of two clusters yields")]
+#[allow(clippy::disallowed_methods, reason = "the time only says which of two clusters at level 0 yields")]
 pub(crate) fn now_ms() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(1, |time| time.as_millis() as u64)
 }
@@ -121,6 +121,8 @@ pub struct Pins {
     pub roster: Roster,
     /// How connections are encrypted, if they are.
     pub(crate) tls: Option<Arc<Tls>>,
+    /// See [`View::is_restored`].
+    pub(crate) is_restored: bool,
 }
 
 /// Why the node with the data in `directory` is fenced, if it is. The node may run.
@@ -193,6 +195,7 @@ impl Pins {
             arrivals: Arrivals::default(),
             roster: Roster::default(),
             tls: None,
+            is_restored: false,
         })
     }
 
@@ -266,7 +269,8 @@ impl Pins {
         let mut state = self.lock();
         let mut view = View::default();
         view.file = file as usize;
-        let view = self.view.get().map_or(view, |view| view.borrow().clone());
+        let mut view = self.view.get().map_or(view, |view| view.borrow().clone());
+        view.is_restored = self.is_restored;
         let before = state.identity.clone();
         state.identity.observe(&view);
         let result = rule(&mut state.identity, &view);
@@ -312,7 +316,9 @@ impl Pins {
         }
         let admission = Admission {
             participation: identity.participation(view),
-            fenced: explanation::of_exclusion(identity.record(), *node).map(Arc::from),
+            fenced: explanation::of_pause(identity, view)
+                .or_else(|| explanation::of_exclusion(identity.record(), *node))
+                .map(Arc::from),
             is_removed: identity.record().fence == Some(Fence::Removed),
         };
         self.admission.send_if_modified(|known| {
@@ -320,7 +326,7 @@ impl Pins {
                 // The node loop says so itself.
                 _ if admission.is_removed => {}
                 (before, Some(why)) if before.as_ref() != Some(why) => tracing::warn!("this node is fenced: {why}"),
-                (Some(_), None) => tracing::info!("a peer has admitted the store of this node, which takes part again"),
+                (Some(_), None) => tracing::info!("the fence has ended, and this node takes part again"),
                 _ => {}
             }
             std::mem::replace(known, admission.clone()) != admission || has_changed

@@ -10,6 +10,7 @@
 //! two nodes has presumably stopped.
 
 use super::explanation::MOVE_ASIDE;
+use super::other_clusters::OtherClusters;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 
 /// A refusal is forgotten if it was not repeated for this long. On a slow network, a refused node's
 /// attempts to connect are up to six seconds apart.
-const REPEATED_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const REPEATED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Why this node refuses the store of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +65,8 @@ pub struct RefusedStores {
     of_peers: Notes<Reason>,
     by_peers: Notes<()>,
     ever: Notes<()>,
+    /// The nodes that are refused for their cluster.
+    pub other_clusters: OtherClusters,
     /// Whether a peer has said that this node was removed from the cluster.
     removed: watch::Sender<bool>,
 }
@@ -72,6 +75,11 @@ impl RefusedStores {
     /// Notes that a peer has said that this node was removed.
     pub(crate) fn note_removed(&self) {
         self.removed.send_replace(true);
+    }
+
+    /// Call this when the node has got a cluster ID. Until then it could not tell who said so.
+    pub(crate) fn forget_removed(&self) {
+        self.removed.send_replace(false);
     }
 
     /// Whether a peer has said so. The receiver is told of it.

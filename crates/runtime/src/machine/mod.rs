@@ -75,6 +75,14 @@ pub struct Intake {
     pub command_bytes: usize,
 }
 
+/// How much data a node has.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Extent {
+    pub revision: i64,
+    pub keys: u64,
+}
+
 /// A state machine that nodes run.
 ///
 /// Only `NAME` and `probe` are required. The defaults for the rest suit a state of up to some ten
@@ -137,6 +145,18 @@ pub trait Hosted: StateMachine {
     #[doc(hidden)]
     fn intake(_state: &Executor<Self>) -> Intake {
         Intake::default()
+    }
+
+    /// How much data this state has. It may look at all of it.
+    #[doc(hidden)]
+    fn extent(&self) -> Option<Extent> {
+        None
+    }
+
+    /// The name that the operator has given to member `node`.
+    #[doc(hidden)]
+    fn member_name(&self, _node: u64) -> Option<&str> {
+        None
     }
 
     /// Lets an `item` of an arriving snapshot share its memory with an equal one of this state.

@@ -41,6 +41,15 @@ impl Hosted for Mvcc {
         Mvcc::adds_data(command)
     }
 
+    fn extent(&self) -> Option<super::Extent> {
+        let keys = self.count(&paxos_model::mvcc::KeyRange::all()) as u64;
+        self.is_upgraded().then(|| super::Extent { revision: self.revision(), keys })
+    }
+
+    fn member_name(&self, node: u64) -> Option<&str> {
+        self.label(node, paxos_model::mvcc::LabelKind::Name).map(|name| &**name)
+    }
+
     fn is_urgent(command: &Command) -> bool {
         match command {
             Command::Call(call) => matches!(call.request, paxos_model::mvcc::Request::Renew(_)),

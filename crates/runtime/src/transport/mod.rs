@@ -40,8 +40,8 @@ pub use wire::versions;
 pub use wire::versions::PeerVersions;
 #[doc(hidden)]
 pub use {
-    crate::identity::probe::answers, crate::identity::probe::has_quorum,
-    crate::identity::refused_stores::RefusedStores, peers::roster::Roster,
+    crate::identity::other_clusters::ClusterSketch, crate::identity::probe::answers,
+    crate::identity::probe::has_quorum, crate::identity::refused_stores::RefusedStores, peers::roster::Roster,
 };
 
 // The names that these types have in the first release.

@@ -16,7 +16,7 @@ use super::wire::rejection::Rejection;
 use super::wire::tcp_frames::{HELLO_MAX, SILENT, read, read_observed, write};
 use super::wire::versions::{NEWEST, Versions};
 use crate::addresses::{Listeners, Name};
-use crate::config::cluster_name::descends_from;
+use crate::config::cluster_name::{are_different_restores, are_related, descends_from};
 use crate::config::split;
 use crate::identity::introduction::Refused;
 use crate::identity::pins::{Pins, id};
@@ -449,7 +449,8 @@ async fn welcome(
     }
     let is_of_this_name = (hello.protocol, &hello.cluster) == (book.me.protocol, &book.me.cluster);
     let founders = [peer.founders, pins.roster.founders()];
-    if is_of_this_name && !founders.contains(&0) && founders[0] != founders[1] {
+    let is_other_restore = are_different_restores(&hello.cluster, &book.me.cluster);
+    if is_other_restore || is_of_this_name && !founders.contains(&0) && founders[0] != founders[1] {
         let why = format_args!(
             "the node at {:?} was first started with another --initial-cluster, or from another snapshot",
             peer.told.address
@@ -483,6 +484,11 @@ async fn welcome(
         }
         rejection => rejection,
     });
+    let is_relative =
+        are_related(&hello.cluster, &book.me.cluster) && (is_named || proves(&stream, &peer.told.address));
+    if is_relative && checked.is_err() {
+        pins.note_if_foreign(&peer);
+    }
     let own = match &checked {
         Ok(()) => Some(book.handshake(hello.from, contact, pins)),
         Err(Refused::Store(refusal)) if peer.addendum.is_some() => {
@@ -490,7 +496,7 @@ async fn welcome(
             own.addendum.iter_mut().for_each(|addendum| addendum.refusal = Some(*refusal));
             Some(own)
         }
-        Err(Refused::Outright(_)) if peer.addendum.is_some() && !pins.predecessors().is_empty() => {
+        Err(Refused::Outright(_)) if peer.addendum.is_some() && (is_relative || !pins.predecessors().is_empty()) => {
             Some(book.handshake(hello.from, contact, pins))
         }
         Err(_) => None,

@@ -211,15 +211,9 @@ impl Identity {
 
     /// Whether `peer` certainly belongs to another cluster.
     pub(super) fn is_foreign(&self, peer: &Greeting, view: &View) -> bool {
-        let told = peer.testimony.as_ref();
-        // A cluster that began at level 1 has never applied a slot at level 0.
         match (self.record.cluster, peer.cluster) {
             (Some(own), Some(other)) => own != other,
-            (Some(_), None) => {
-                self.record.begins_at_level_1 && told.is_some_and(|told| told.history == History::AtLevel0)
-            }
-            (None, Some(_)) => view.history == History::AtLevel0 && told.is_some_and(|told| told.begins_at_level_1),
-            (None, None) => false,
+            _ => self.began_at_another_level(peer, view),
         }
     }
 

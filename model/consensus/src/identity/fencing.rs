@@ -1,19 +1,17 @@
-//! Decides when a node stops voting and serving, and when it may go on.
+//! Decides when a node stops voting and serving.
 //!
-//! Fencing is one-way: an empty, copied or lagging node cannot stop a healthy one. Evidence counts
-//! only from a *witness*: a peer that has voted or decided, and is not fenced itself.
+//! A *witness* is a peer that has voted or decided, and is not fenced. If it gives this node's
+//! number to another disk, or says that the number was removed, the result depends on this disk:
 //!
-//! - Any evidence fences an empty disk that the operator has not initialized.
-//! - A known copy fences no other disk than such an empty one.
-//! - Within a cluster, only a later registration of another disk counts. So a lagging node cannot
-//!   fence the successor of the disk that it knows.
-//! - Another cluster fences only a disk that bootstrapped implicitly, and only if the witness has
-//!   the same address for that node number. If each cluster has such evidence against the other,
-//!   the younger one is fenced.
-//! - A call for another number is evidence against an implicit disk at that number's address.
-//! - At level 0 clusters have no ID. There, an implicitly bootstrapped disk is fenced by evidence of
-//!   an older disk with its node number.
+//! | this disk | the result |
+//! |---|---|
+//! | has not voted, and was not initialized | any witness fences it |
+//! | has voted, or was initialized | only its own cluster fences it, and only by a later entry |
+//!
+//! So two clusters only refuse each other. Nobody can tell which is the real one. `pausing.rs` has
+//! two kinds of disk that wait for a witness instead, and `legacy.rs` the rules of level 0.
 
+use super::legacy::Legacy;
 use super::{Contact, Greeting, History, Holder, Identity, Known, Origin, Refusal, StoreNumber, Testimony, View};
 use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
@@ -31,7 +29,8 @@ pub enum Fence {
         /// The witness's pin of the other disk; `None` if the witness did not send it.
         holder: Option<Holder>,
     },
-    /// It belongs to a cluster that was bootstrapped in the place of another.
+    /// Its cluster seems to have been bootstrapped in the place of another. From level 1 on, this
+    /// is only a pause: see `pausing.rs`.
     SecondCluster {
         /// A node of the other cluster.
         witness: Id,
@@ -55,14 +54,23 @@ pub enum Fence {
     },
 }
 
+/// How a witness has reached this node.
+#[derive(Clone, Copy)]
+pub(super) enum Call {
+    /// By a handshake in which the names and numbers match.
+    Matching(Contact),
+    /// See [`Identity::heed_stray_call`].
+    Stray { is_proven: bool },
+}
+
 impl Identity {
-    /// Whether this node is fenced, or awaits admission.
+    /// Whether this node is fenced, pauses, or awaits admission.
     pub fn is_excluded(&self) -> bool {
-        self.record.fence.is_some() || self.record.origin == Origin::Awaiting
+        self.record.fence.is_some() || self.record.origin == Origin::Awaiting || self.waits_for.is_some()
     }
 
     /// Whether this disk is empty, and the operator has not initialized it for a new cluster.
-    fn may_be_lost_disk(&self, view: &View) -> bool {
+    pub(super) fn may_be_lost_disk(&self, view: &View) -> bool {
         view.history == History::Blank && matches!(self.record.origin, Origin::Implicit | Origin::Awaiting)
     }
 
@@ -82,10 +90,8 @@ impl Identity {
     /// names a host that this node does not know. An empty disk knows no member that joined later,
     /// so it accepts such evidence and does not bootstrap. The handshake has no other effect.
     pub fn overhear(&mut self, peer: &Greeting, view: &View) {
-        if self.may_be_lost_disk(view) && !self.is_excluded() {
-            let mut heard = self.clone();
-            heard.heed(peer, Contact::default(), view);
-            self.record.fence = heard.record.fence;
+        if self.may_be_lost_disk(view) && self.record.origin == Origin::Implicit {
+            self.weigh(peer, Call::Matching(Contact::default()), view);
         }
     }
 
@@ -97,24 +103,26 @@ impl Identity {
     /// the address that it claims, or needs no certificate.
     #[doc(hidden)]
     pub fn heed_stray_call(&mut self, peer: &Greeting, is_proven: bool, view: &View) {
-        let is_witness = |told: &&Testimony| !told.is_excluded && told.history != History::Blank;
-        let Some(told) = peer.testimony.as_ref().filter(is_witness).filter(|it| it.is_at_its_address) else { return };
-        let Known::Pinned { holder, .. } = told.of_receiver else { return };
-        if self.is_excluded() || self.record.origin != Origin::Implicit || holder.store() == Some(self.record.store) {
-            return;
-        }
-        if view.history == History::Blank {
-            self.record.fence = Some(Fence::OtherStore { witness: peer.node, holder: Some(holder) });
-        } else if is_proven && told.created < self.record.created && self.is_foreign(peer, view) {
-            self.record.fence = Some(Fence::SecondCluster { witness: peer.node });
+        let claims_address = |told: &Testimony| told.is_at_its_address && told.of_receiver != Known::Removed;
+        if self.record.origin == Origin::Implicit
+            && peer.testimony.as_ref().is_some_and(claims_address)
+            && !self.is_of_same_cluster(peer)
+        {
+            self.weigh(peer, Call::Stray { is_proven }, view);
         }
     }
 
-    /// Whether the word of `peer` does not count against this node, because it is a known copy.
     /// Copies of a quorum can decide what the cluster never did, such as a removal.
+    fn is_known_copy(&self, peer: &Greeting) -> bool {
+        self.record.pins.get(&peer.node).is_some_and(|pin| pin.detects_copy(peer))
+    }
+
+    /// Whether a refusal by `peer` says nothing about this node: `peer` is a known copy, or is not
+    /// known to belong to this node's cluster.
     #[doc(hidden)]
     pub fn distrusts(&self, peer: &Greeting, view: &View) -> bool {
-        self.record.pins.get(&peer.node).is_some_and(|pin| pin.detects_copy(peer)) && !self.may_be_lost_disk(view)
+        let is_stranger = self.record.cluster.is_some() && !self.is_of_same_cluster(peer);
+        (is_stranger || self.is_known_copy(peer)) && !self.may_be_lost_disk(view)
     }
 
     /// Acts on what `peer` knows about this node's number: fences this node, or admits it.
@@ -131,104 +139,56 @@ impl Identity {
                     self.take_admission((peer, told), holder, floor, view);
                 }
             }
-            _ if told.history == History::Blank => {}
-            _ if self.distrusts(peer, view) => {}
-            Known::Nothing => {}
-            Known::Removed if self.is_of_same_cluster(peer) || self.may_be_lost_disk(view) => {
-                self.record.fence = Some(Fence::Removed);
-            }
-            Known::Removed => {
-                // The witness may have forgotten the removed node's address. Then it is enough that
-                // this node has the witness's address.
-                let is_in_its_place = told.is_at_its_address || contact.is_at_its_address;
-                // Addresses get reused, so only an older cluster can fence this one.
-                let was_first = told.created < self.record.created;
-                if is_in_its_place && was_first && self.yields_to((peer, told), contact) {
-                    // At level 0 this node cannot tell a first cluster from its own, which has
-                    // removed it while it lagged. It must stop in both cases.
-                    let second = self.is_foreign(peer, view).then_some(Fence::SecondCluster { witness: peer.node });
-                    self.record.fence = self.record.fence.or(second.or(Some(Fence::Removed)));
-                }
-            }
-            Known::Pinned { holder, .. } => {
-                let fence = self.fence_by((peer, told), holder, contact, view);
-                self.record.fence = self.record.fence.or(fence);
-            }
+            _ => self.weigh(peer, Call::Matching(contact), view),
         }
     }
 
-    /// Whether the evidence of another cluster counts against this disk.
-    fn yields_to(&self, (peer, told): (&Greeting, &Testimony), contact: Contact) -> bool {
-        let record = &self.record;
-        let has_counter_evidence = contact.is_at_its_address
-            && record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store));
-        let is_older = (record.created, record.store) < (told.created, peer.store);
-        record.origin == Origin::Implicit && !(has_counter_evidence && is_older)
-    }
-
-    /// The fence, if any, that follows when a witness has pinned another disk for this node's
-    /// number.
-    fn fence_by(
-        &self,
-        (peer, told): (&Greeting, &Testimony),
-        holder: Holder,
-        contact: Contact,
-        view: &View,
-    ) -> Option<Fence> {
-        let (record, witness) = (&self.record, peer.node);
-        let other_store = Fence::OtherStore { witness, holder: Some(holder) };
+    /// The table at the top of this file.
+    fn weigh(&mut self, peer: &Greeting, call: Call, view: &View) {
+        let is_witness = |told: &&Testimony| !told.is_excluded && told.history != History::Blank;
+        let Some(told) = peer.testimony.as_ref().filter(is_witness) else { return };
+        let (fence, is_later) = match told.of_receiver {
+            Known::Pinned { holder, .. } if holder.store() != Some(self.record.store) => (
+                Fence::OtherStore { witness: peer.node, holder: Some(holder) },
+                self.is_superseded_at(holder.registered()),
+            ),
+            Known::Removed => (Fence::Removed, true),
+            Known::Pinned { .. } | Known::Nothing => return,
+        };
         if self.may_be_lost_disk(view) {
-            return Some(other_store);
+            return if view.is_restored { self.wait_for(peer.node) } else { self.fence(Some(fence)) };
+        }
+        if self.is_known_copy(peer) {
+            return;
         }
         if self.is_of_same_cluster(peer) {
-            return self.is_superseded_at(holder.registered()).then_some(other_store);
+            self.fence(is_later.then_some(fence));
+        } else if self.record.is_at_level_0() {
+            self.heed_legacy(peer, Legacy::Witness(told, call), view);
+        } else {
+            self.pause_if_wiped((peer, told), call, view);
         }
-        if !told.is_at_its_address || !self.yields_to((peer, told), contact) {
-            return None;
+    }
+
+    /// The first fence stays, but a removal is final.
+    pub(super) fn fence(&mut self, fence: Option<Fence>) {
+        if self.record.fence.is_none() || fence == Some(Fence::Removed) {
+            self.record.fence = fence;
         }
-        if self.is_foreign(peer, view) {
-            return Some(Fence::SecondCluster { witness });
-        }
-        // The witness may belong to this cluster. Yield to a disk that its log registers, or that
-        // the operator has admitted, or to an older disk: at level 0 nothing else tells two
-        // clusters apart.
-        let knows_a_store = holder.store().is_some() || told.pinned_created > 0;
-        let is_younger = knows_a_store && told.pinned_created < record.created;
-        let is_replaced = matches!(holder, Holder::Admitted(_) | Holder::Forced(..));
-        (holder.registered() > 0 || (is_younger || is_replaced) && !record.is_admitted_by_release)
-            .then_some(other_store)
     }
 
     /// Takes the verdict of a peer that this node has dialed. [`Identity::answered`] does so, too;
     /// but a node of an earlier release refuses without a handshake message.
     pub fn heed_verdict(&mut self, peer: &Greeting, verdict: Result<(), Refusal>, view: &View) {
-        let witness = peer.node;
-        if peer.testimony.is_some() {
-            // In a copied cluster every node takes the originals for copies. So trust this verdict
-            // only from a peer that this node would admit.
-            let is_credible =
-                || matches!(self.clone().admit(peer, Contact::default(), view), Ok(()) | Err(Refusal::BelowFloor));
-            if verdict == Err(Refusal::Copy) && is_credible() {
-                self.record.fence = Some(Fence::Copy { witness });
-            }
-            return;
+        if peer.testimony.is_none() {
+            return self.heed_legacy(peer, Legacy::Verdict(verdict), view);
         }
-        // A node of an earlier release gives no evidence but its verdict.
-        let of_release = Fence::OtherStore { witness, holder: None };
-        match verdict {
-            Err(Refusal::OtherStore | Refusal::NotAdmittedYet) if self.may_be_lost_disk(view) => {
-                self.record.fence = self.record.fence.or(Some(of_release));
-            }
-            Ok(()) if view.history == History::Blank && self.record.fence.is_none_or(|fence| fence == of_release) => {
-                self.record.is_admitted_by_release = true;
-                self.record.begins_at_level_1 = false;
-                // Only a peer that first refused this disk has admitted it as a replacement.
-                // Another may never have seen the lost disk.
-                if self.record.fence.take().is_some() {
-                    self.record.origin = Origin::Existing;
-                }
-            }
-            Ok(()) | Err(_) => {}
+        // In a copied cluster every node takes the originals for copies. So trust this verdict only
+        // from a peer that this node would admit.
+        let is_credible =
+            || matches!(self.clone().admit(peer, Contact::default(), view), Ok(()) | Err(Refusal::BelowFloor));
+        if verdict == Err(Refusal::Copy) && is_credible() {
+            self.record.fence = Some(Fence::Copy { witness: peer.node });
         }
     }
 
@@ -241,7 +201,7 @@ impl Identity {
             }
         } else if self.is_superseded_at(slot) {
             let fence = Fence::OtherStore { witness: self.node, holder: Some(Holder::Registered(store, slot)) };
-            self.record.fence = self.record.fence.or(Some(fence));
+            self.fence(Some(fence));
         }
     }
 

@@ -19,12 +19,15 @@ pub struct Greeting {
     pub testimony: Option<Testimony>,
     /// If the sender asks for a repair, the ID of the disk that is to replace its damaged one.
     pub successor: Option<StoreNumber>,
+    /// Whether the sender would lack a quorum even with the receiver. Earlier releases do not say.
+    #[doc(hidden)]
+    pub lacks_quorum: bool,
 }
 
 impl Greeting {
     /// A message that was received.
     pub fn new(node: Id, store: StoreNumber, cluster: Option<u64>, testimony: Option<Testimony>) -> Greeting {
-        Greeting { node, store, cluster, testimony, successor: None }
+        Greeting { node, store, cluster, testimony, successor: None, lacks_quorum: false }
     }
 }
 

@@ -37,6 +37,9 @@
 //! 4. The operator declares the old disk lost. The cluster admits the new one, with a *floor*: a
 //!    slot from which the lost disk's votes cannot matter (`replacement.rs`).
 //!
+//! Once a disk has voted, no other cluster can fence it. Two special kinds of disk wait for a
+//! witness instead of being fenced (`pausing.rs`). Level 0 has further rules (`legacy.rs`).
+//!
 //! A disk that is damaged, and still has its record, is replaced without the operator
 //! (`repair.rs`). A cluster that `node recover` has replaced is fenced (`succession.rs`). A new
 //! member that was not told its number asks for it (`joining.rs`).
@@ -65,6 +68,7 @@
 //! A *witness* is a node that has voted or decided, and has pinned the lost disk.
 //!
 //! - An empty disk that may bootstrap by itself looks like a first start until it hears a witness.
+//!   A majority of such disks that hears none in time serves as a second cluster.
 //! - An old copy looks like the original to a node that has seen no later run. So does a copy that
 //!   was taken while the node ran, unless the original answers. A node that crashes before it has
 //!   synced a peer's run has not seen that run.
@@ -76,8 +80,10 @@ mod dialing;
 mod fencing;
 mod handshake;
 mod joining;
+mod legacy;
 mod opening;
 mod participation;
+mod pausing;
 #[doc(hidden)]
 pub mod repair;
 mod replacement;
@@ -129,8 +135,8 @@ pub struct Record {
     pub store: StoreNumber,
     /// How the disk came to be.
     pub origin: Origin,
-    /// When the disk was created, by any clock; 0 if an earlier release created it. It only breaks
-    /// ties between two disks.
+    /// When the disk was created, by any clock; 0 if an earlier release created it. Only the rules
+    /// of level 0 read it.
     pub created: u64,
     /// Whether the disk's cluster began at feature level 1, if it began at all.
     pub begins_at_level_1: bool,
@@ -213,6 +219,10 @@ pub struct Identity {
     record: Record,
     /// Whether this run has lasted longer than members take to dial a lost node's address.
     has_listened: bool,
+    /// The witness for which a restored disk waits.
+    waits_for: Option<Id>,
+    /// Whether a witness has prolonged a pause in this listening period.
+    was_called: bool,
 }
 
 impl Identity {
@@ -222,7 +232,7 @@ impl Identity {
         if let Some(run) = run {
             record.runs.begin(run);
         }
-        Identity { node, record, has_listened: false }
+        Identity { node, record, has_listened: false, waits_for: None, was_called: false }
     }
 
     /// What must be saved.

@@ -68,6 +68,10 @@ pub struct View {
     pub stored: Slot,
     /// Whether the disk holds a vote, which is in slot `stored` or above.
     pub has_stored_vote: bool,
+    /// Whether the disk was made to restore a snapshot. Its cluster is then named after that
+    /// snapshot. The runtime sets this.
+    #[doc(hidden)]
+    pub is_restored: bool,
 }
 
 impl View {
@@ -79,7 +83,15 @@ impl View {
             None if applied > 0 => History::AtLevel0,
             None => History::of_stored(&state.durable),
         };
-        View { file, history, settings, applied, stored: stored.decided, has_stored_vote: has_vote(stored) }
+        View {
+            file,
+            history,
+            settings,
+            applied,
+            stored: stored.decided,
+            has_stored_vote: has_vote(stored),
+            is_restored: false,
+        }
     }
 
     /// The standing of `node`. `knows_cluster` says whether it has the ID of a cluster, and so may

@@ -12,7 +12,7 @@ use stateright::actor::Id;
 pub(super) fn why_fenced(fence: Fence) -> String {
     match fence {
         Fence::OtherStore { witness, .. } => format!("{} knows another store under its number", display::node(witness)),
-        Fence::SecondCluster { witness } => format!("{} belongs to the cluster that was first", display::node(witness)),
+        Fence::SecondCluster { witness } => format!("{} of another cluster claims its address", display::node(witness)),
         Fence::Copy { witness } => format!("it runs on a copy, and {} has met the original", display::node(witness)),
         Fence::Damaged { .. } => "its store is damaged, and it asks for a repair".into(),
         Fence::Removed => "it was removed from the cluster".into(),

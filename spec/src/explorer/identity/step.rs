@@ -26,6 +26,7 @@ pub(super) fn headline(action: &Action) -> (usize, String) {
     };
     match action {
         Action::Empty(host, Founding::RequireInit) => (*host, "empty disk, must not found".into()),
+        Action::Empty(host, Founding::Restore) => (*host, "restored snapshot".into()),
         Action::Empty(host, Founding::Init) => (*host, "empty disk, `node init`".into()),
         Action::Empty(host, _) => (*host, "empty disk".into()),
         Action::Stop(host) => (*host, "crashes".into()),

@@ -3,33 +3,38 @@
 use super::address_book::AddressBook;
 use super::peer_queue::PeerQueues;
 use crate::identity::pins::{Pins, RECORD_FILE};
-use crate::node::Common;
+use crate::machine::Hosted;
+use crate::node::{Common, NodeHandle};
 use crate::telemetry::log_throttle;
-use paxos_model::identity::{Abandoned, Calling};
+use paxos_model::identity::{Abandoned, Addresses, Calling};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 /// How long a store that would found implicitly listens first. Members call a lost node's address
 /// once a second.
 const LISTEN_TIME: Duration = Duration::from_secs(2);
+/// A pause ends after such a period without a call. It allows for a handshake over a slow link.
+const LISTENING_PERIOD: Duration = Duration::from_secs(3);
 /// How often the rules of identity look at a replica whose settings stay the same.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Watches `log`, the cluster settings that this node has applied. When they change, updates the
+/// Watches the cluster settings that `node` has applied. When they change, updates the
 /// peers' send queues, their pinned store IDs and the feature level that peers must support. Runs
 /// until the task is aborted.
-pub(crate) async fn follow_log(
+pub(crate) async fn follow_log<M: Hosted>(
     book: Arc<AddressBook>,
     pins: Arc<Pins>,
     queues: [PeerQueues; 2],
-    mut log: watch::Receiver<Common>,
+    node: NodeHandle<M>,
+    named_peers: Vec<(String, String)>,
 ) {
+    let mut log = node.common();
     let Ok(stored) = log.wait_for(|log| *log != Common::default()).await.map(|log| log.clone()) else { return };
-    abandon_addresses(&book, &pins, &stored);
+    abandon_addresses(&book, numbered(node, &named_peers).await.unwrap_or_default(), &pins, &stored);
+    let mut has_cluster_id = stored.settings.is_some();
     let mut known = pins.roster.known.subscribe();
     loop {
         let present = log.borrow_and_update().clone();
@@ -38,6 +43,9 @@ pub(crate) async fn follow_log(
             pins.admission.send_modify(|_| ());
         }
         pins.apply(|_, _| ());
+        if present.settings.is_some() && !std::mem::replace(&mut has_cluster_id, true) {
+            pins.refused.forget_removed();
+        }
         pins.roster.known.send_modify(|known| known.log = present);
         let addresses = known.borrow_and_update().addresses(&book);
         queues.iter().for_each(|queues| queues.follow(&addresses));
@@ -51,9 +59,33 @@ pub(crate) async fn follow_log(
     }
 }
 
-fn abandon_addresses(book: &AddressBook, pins: &Pins, stored: &Common) {
-    let mut file = book.addresses.clone();
-    file.insert(book.me.from, pins.roster.own_address());
+/// The addresses of `named`, under the numbers that the log has for these names.
+async fn numbered<M: Hosted>(node: NodeHandle<M>, named: &[(String, String)]) -> Option<Addresses> {
+    named.first()?;
+    let state = node.applied().await.ok()?;
+    let address = |node| {
+        let (_, address) = named.iter().find(|(name, _)| state.machine.member_name(node) == Some(name))?;
+        Some((node, address.clone()))
+    };
+    Some(
+        state
+            .settings
+            .as_ref()?
+            .latest()
+            .members
+            .keys()
+            .filter_map(|node| address(usize::from(*node) as u64))
+            .collect(),
+    )
+}
+
+fn abandon_addresses(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Common) {
+    let own = pins.roster.own_address();
+    if pins.lock().saved.addresses.get(&book.me.from).is_some_and(|last| *last != own) {
+        pins.apply(|identity, view| identity.moved(view));
+    }
+    let mut file = named.clone();
+    file.extend(book.addresses.clone().into_iter().chain([(book.me.from, own)]));
     let replica = (pins.apply(|_, view| view.history), stored.settings.as_deref());
     let saved = pins.save_with(|content| {
         let saved = (&mut content.addresses, &mut content.abandoned);
@@ -64,7 +96,7 @@ fn abandon_addresses(book: &AddressBook, pins: &Pins, stored: &Common) {
                  keep the present addresses of the others in its configuration. Start a node that has joined with --peer"
             );
         }
-        pins.roster.known.send_modify(|known| known.calling = calling);
+        pins.roster.known.send_modify(|known| (known.calling, known.named) = (calling, named));
     });
     warn_unless(saved);
 }
@@ -96,6 +128,9 @@ pub(crate) async fn follow_store(pins: Arc<Pins>) {
             () = pins.unsaved.notified() => {}
             _ = intervals.tick() => {
                 listened = listened.saturating_add(INTERVAL);
+                if listened.as_millis().is_multiple_of(LISTENING_PERIOD.as_millis()) {
+                    pins.apply(|identity, view| identity.end_listening_period(view));
+                }
                 if listened == LISTEN_TIME {
                     pins.apply(|identity, _| identity.listened());
                     pins.roster.known.send_if_modified(|known| known.calling.listened());

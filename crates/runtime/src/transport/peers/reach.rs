@@ -170,10 +170,11 @@ async fn introduce(
         return Ok((stream, own));
     }
     if let Some(peer) = peer.as_ref().filter(|_| verdict.is_err() && !is_probe) {
+        pins.note_if_foreign(peer);
         pins.apply(|identity, view| identity.heed_successor((id(node), address), &peer.predecessors, view));
         // A recovered cluster never calls the members that it gave up, so one that returns empty
         // has only this answer. It must not count against a disk with data: a drill gives it, too.
-        if descends_from(&peer.hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster) {
+        if !peer.predecessors.is_empty() && descends_from(&peer.hello.cluster, true, &book.me.cluster) {
             pins.apply_in(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
         }
     }
@@ -198,8 +199,13 @@ async fn introduce(
         pins.repair_requests.send_modify(|requests| drop(requests.insert(node, request)));
     }
     if !is_probe {
-        let distrusts = |peer: &Handshake| pins.apply(|identity, view| identity.distrusts(&peer.greeting(), view));
-        if matches!(verdict, Err(Rejection::Removed(_))) && !peer.as_ref().is_some_and(distrusts) {
+        let counts = pins.apply(|identity, view| match &peer {
+            Some(peer) => !identity.distrusts(&peer.greeting(), view),
+            // A release that refuses a store without a handshake has no higher level.
+            None => view.settings.as_ref().is_none_or(|settings| settings.level <= 1),
+        });
+        let verdict = if counts { verdict.clone() } else { Ok(()) };
+        if matches!(verdict, Err(Rejection::Removed(_))) {
             pins.refused.note_removed();
         }
         note_verdict(node, &verdict, &checked, peer.is_some(), pins);

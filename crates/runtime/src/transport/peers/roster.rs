@@ -37,6 +37,8 @@ pub(crate) struct Known {
     vouched: (Slot, Hosts),
     /// Which addresses in the log are called.
     pub(crate) calling: Calling,
+    /// The addresses that the configuration has for members by their names.
+    pub(crate) named: BTreeMap<u64, String>,
 }
 
 /// The address that a peer told of itself.
@@ -231,10 +233,14 @@ impl Known {
         Some(rpc).filter(|address| !address.is_empty())
     }
 
+    fn configured<'a>(&'a self, node: u64, book: &'a AddressBook) -> Option<&'a String> {
+        book.addresses.get(&node).or(self.named.get(&node))
+    }
+
     /// The host of a node according to the newest source.
     fn host(&self, node: u64, book: &AddressBook) -> Option<String> {
         let host = |address: &String| split(address).map(|(host, _)| host.to_owned());
-        let (registered, in_file) = (self.registered(node), book.addresses.get(&node).and_then(host));
+        let (registered, in_file) = (self.registered(node), self.configured(node, book).and_then(host));
         let has_moved = self.calling.abandoned().iter().any(|(other, _)| *other == node)
             && registered.as_ref().is_some_and(|address| !self.calling.calls(node, address));
         let (since, vouched) = (self.vouched.0, self.vouched.1.get(&node).cloned());
@@ -258,7 +264,7 @@ impl Known {
     fn all_addresses(&self, node: u64, book: &AddressBook) -> Vec<String> {
         let told = self.told.get(&node).map(|told| told.address.clone());
         let registered = self.registered(node).filter(|address| self.calling.calls(node, address));
-        let known = [self.told_lately(node), registered, book.addresses.get(&node).cloned(), told];
+        let known = [self.told_lately(node), registered, self.configured(node, book).cloned(), told];
         let mut all: Vec<String> = Vec::new();
         for address in known.into_iter().flatten() {
             if !all.contains(&address) {

@@ -12,16 +12,18 @@
 //! | whether it reads reports of space, its cluster's [`Predecessors`] | the same |
 //! | the digest of its founders | the same |
 //! | whether it reads probes | flow control |
+//! | whether it lacks a quorum, and how much data it has | feature level 4 |
 //!
 //! An answer has `Ok` before its `Hello`, or else is a [`Rejection`]. A caller that sent an
 //! addendum, and is refused for a store, gets a whole handshake after the rejection: it may be
-//! evidence. So does one that is refused by a recovered cluster.
+//! evidence. So does one that is refused by a recovered cluster, or by a namesake.
 
 use super::codec::Hello;
 use super::rejection::Rejection;
 use super::tcp_frames::HELLO_MAX;
 use super::versions::Versions;
 use crate::identity::pins::id;
+use crate::machine::Extent;
 use crate::transport::peers::roster::{Hosts, Told};
 use paxos_model::identity::succession::Predecessors;
 use paxos_model::identity::{Abandoned, Greeting, Refusal, Testimony};
@@ -60,6 +62,9 @@ pub(crate) struct Handshake {
     pub(crate) founders: u64,
     /// Whether the sender reads the frames that measure a link: see `node/flow/probe.rs`.
     pub(crate) reads_probes: bool,
+    /// See [`Greeting::lacks_quorum`].
+    pub(crate) lacks_quorum: bool,
+    pub(crate) extent: Option<Extent>,
 }
 
 fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
@@ -82,6 +87,8 @@ impl Handshake {
             predecessors: Predecessors::default(),
             founders: 0,
             reads_probes: false,
+            lacks_quorum: false,
+            extent: None,
         };
         if rest.is_empty() {
             return Some(read);
@@ -101,7 +108,8 @@ impl Handshake {
                 let (of_level_3, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
                 (read.reads_reports, read.predecessors) = of_level_3;
                 let (founders, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                (read.founders, read.reads_probes) = (founders, postcard::from_bytes(rest).unwrap_or_default());
+                read.founders = founders;
+                (read.reads_probes, read.lacks_quorum, read.extent) = postcard::from_bytes(rest).unwrap_or_default();
             }
         }
         Some(read)
@@ -119,7 +127,7 @@ impl Handshake {
                 bytes.clone(),
                 &(&hosts, self.draft, self.successor, self.reads_reports, &self.predecessors, self.founders),
             );
-            let whole = append(whole, &self.reads_probes);
+            let whole = append(whole, &(self.reads_probes, self.lacks_quorum, self.extent));
             if whole.len() <= HELLO_MAX || hosts.pop_first().is_none() {
                 return whole;
             }
@@ -142,7 +150,7 @@ impl Handshake {
         let cluster = Some(self.told.cluster_id).filter(|cluster| *cluster != 0);
         let testimony = self.addendum.as_ref().map(|addendum| addendum.testimony.clone());
         let mut greeting = Greeting::new(id(self.hello.from), self.hello.store.0, cluster, testimony);
-        greeting.successor = self.successor;
+        (greeting.successor, greeting.lacks_quorum) = (self.successor, self.lacks_quorum);
         greeting
     }
 

@@ -16,6 +16,8 @@ pub enum Founding {
     RequireInit,
     /// The operator has run `node init`.
     Init,
+    /// The directory has a snapshot to restore. All snapshots in a world are the same.
+    Restore,
 }
 
 /// One step.
@@ -34,7 +36,7 @@ pub enum Action {
     Restore(usize, usize),
     /// The host restarts with the present release.
     Upgrade(usize),
-    /// The listening time of every process ends.
+    /// A listening period of every process ends.
     Listen,
     /// The first host calls the second one: one handshake.
     Call(usize, usize),
@@ -88,6 +90,7 @@ impl fmt::Display for Action {
                 write!(f, "host {host} starts on an empty disk, and must not found")
             }
             Action::Empty(host, Founding::Init) => write!(f, "host {host} starts on an empty disk after `node init`"),
+            Action::Empty(host, Founding::Restore) => write!(f, "host {host} starts on a restored snapshot"),
             Action::Stop(host) => write!(f, "host {host} crashes"),
             Action::Restart(host) => write!(f, "host {host} restarts"),
             Action::Image(host) => write!(f, "the disk of host {host} is copied"),

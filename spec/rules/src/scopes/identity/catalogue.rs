@@ -11,13 +11,13 @@ use super::judge::{
     WRITE_ANSWERED,
 };
 use super::replace_scopes::{self, replaced_store_returns};
+use super::serving::PAUSED;
 use super::world::Seat;
 
 /// All scopes of identity.
 pub fn scopes() -> Vec<IdentityScope> {
     let mut scopes = vec![
         lost_after_growth(),
-        wiped_and_alone(),
         two_disks_lost("two-disks-lost", "Two of three founders come back with empty disks.", true),
         two_disks_lost("two-disks-lost-at-level-0", "As two-disks-lost, where clusters have no ID.", false),
         second_cluster_raised(),
@@ -27,6 +27,7 @@ pub fn scopes() -> Vec<IdentityScope> {
         lost_without_witness(),
         late_node_at_level_0(),
     ];
+    scopes.extend(super::stranger_scopes::scopes());
     scopes.extend(replace_scopes::scopes());
     scopes.extend([
         copies(),
@@ -116,24 +117,8 @@ fn lost_after_growth() -> IdentityScope {
             (1, vec![Empty(0, Implicit), Empty(0, RequireInit), Empty(1, Implicit)]),
             (3, vec![Listen, Call(1, 0), write("0"), read("210"), Restart(0)]),
         ],
-        witnesses: vec![NEW_STORE_FENCED, SECOND_CLUSTER_FENCED],
+        witnesses: vec![NEW_STORE_FENCED, PAUSED],
         ..scope("lost-after-growth", description, Seat::cluster(3, 1, true), &script)
-    }
-}
-
-/// `kubeadm upgrade` leaves each member with flags that name only itself.
-fn wiped_and_alone() -> IdentityScope {
-    let description = "A member that joined is wiped, and starts at its address as node 0 of a cluster of one.";
-    let mut seats = Seat::cluster(3, 1, true);
-    seats.push(Seat { addresses: vec![3], site: 1, in_place_of: Some(2), ..seats[0].clone() });
-    let grown: [&[Action]; 4] = [&founded("0", Implicit), &[Chores(g("0"))], &joined("01"), &joined("012")];
-    IdentityScope {
-        moves: vec![
-            (1, vec![Empty(3, Implicit), Empty(3, Init)]),
-            (4, vec![Listen, Call(0, 3), Call(1, 3), write("3"), read("3"), write("013"), Restart(3)]),
-        ],
-        witnesses: vec![NEW_STORE_FENCED, SECOND_CLUSTER_FENCED, WRITE_ANSWERED],
-        ..scope("wiped-and-alone", description, seats, &[&grown.concat(), &[Stop(2)]])
     }
 }
 
@@ -144,7 +129,7 @@ fn two_disks_lost(name: &'static str, description: &'static str, is_marked: bool
             (4, vec![Listen, Call(0, 1), Call(1, 0), Call(2, 1), write("12"), read("012")]),
             (1, vec![Restart(1), Restore(1, 1), ForceReplace(0, 1)]),
         ],
-        witnesses: vec![NEW_STORE_FENCED, SECOND_CLUSTER_FENCED],
+        witnesses: vec![NEW_STORE_FENCED, if is_marked { FOREIGN_MET } else { SECOND_CLUSTER_FENCED }],
         ..scope(name, description, Seat::cluster(3, 3, is_marked), &[&founded("012", Implicit), &lost])
     }
 }
@@ -158,7 +143,7 @@ fn second_cluster_raised() -> IdentityScope {
             (1, vec![Restore(1, 1)]),
             (3, vec![Call(1, 0), Call(2, 0), write("02"), write("20")]),
         ],
-        witnesses: vec![SECOND_CLUSTER_FENCED],
+        witnesses: vec![FOREIGN_MET],
         ..scope("second-cluster-raised", description, Seat::cluster(3, 3, false), &[&founded("012", Init), &second])
     }
 }
@@ -170,7 +155,7 @@ fn replaced_in_a_second_cluster() -> IdentityScope {
     let script = [&founded("012", Implicit)[..], &second, &replaced];
     IdentityScope {
         moves: vec![(1, vec![Restore(0, 0)]), (3, vec![Call(0, 2), Call(2, 0), Call(0, 1), write("21"), write("12")])],
-        witnesses: vec![SECOND_CLUSTER_FENCED, FOREIGN_MET],
+        witnesses: vec![FOREIGN_MET],
         ..scope("replaced-in-a-second-cluster", description, Seat::cluster(3, 3, false), &script)
     }
 }
@@ -328,7 +313,7 @@ fn removed_nodes_found() -> IdentityScope {
     let removed = [Remove(1, g("012")), Remove(2, g("02")), Empty(1, Implicit), Empty(2, Implicit)];
     IdentityScope {
         moves: vec![(4, vec![Listen, write("12"), Call(1, 0), read("012")])],
-        witnesses: vec![REMOVED_FENCED, SECOND_CLUSTER_FENCED],
+        witnesses: vec![REMOVED_FENCED, FOREIGN_MET],
         ..scope("removed-nodes-found", description, Seat::cluster(3, 3, true), &[&founded("012", Implicit), &removed])
     }
 }
@@ -341,6 +326,7 @@ fn removed_nodes_found_at_level_0() -> IdentityScope {
         description,
         seats: Seat::cluster(3, 3, false),
         script: [&raised("012")[..], &removed].concat(),
+        witnesses: vec![REMOVED_FENCED, SECOND_CLUSTER_FENCED],
         ..removed_nodes_found()
     }
 }

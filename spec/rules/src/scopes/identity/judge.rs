@@ -7,6 +7,7 @@ use super::action::Founding;
 use super::past::{Lineage, Past, registered_store};
 use super::repair::DAMAGED_FENCED;
 use super::seen::Event;
+use super::serving::{PAUSED, QUORUM_SERVES};
 use super::world::World;
 use crate::properties::participants::Msg;
 use paxos_model::kv::Answer;
@@ -24,8 +25,8 @@ pub(super) const ONE_CLUSTER_SERVES: &str = "one-cluster-serves";
 pub(super) const HEALTHY_NOT_FENCED: &str = "healthy-is-not-fenced";
 pub(super) const REMOVED_IS_NOBODY: &str = "removed-is-nobody";
 /// The properties that are judged in every step.
-pub(crate) const SAFETY: [&str; 5] =
-    [NO_WRITE_LOST, LOST_VOTER_STAYS_OUT, ONE_CLUSTER_SERVES, HEALTHY_NOT_FENCED, REMOVED_IS_NOBODY];
+pub(crate) const SAFETY: [&str; 6] =
+    [NO_WRITE_LOST, LOST_VOTER_STAYS_OUT, ONE_CLUSTER_SERVES, HEALTHY_NOT_FENCED, QUORUM_SERVES, REMOVED_IS_NOBODY];
 
 pub(super) const WRITE_ANSWERED: &str = "sometimes a write is answered";
 pub(super) const NEW_STORE_FENCED: &str = "sometimes a new store is fenced";
@@ -66,6 +67,7 @@ impl World {
     /// `host` has admitted `peer`, while it had connections with `peers`.
     pub(super) fn judge_admission(&mut self, host: usize, peer: usize, peers: &[usize]) {
         let node = self.node(peer);
+        self.past_mut(host).knows_cluster |= self.is_blank(host) && self.past(peer).knows_cluster;
         let told = self.past_mut(host).told.remove(&node);
         if let Some(at_once) = told {
             self.judge_replacement(host, peer, at_once);
@@ -219,7 +221,7 @@ impl World {
         let is_new_member = past.founding.is_none() && is_first_voter;
         if past.is_successor && !past.is_admitted && !past.is_old_copy && !is_new_member {
             let is_excused = match past.founding {
-                Some(Founding::Implicit) => past.has_gone_ahead,
+                Some(Founding::Implicit | Founding::Restore) => past.has_gone_ahead,
                 Some(Founding::Init) => true,
                 Some(Founding::RequireInit) | None => false,
             };
@@ -321,6 +323,7 @@ impl World {
 
     /// `host` has decided the slots from `first` on.
     pub(super) fn judge_decisions(&mut self, host: usize, first: Slot) {
+        self.past_mut(host).knows_cluster |= self.hosts[host].state().executor.settings.is_some();
         if !self.is_judged(host) {
             return;
         }
@@ -355,11 +358,13 @@ impl World {
 
     /// `host` has answered a client.
     fn judge_answer(&mut self, host: usize) {
-        let Past { lineage, has_heard, is_replacement, is_wrongly_admitted, .. } = *self.past(host);
+        let Past { lineage, has_heard, is_replacement, is_wrongly_admitted, pause, .. } = *self.past(host);
         if matches!(lineage, Some(Lineage::Second(_))) || self.seat(host).in_place_of.is_some() {
-            self.findings.require(ONE_CLUSTER_SERVES, !has_heard || is_replacement || is_wrongly_admitted, || {
-                format!("host {host} serves a second cluster, and has heard a witness of the first")
-            });
+            self.findings.require(
+                ONE_CLUSTER_SERVES,
+                !has_heard && pause == 0 || is_replacement || is_wrongly_admitted,
+                || format!("host {host} serves a second cluster, and has heard a witness of the first"),
+            );
         }
     }
 
@@ -400,7 +405,8 @@ impl World {
             if !self.is_up(host) {
                 continue;
             }
-            let (excuse, is_fenced) = (self.why_not_healthy(host), self.is_fenced(host));
+            let waits = self.hosts[host].process().identity.waits_for().is_some();
+            let (excuse, is_fenced) = (self.why_not_healthy(host), self.is_fenced(host) || waits);
             if !is_fenced && self.past(host).is_contested {
                 self.past_mut(host).is_contested = false;
             }
@@ -428,6 +434,10 @@ impl World {
             Some(DAMAGED_FENCED)
         } else if past.is_old_copy || past.is_detected_copy {
             Some(COPY_FENCED)
+        } else if past.pause > 0 {
+            Some(PAUSED)
+        } else if past.founding == Some(Founding::Restore) && self.is_blank(host) {
+            None
         } else if matches!(past.lineage, Some(Lineage::Second(_))) {
             Some(SECOND_CLUSTER_FENCED)
         } else if self.seat(host).in_place_of.is_some() && past.has_heard {

@@ -157,10 +157,23 @@ impl<'a> Meeting<'a> {
             return;
         }
         let (identity, told) = (&self.world.hosts[caller].process().identity, Contact::new(true, false));
-        let greeting = identity.greet(self.world.node(meant), told, &self.world.view(caller));
+        let mut greeting = identity.greet(self.world.node(meant), told, &self.world.view(caller));
+        greeting.lacks_quorum = self.lacks_quorum(caller, meant);
+        self.note_claim(caller, callee, meant);
         self.world.note_stray_call(caller, callee, meant);
         let view = self.world.view(callee);
         self.world.hosts[callee].process_mut().identity.heed_stray_call(&greeting, true, &view);
+    }
+
+    fn lacks_quorum(&self, caller: usize, meant: usize) -> bool {
+        let (identity, connected) =
+            (&self.world.hosts[caller].process().identity, self.peers(caller).map(|it| self.world.node(it)));
+        identity.lacks_quorum(self.world.node(meant), connected, &self.world.view(caller))
+    }
+
+    fn note_claim(&mut self, caller: usize, callee: usize, meant: usize) {
+        let (peers, is_at_address) = (Vec::from_iter(self.peers(caller)), self.is_at_its_address(caller, meant));
+        self.world.note_claim((caller, &peers), callee, self.world.node(meant), is_at_address);
     }
 
     /// One handshake.
@@ -187,13 +200,16 @@ impl<'a> Meeting<'a> {
         let world = &*self.world;
         let told = Contact::new(self.is_at_its_address(peer, host), false);
         let mut greeting = world.hosts[peer].process().identity.greet(world.node(host), told, &world.view(peer));
+        greeting.lacks_quorum = self.lacks_quorum(peer, host);
         if world.hosts[host].is_release || world.hosts[peer].is_release {
             greeting.testimony = None;
         }
         let rival = world.hosts[host].process().identity.rival_of(&greeting);
         let is_rival =
             |other: usize| rival.is_some() && world.hosts[other].process().identity.record().runs.latest() == rival;
-        let contact = Contact::new(self.is_at_its_address(host, peer), self.peers(host).any(is_rival));
+        // A node probes the address that it has, also without a connection.
+        let probed = self.group.iter().copied().filter(|other| self.is_at_its_address(host, *other));
+        let contact = Contact::new(self.is_at_its_address(host, peer), self.peers(host).chain(probed).any(is_rival));
         End { host, greeting, contact }
     }
 
@@ -202,6 +218,7 @@ impl<'a> Meeting<'a> {
         let End { host, ref greeting, contact } = *end;
         let (view, peers) = (self.world.view(host), self.peers(host).collect::<Vec<_>>());
         let is_release = self.world.hosts[host].is_release;
+        self.note_claim(peer, host, host);
         self.world.note_greeting(host, peer, verdict);
         let Process { identity, repairs, .. } = self.world.hosts[host].process_mut();
         let own = match verdict {

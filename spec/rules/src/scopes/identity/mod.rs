@@ -14,10 +14,11 @@
 //! | `chores.rs` | what a node does by itself: the part of the runtime's tasks |
 //! | `past.rs` | the judge's own account of each disk and cluster |
 //! | `judge.rs` | the safety properties, with their assumptions |
+//! | `serving.rs` | the property that no stranger stops a quorum |
 //! | `recovery.rs` | the property that every member comes to vote |
 //! | `repair.rs` | damaged disks, and the property that says when peers may repair one |
 //! | `seen.rs` | what the Explorer shows of a host and of an action |
-//! | `catalogue.rs`, `replace_scopes.rs`, `repair_scopes.rs` | the scopes |
+//! | `catalogue.rs`, `*_scopes.rs` | the scopes |
 //! | `replacement/` | scopes in which the same hosts exchange single messages |
 
 mod action;
@@ -33,6 +34,8 @@ mod replace_scopes;
 #[doc(hidden)]
 pub mod replacement;
 mod seen;
+mod serving;
+mod stranger_scopes;
 mod world;
 
 pub use action::{Action, Founding};

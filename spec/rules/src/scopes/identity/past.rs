@@ -62,12 +62,18 @@ pub(super) struct Past {
     pub(super) has_gone_ahead: bool,
     /// Whether it, or a store that promised it a ballot, took part in the place of a lost store.
     pub(super) is_impostor: bool,
-    /// Whether another cluster has claimed its address for another store, or an old copy has
-    /// removed or replaced it, and it knew no better. This excuses a fence in the same action only.
+    /// Whether another cluster has claimed its address at level 0, or an old copy has removed or
+    /// replaced it, and it knew no better. This excuses a fence in the same action only.
     pub(super) is_contested: bool,
     /// Whether a node of an earlier release has admitted it, which does not say why.
     pub(super) is_beside_release: bool,
     pub(super) has_voted: bool,
+    /// Whether it has learnt the ID of its cluster.
+    pub(super) knows_cluster: bool,
+    /// The cluster in which it has voted for an answered write: see `serving.rs`.
+    pub(super) serves: Option<u64>,
+    /// After so many listening periods, its pause ends.
+    pub(super) pause: u8,
     /// Whether a repair has made it.
     pub(super) has_files_aside: bool,
     /// Whether it was copied while its node ran, or its store has started elsewhere since.
@@ -119,6 +125,8 @@ pub(super) struct Site {
     /// The stores that the log has registered in the place of a later one, with the slot. A node
     /// that has not applied it may take the store's word for it.
     pub(super) taken_back: BTreeMap<u64, Slot>,
+    /// The numbers whose removal the operator has asked for.
+    pub(super) dismissed: BTreeSet<Id>,
     pub(super) declared_lost: BTreeSet<Id>,
     /// The numbers whose successor some node was told to admit without a quorum.
     pub(super) forced: BTreeSet<Id>,
@@ -209,6 +217,9 @@ impl World {
             is_contested: false,
             is_beside_release: false,
             has_voted: false,
+            knows_cluster: false,
+            serves: None,
+            pause: 0,
             has_files_aside: false,
             is_old_copy: false,
             is_forced_copy: false,
@@ -236,6 +247,8 @@ impl World {
         let latest = &mut self.judge.latest_runs[past.store as usize - 1];
         past.is_old_copy |= past.runs.last() != latest.as_ref();
         past.runs.push(run);
+        // A restored disk listens anew.
+        past.pause = past.pause.min((past.founding != Some(Founding::Restore)).into());
         if !past.is_old_copy {
             *latest = Some(run);
         }
@@ -244,7 +257,8 @@ impl World {
     pub(super) fn note_listened(&mut self, host: usize) {
         let names_peers = self.seat(host).file > 1;
         let past = self.past_mut(host);
-        past.has_gone_ahead |= past.is_successor && !past.has_heard;
+        past.pause = past.pause.saturating_sub(1);
+        past.has_gone_ahead |= past.is_successor && !past.has_heard && past.pause == 0;
         past.is_lone_copy |= past.is_old_copy && !names_peers && !past.has_met_copy;
     }
 
@@ -303,7 +317,7 @@ impl World {
     /// `caller` has called the number of `meant`, and has reached `callee`.
     pub(super) fn note_stray_call(&mut self, caller: usize, callee: usize, meant: usize) {
         let knows_it = self.past(caller).met.contains_key(&self.node(meant));
-        let is_witness = knows_it && !self.is_blank(caller) && !self.is_fenced(caller);
+        let is_witness = knows_it && !self.is_blank(caller) && !self.is_fenced(caller) && !self.is_immune(callee);
         let past = self.past_mut(callee);
         past.has_heard |= is_witness && past.founding == Some(Founding::Implicit);
     }
@@ -318,11 +332,12 @@ impl World {
         let is_told = other.told.contains_key(&node);
         let is_witness =
             self.knows_other_store(peer, host) && !is_told && !self.is_blank(peer) && !self.is_fenced(peer);
-        // A store that has voted heeds only evidence about its address. A node of an earlier
-        // release gives evidence only by its verdict, and only to a blank store.
+        // A store that has voted heeds only evidence about its address, and only at level 0. A node
+        // of an earlier release gives evidence only by its verdict, and only to a blank store.
         let is_heard = match (is_release, self.is_blank(host)) {
             (true, is_blank) => is_blank && verdict.is_some(),
-            (false, true) => true,
+            (false, true) => own.founding != Some(Founding::Restore),
+            (false, false) if self.is_immune(host) => false,
             (false, false) => self.seat(peer).addresses.get(usize::from(node)) == Some(&host) && !own.is_beside_release,
         };
         let is_second = matches!(other.lineage, Some(Lineage::Second(_)));
@@ -332,7 +347,7 @@ impl World {
         let settings = self.hosts[peer].state().executor.settings.as_ref();
         let has_removed = settings.is_some_and(|all| all.has_had(node) && !all.latest().members.contains_key(&node));
         let is_claimed = if has_removed { other.store < own.store } else { is_witness && is_heard };
-        let is_contested = is_claimed && is_foreign && !knows_better;
+        let is_contested = is_claimed && is_foreign && !knows_better && !self.is_immune(host);
         let is_outvoted = has_removed || self.registered(peer, node).is_some_and(|store| store > own.store);
         let can_tell = own.met.get(&self.node(peer)).is_some_and(|met| other.lacks_run(*met));
         let is_outvoted_by_copy = other.is_old_copy && is_outvoted && !can_tell;

@@ -42,6 +42,9 @@ pub struct Seat {
     /// The host at whose address it listens while that one is down.
     #[doc(hidden)]
     pub in_place_of: Option<usize>,
+    /// By how much its clock is ahead.
+    #[doc(hidden)]
+    pub clock: u64,
 }
 
 impl Seat {
@@ -49,7 +52,7 @@ impl Seat {
     pub fn cluster(nodes: usize, file: usize, is_marked: bool) -> Vec<Seat> {
         let seat = |node| {
             let (file, addresses) = (if node < file { file } else { 0 }, (0..nodes).collect());
-            Seat { node, file, addresses, site: 0, is_marked, is_release: false, in_place_of: None }
+            Seat { node, file, addresses, site: 0, is_marked, is_release: false, in_place_of: None, clock: 0 }
         };
         (0..nodes).map(seat).collect()
     }
@@ -203,10 +206,12 @@ impl World {
             Action::Add(host, group) => self.add(self.node(*host), group),
             Action::Remove(host, group) => {
                 let node = self.node(*host);
+                self.site_mut(*host).dismissed.insert(node);
                 self.change(group, |settings| change_of_members(settings, node, None));
             }
         }
         self.judge_fences();
+        self.judge_quorums(action);
         std::mem::take(&mut self.findings)
     }
 
@@ -223,7 +228,9 @@ impl World {
     }
 
     pub(super) fn view(&self, host: usize) -> View {
-        View::of(self.seat(host).file, self.hosts[host].state(), &self.hosts[host].disk().durable)
+        let mut view = View::of(self.seat(host).file, self.hosts[host].state(), &self.hosts[host].disk().durable);
+        view.is_restored = self.past(host).founding == Some(Founding::Restore);
+        view
     }
 
     pub(super) fn participation(&self, host: usize) -> Participation {
@@ -245,10 +252,10 @@ impl World {
         let durable = if is_marked { Durable::of_founder(created << 40) } else { Durable::of_new_store(created << 40) };
         // An earlier release keeps only pins. Any other node begins with the record of no store.
         let mut record = Record::new(if is_release { store } else { 0 }, Origin::Existing, false, 0);
-        record.adopt(store, Opened::of(&durable, joins), created);
+        record.adopt(store, Opened::of(&durable, joins), created + seat.clock);
         record.cluster = cluster.filter(|_| joins);
         match founding {
-            Founding::Implicit => {}
+            Founding::Implicit | Founding::Restore => {}
             Founding::RequireInit => record.require_init(History::Blank),
             Founding::Init => _ = record.init(false),
         }
@@ -333,6 +340,8 @@ impl World {
         for host in 0..self.hosts.len() {
             if self.is_up(host) {
                 self.hosts[host].process_mut().identity.listened();
+                let view = self.view(host);
+                self.hosts[host].process_mut().identity.end_listening_period(&view);
                 self.hosts[host].process_mut().calling.listened();
                 self.note_listened(host);
             }

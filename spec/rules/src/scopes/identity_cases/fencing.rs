@@ -9,6 +9,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
     other_stores(tables);
     unproven_callers(tables);
     stray_calls(tables);
+    pauses(tables);
     vacancies(tables);
     removals(tables);
     verdicts(tables);
@@ -50,7 +51,11 @@ fn other_stores(tables: &Tables<'_>) {
     member.case("a release has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
 
     let foreign = t.given(|c| (c.peer.cluster, c.told.is_at_its_address) = (Some(8), true));
-    foreign.is("another cluster has that store at the node's address", second_cluster());
+    foreign.is("another cluster has that store at the node's address", None);
+    foreign.case("the node has only voted to bootstrap", |c| c.blank().view.history = History::Voted, None);
+    foreign.case("the node's cluster has raised its level", |c| c.record.begins_at_level_1 = false, None);
+    let foreign = foreign.given(|c| _ = c.at_level_0());
+    foreign.is("the node is at level 0", second_cluster());
     foreign.case("at another address", |c| c.told.is_at_its_address = false, None);
     foreign.case("the operator made the node's store", |c| c.record.origin = Explicit, None);
     let mutual = foreign.given(|c| (c.pin().holder, c.contact.is_at_its_address, c.told.created) = (Met(9), true, 60));
@@ -103,12 +108,19 @@ fn stray_calls(tables: &Tables<'_>) {
     let t = t.given(|c| (c.told.is_at_its_address, _) = (true, c.says(Met(OTHER))));
     t.is("a member of the same cluster", [None; 2]);
     let foreign = t.given(|c| c.peer.cluster = Some(8));
-    foreign.is("an older cluster", [None, second_cluster()]);
+    foreign.is("another cluster", [None; 2]);
+    let alone = foreign.given(|c| c.settings().next_number = 1);
+    alone.is("the node never had another member", [None, second_cluster()]);
+    alone.case("the caller lacks a quorum", |c| c.peer.lacks_quorum = true, [None; 2]);
+    alone.case("the node has restored a snapshot", |c| c.view.is_restored = true, [None; 2]);
+    t.case("its own cluster has a later store there", |c| c.says(Registered(OTHER, 9)), [None; 2]);
+    let foreign = foreign.given(|c| _ = c.at_level_0());
+    foreign.is("an older cluster calls a node at level 0", [None, second_cluster()]);
     foreign.case("it is not older", |c| c.told.created = c.record.created, [None; 2]);
     foreign.case("the node is fenced", |c| c.record.fence = other_store(None), [other_store(None); 2]);
     let blank = t.given(|c| _ = c.blank());
     blank.is("a blank store", [other_store(Some(Met(OTHER))); 2]);
-    for (store, t) in [("blank", blank), ("bootstrapped", foreign)] {
+    for (store, t) in [("blank", blank), ("bootstrapped", foreign), ("lone", alone)] {
         t.case(&format!("a {store} store was initialized"), |c| c.record.origin = Explicit, [None; 2]);
         t.case(&format!("a {store} store has joined"), |c| c.record.origin = Existing, [None; 2]);
         t.case("the caller is fenced", |c| c.told.is_excluded = true, [None; 2]);
@@ -117,6 +129,33 @@ fn stray_calls(tables: &Tables<'_>) {
         t.case("the caller has removed that number", |c| c.told.of_receiver = Known::Removed, [None; 2]);
         t.case("the caller has pinned this very store", |c| c.says(Met(OWN)), [None; 2]);
     }
+}
+
+fn pauses(tables: &Tables<'_>) {
+    let t = tables.ask("the fence after a period without a call; the fence and the origin after a move", |c| {
+        let (mut waited, mut moved) = (c.identity(), c.identity());
+        waited.end_listening_period(&c.view);
+        moved.moved(&c.view);
+        (waited.record().fence, moved.record().fence, moved.record().origin)
+    });
+    let (t, stays) = (t.given(|c| c.record.fence = second_cluster()), |fence| (fence, fence, Implicit));
+    t.is("a release has fenced a cluster of three", stays(second_cluster()));
+    let alone = t.given(|c| (c.settings().next_number, c.view.file) = (1, 1));
+    alone.is("a cluster of one pauses", (None, None, Explicit));
+    alone.case("it serves", |c| c.record.fence = None, (None, None, Explicit));
+    alone.case("it is blank", |c| c.blank().record.fence = None, stays(None));
+    alone.case("it is at level 0", |c| _ = c.at_level_0(), stays(second_cluster()));
+    let succeeded = Some(Fence::Succeeded { witness: 1.into() });
+    alone.case("it has another fence", |c| c.record.fence = succeeded, stays(succeeded));
+
+    let t =
+        tables.ask("whether a refusal by the peer says nothing", |c| c.identity().distrusts(&c.greeting(), &c.view));
+    t.is("a member", false);
+    let copied = t.given(|c| (c.pin().runs, c.told.runs) = (runs([1, 2]), runs([1, 3])));
+    copied.is("a known copy", true);
+    copied.case("the node is blank", |c| _ = c.blank(), false);
+    t.case("a node of no known cluster", |c| c.peer.cluster = None, true);
+    t.case("the node is at level 0", |c| _ = c.at_level_0(), false);
 }
 
 fn vacancies(tables: &Tables<'_>) {
@@ -175,7 +214,11 @@ fn removals(tables: &Tables<'_>) {
     t.is("a member of the same cluster", Some(Fence::Removed));
     t.case("the node's store is blank", |c| _ = c.blank(), Some(Fence::Removed));
     let foreign = t.given(|c| c.peer.cluster = Some(8));
-    foreign.is("an older cluster at other addresses", None);
+    foreign.case("another cluster had the node's address", |c| c.told.is_at_its_address = true, None);
+    foreign.case("and the node is alone", |c| (c.told.is_at_its_address, c.settings().next_number) = (true, 1), None);
+    t.case("the node is fenced already", |c| c.record.fence = copy(), Some(Fence::Removed));
+    let foreign = foreign.given(|c| _ = c.at_level_0());
+    foreign.is("at level 0, an older cluster at other addresses", None);
     foreign.case("the node has called it", |c| c.contact.is_at_its_address = true, second_cluster());
     let here = foreign.given(|c| c.told.is_at_its_address = true);
     here.is("it had the node's address", second_cluster());

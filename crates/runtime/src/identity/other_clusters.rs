@@ -1,0 +1,108 @@
+//! The nodes of other clusters of this name that were heard lately. Two clusters only refuse each
+//! other, so both must tell the operator enough to see which one has the data.
+
+use super::refused_stores::REPEATED_WITHIN;
+use crate::machine::{Extent, Hosted};
+use crate::node::NodeHandle;
+use std::fmt;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+/// Anybody can claim an address.
+const NODES_MAX: usize = 16;
+
+/// What tells the cluster of one node from another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterSketch {
+    /// The node's address for peers.
+    pub address: String,
+    /// `None` at feature level 0.
+    pub cluster_id: Option<u64>,
+    /// `None` until the node has counted, and from earlier releases.
+    pub extent: Option<Extent>,
+}
+
+impl fmt::Display for ClusterSketch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let id = self.cluster_id.map_or("no cluster ID".into(), |id| format!("cluster ID {id:x}"));
+        write!(f, "{} ({id}", self.address.escape_debug())?;
+        match self.extent {
+            Some(Extent { revision, keys }) => write!(f, ", revision {revision}, {keys} keys)"),
+            None => write!(f, ", unknown data)"),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Heard {
+    own: Option<ClusterSketch>,
+    /// This node's, and when it was counted.
+    extent: Option<(Instant, Extent)>,
+    others: Vec<(Instant, ClusterSketch)>,
+}
+
+#[derive(Debug, Default)]
+pub struct OtherClusters {
+    heard: Mutex<Heard>,
+    noted: Notify,
+}
+
+impl OtherClusters {
+    fn recent(&self) -> MutexGuard<'_, Heard> {
+        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        heard.others.retain(|(at, _)| at.elapsed() < REPEATED_WITHIN);
+        heard
+    }
+
+    /// Counts the keys of `node` while another cluster is heard. Runs until the task is aborted.
+    pub(crate) async fn count_keys<M: Hosted>(&self, node: NodeHandle<M>) {
+        loop {
+            self.noted.notified().await;
+            let Ok(state) = node.applied().await else { return };
+            let extent = spawn_blocking(move || state.machine.extent()).await.ok().flatten();
+            self.recent().extent = extent.map(|extent| (Instant::now(), extent));
+            sleep(REPEATED_WITHIN / 2).await;
+        }
+    }
+
+    /// An old count could make the real cluster look empty.
+    pub(crate) fn own_extent(&self) -> Option<Extent> {
+        self.recent().extent.filter(|(at, _)| at.elapsed() < REPEATED_WITHIN).map(|(_, extent)| extent)
+    }
+
+    pub(crate) fn note(&self, own: ClusterSketch, other: ClusterSketch) {
+        self.noted.notify_one();
+        let heard = &mut *self.recent();
+        let before = heard.others.extract_if(.., |(_, known)| known.address == other.address).last();
+        if heard.others.len() < NODES_MAX {
+            if before.is_none_or(|(_, known)| known.extent.is_none() && other.extent.is_some()) {
+                tracing::warn!(
+                    "this node, {own}, refuses a node of another cluster, {other}. Either may have your data: see `kv doctor`"
+                );
+            }
+            heard.others.push((Instant::now(), other));
+            heard.others.sort_by_key(|(_, known)| known.address.clone());
+        }
+        heard.own = Some(own);
+    }
+
+    /// Notes that the node at `address` was admitted.
+    pub(crate) fn forget(&self, address: &str) {
+        self.recent().others.retain(|(_, known)| known.address != address);
+    }
+
+    pub fn nodes(&self) -> Vec<ClusterSketch> {
+        self.recent().others.iter().map(|(_, other)| other.clone()).collect()
+    }
+
+    /// `message`, and a sentence that shows both sides, if another cluster is heard.
+    pub fn appended_to(&self, message: &str) -> String {
+        let Heard { own, others, .. } = &*self.recent();
+        match own.as_ref().zip(others.first()) {
+            Some((own, (_, other))) => format!("{message}. This node is {own}; the other is {other}"),
+            None => message.into(),
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The rules for clusters at feature level 0, and for peers of the first two releases. A new
+//! cluster needs none of them. [`Identity::heed_legacy`] is their only way to change a record.
+//!
+//! At level 0 a cluster has no ID, so a node cannot tell its own cluster from another. A disk that
+//! bootstrapped implicitly is then fenced by a witness that has its address for an older disk. If
+//! each has such evidence against the other, the younger one is fenced. Only these rules compare
+//! the times at which disks were created.
+
+use super::fencing::Call;
+use super::{Contact, Fence, Greeting, History, Holder, Identity, Known, Origin, Record, Refusal, Testimony, View};
+use stateright::actor::Id;
+
+/// Evidence that only these rules use.
+pub(super) enum Legacy<'a> {
+    /// A witness denies a disk at level 0 its number.
+    Witness(&'a Testimony, Call),
+    /// A node of an early release gives no evidence but its verdict.
+    Verdict(Result<(), Refusal>),
+}
+
+impl Record {
+    pub(super) fn is_at_level_0(&self) -> bool {
+        self.cluster.is_none() && !self.begins_at_level_1
+    }
+}
+
+impl Identity {
+    pub(super) fn heed_legacy(&mut self, peer: &Greeting, evidence: Legacy<'_>, view: &View) {
+        let (told, call) = match evidence {
+            Legacy::Witness(told, call) => (told, call),
+            Legacy::Verdict(verdict) => return self.heed_release(peer.node, verdict, view),
+        };
+        // Addresses get reused, so only an older cluster can claim this one's.
+        let was_first = told.created < self.record.created;
+        let second = self.is_foreign(peer, view).then_some(Fence::SecondCluster { witness: peer.node });
+        let fence = match (call, told.of_receiver) {
+            (Call::Stray { is_proven }, _) => second.filter(|_| is_proven && was_first),
+            (Call::Matching(contact), Known::Pinned { holder, .. }) => {
+                self.fence_by((peer, told), holder, contact, view)
+            }
+            (Call::Matching(contact), _) => {
+                // The witness may have forgotten the removed node's address. Then it is enough that
+                // this node has the witness's address.
+                let is_in_its_place = told.is_at_its_address || contact.is_at_its_address;
+                // This node cannot tell a first cluster from its own, which has removed it while it
+                // lagged. It must stop in both cases.
+                second
+                    .or(Some(Fence::Removed))
+                    .filter(|_| is_in_its_place && was_first && self.yields_to((peer, told), contact))
+            }
+        };
+        self.record.fence = self.record.fence.or(fence);
+    }
+
+    /// Tells two clusters apart if only one has an ID. A cluster that began at level 1 has never
+    /// applied a slot at level 0.
+    pub(super) fn began_at_another_level(&self, peer: &Greeting, view: &View) -> bool {
+        let Some(told) = &peer.testimony else { return false };
+        self.record.cluster.is_some() && self.record.begins_at_level_1 && told.history == History::AtLevel0
+            || peer.cluster.is_some() && told.begins_at_level_1 && view.history == History::AtLevel0
+    }
+
+    /// Whether the evidence of another cluster counts against this disk.
+    fn yields_to(&self, (peer, told): (&Greeting, &Testimony), contact: Contact) -> bool {
+        let record = &self.record;
+        let has_counter_evidence = contact.is_at_its_address
+            && record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store));
+        let is_older = (record.created, record.store) < (told.created, peer.store);
+        record.origin == Origin::Implicit && !(has_counter_evidence && is_older)
+    }
+
+    /// The fence, if any, that follows when a witness has pinned another disk for this node's
+    /// number.
+    fn fence_by(
+        &self,
+        (peer, told): (&Greeting, &Testimony),
+        holder: Holder,
+        contact: Contact,
+        view: &View,
+    ) -> Option<Fence> {
+        let (record, witness) = (&self.record, peer.node);
+        let other_store = Fence::OtherStore { witness, holder: Some(holder) };
+        if !told.is_at_its_address || !self.yields_to((peer, told), contact) {
+            return None;
+        }
+        if self.is_foreign(peer, view) {
+            return Some(Fence::SecondCluster { witness });
+        }
+        // The witness may belong to this cluster. Yield to a disk that its log registers, or that
+        // the operator has admitted, or to an older disk: at level 0 nothing else tells two
+        // clusters apart.
+        let knows_a_store = holder.store().is_some() || told.pinned_created > 0;
+        let is_younger = knows_a_store && told.pinned_created < record.created;
+        let is_replaced = matches!(holder, Holder::Admitted(_) | Holder::Forced(..));
+        (holder.registered() > 0 || (is_younger || is_replaced) && !record.is_admitted_by_release)
+            .then_some(other_store)
+    }
+
+    fn heed_release(&mut self, witness: Id, verdict: Result<(), Refusal>, view: &View) {
+        let of_release = Fence::OtherStore { witness, holder: None };
+        match verdict {
+            Err(Refusal::OtherStore | Refusal::NotAdmittedYet) if self.may_be_lost_disk(view) => {
+                self.record.fence = self.record.fence.or(Some(of_release));
+            }
+            Ok(()) if view.history == History::Blank && self.record.fence.is_none_or(|fence| fence == of_release) => {
+                self.record.is_admitted_by_release = true;
+                self.record.begins_at_level_1 = false;
+                // Only a peer that first refused this disk has admitted it as a replacement.
+                // Another may never have seen the lost disk.
+                if self.record.fence.take().is_some() {
+                    self.record.origin = Origin::Existing;
+                }
+            }
+            Ok(()) | Err(_) => {}
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Scopes in which foreign, old, empty and restored nodes start beside a cluster that serves.
+
+use super::IdentityScope;
+use super::action::Action::{self, Call, Chores, Empty, Image, Listen, Meet, Raise, Remove, Restart, Restore, Stop};
+use super::action::Founding::{self, Implicit, Init};
+use super::catalogue::{founded, g, joined, read, scope, write};
+use super::judge::{FOREIGN_MET, NEW_STORE_FENCED, WRITE_ANSWERED};
+use super::serving::PAUSED;
+use super::world::Seat;
+
+pub(super) fn scopes() -> Vec<IdentityScope> {
+    vec![
+        forgotten_node(),
+        strangers_with_late_clocks(),
+        wiped_and_alone(),
+        witness_without_a_quorum(),
+        restored_twice(),
+    ]
+}
+
+fn forgotten_node() -> IdentityScope {
+    let description = "A cluster runs on two hosts of an earlier trial. Old, empty and restored disks start beside it.";
+    let mut seats = Seat::cluster(3, 3, true);
+    seats.push(Seat { addresses: g("013"), ..seats[2].clone() });
+    let script: [&[Action]; 3] = [&founded("013", Implicit), &[Stop(3)], &founded("012", Implicit)];
+    let starts = vec![
+        Restart(3),
+        Restore(1, 1),
+        Restore(2, 2),
+        Restore(2, 3),
+        Empty(2, Init),
+        Empty(2, Founding::Restore),
+        Empty(3, Implicit),
+    ];
+    IdentityScope {
+        moves: vec![(2, starts), (2, vec![Meet(g("0123")), Meet(g("3210")), write("31"), Restart(0)])],
+        witnesses: vec![FOREIGN_MET],
+        ..scope("forgotten-node", description, seats, &[&script.concat(), &[Image(2)]])
+    }
+}
+
+fn strangers_with_late_clocks() -> IdentityScope {
+    let description = "A later cluster looks older, and has the addresses of one that serves. It may raise its level.";
+    let mut seats = Vec::from_iter(Seat::cluster(3, 3, true).into_iter().map(|seat| Seat { clock: 100, ..seat }));
+    let strangers = Seat::cluster(3, 3, false).into_iter().zip(["345", "045", "015"]);
+    seats.extend(strangers.map(|(seat, to)| Seat { site: 1, addresses: g(to), ..seat }));
+    IdentityScope {
+        moves: vec![
+            (2, vec![Raise(g("345")), Chores(g("345")), Remove(3, g("435")), Stop(2)]),
+            (2, vec![Meet(g("012345")), Call(5, 0), Call(4, 0), write("345")]),
+        ],
+        witnesses: vec![FOREIGN_MET],
+        ..scope(
+            "strangers-with-late-clocks",
+            description,
+            seats,
+            &[&founded("012", Implicit), &founded("345", Implicit)],
+        )
+    }
+}
+
+/// `kubeadm upgrade` leaves each member with flags that name only itself.
+fn wiped_and_alone() -> IdentityScope {
+    let description = "A member that joined is wiped, and starts at its address as node 0 of a cluster of one.";
+    let mut seats = Seat::cluster(3, 1, true);
+    seats.push(Seat { addresses: vec![3], site: 1, in_place_of: Some(2), ..seats[0].clone() });
+    let grown: [&[Action]; 4] = [&founded("0", Implicit), &[Chores(g("0"))], &joined("01"), &joined("012")];
+    IdentityScope {
+        moves: vec![
+            (1, vec![Empty(3, Implicit), Empty(3, Init)]),
+            (5, vec![Listen, Call(0, 3), Call(1, 3), write("3"), read("3"), write("013"), Restart(3)]),
+        ],
+        witnesses: vec![NEW_STORE_FENCED, PAUSED, WRITE_ANSWERED],
+        ..scope("wiped-and-alone", description, seats, &[&grown.concat(), &[Stop(2)]])
+    }
+}
+
+fn witness_without_a_quorum() -> IdentityScope {
+    let description = "A cluster of one runs at the address of a member of four, of which one or two call it.";
+    let mut seats = Seat::cluster(4, 4, true);
+    seats.push(Seat { file: 1, addresses: vec![4], site: 1, in_place_of: Some(3), ..seats[0].clone() });
+    let script: [&[Action]; 3] = [&founded("0123", Implicit), &[Stop(3)], &founded("4", Implicit)];
+    IdentityScope {
+        moves: vec![(4, vec![Call(0, 4), write("014"), Listen, write("4")])],
+        witnesses: vec![PAUSED, WRITE_ANSWERED],
+        ..scope("witness-without-a-quorum", description, seats, &script)
+    }
+}
+
+fn restored_twice() -> IdentityScope {
+    let description = "One snapshot is restored a second time, while a node of the first restore still runs.";
+    let again = [Empty(0, Founding::Restore), Empty(1, Founding::Restore)];
+    IdentityScope {
+        moves: vec![(5, vec![Meet(g("012")), Listen, write("01"), Restart(0)])],
+        witnesses: vec![PAUSED, FOREIGN_MET],
+        ..scope("restored-twice", description, Seat::cluster(3, 3, true), &[&founded("012", Founding::Restore), &again])
+    }
+}
