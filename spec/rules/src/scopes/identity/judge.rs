@@ -64,7 +64,7 @@ impl Findings {
 }
 
 impl World {
-    /// `host` has admitted `peer`, while it had connections with `peers`.
+    /// `host` has admitted `peer`, while `peers` would have answered it.
     pub(super) fn judge_admission(&mut self, host: usize, peer: usize, peers: &[usize]) {
         let node = self.node(peer);
         self.past_mut(host).knows_cluster |= self.is_blank(host) && self.past(peer).knows_cluster;
@@ -102,6 +102,7 @@ impl World {
             });
         }
         if is_copy && !self.is_kept_apart(peer, host) {
+            self.site_mut(host).moved.extend((!is_known_copy).then_some(meeting.0));
             self.give_up(host);
         }
         if self.past(host).is_old_copy && self.past(peer).is_old_copy && self.seat(peer).file > 1 {

@@ -207,16 +207,14 @@ impl<'a> Meeting<'a> {
         let rival = world.hosts[host].process().identity.rival_of(&greeting);
         let is_rival =
             |other: usize| rival.is_some() && world.hosts[other].process().identity.record().runs.latest() == rival;
-        // A node probes the address that it has, also without a connection.
-        let probed = self.group.iter().copied().filter(|other| self.is_at_its_address(host, *other));
-        let contact = Contact::new(self.is_at_its_address(host, peer), self.peers(host).chain(probed).any(is_rival));
+        let contact = Contact::new(self.is_at_its_address(host, peer), self.answering(host).any(is_rival));
         End { host, greeting, contact }
     }
 
     /// `verdict` is that of `peer`, if it was called.
     fn take_greeting(&mut self, end: &End, peer: usize, verdict: Option<Result<(), Refusal>>) -> Result<(), Refusal> {
         let End { host, ref greeting, contact } = *end;
-        let (view, peers) = (self.world.view(host), self.peers(host).collect::<Vec<_>>());
+        let (view, peers) = (self.world.view(host), self.answering(host).collect::<Vec<_>>());
         let is_release = self.world.hosts[host].is_release;
         self.note_claim(peer, host, host);
         self.world.note_greeting(host, peer, verdict);
@@ -257,6 +255,16 @@ impl<'a> Meeting<'a> {
             _ => None,
         };
         self.links.iter().filter_map(other)
+    }
+
+    /// The hosts that answer a probe of `host` in the run that it knows. That needs no connection.
+    fn answering(&self, host: usize) -> impl Iterator<Item = usize> + '_ {
+        let answers = move |other: &usize| {
+            let met = self.world.past(host).met.get(&self.world.node(*other));
+            self.is_at_its_address(host, *other)
+                && met.is_some_and(|(_, run)| run.as_ref() == self.world.past(*other).runs.last())
+        };
+        self.peers(host).chain(self.group.iter().copied().filter(answers))
     }
 
     /// Closes the connections that `host` does not admit any more.

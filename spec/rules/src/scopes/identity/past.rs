@@ -127,6 +127,8 @@ pub(super) struct Site {
     pub(super) taken_back: BTreeMap<u64, Slot>,
     /// The numbers whose removal the operator has asked for.
     pub(super) dismissed: BTreeSet<Id>,
+    /// The stores whose copy a member has admitted, and could not tell from a move of the original.
+    pub(super) moved: BTreeSet<u64>,
     pub(super) declared_lost: BTreeSet<Id>,
     /// The numbers whose successor some node was told to admit without a quorum.
     pub(super) forced: BTreeSet<Id>,

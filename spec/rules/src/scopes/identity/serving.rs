@@ -3,7 +3,8 @@
 //! From level 1 on, the original disks that have voted for an answered write go on serving for as
 //! long as they are a quorum. That holds for every cluster, also one that was bootstrapped by
 //! accident, and also where an assumption of the safety properties is broken. A disk drops out only
-//! by what happens to itself: it is lost or damaged, or the operator replaces or removes it.
+//! by what happens to itself: it is lost or damaged, or the operator replaces or removes it. Or a
+//! copy of it takes its place while it is out of reach, which is just what a move looks like.
 //!
 //! There are two exceptions. One is the pause of a cluster of one, which this file bounds from both
 //! sides. The other is `node recover`, which is no action here.
@@ -59,7 +60,11 @@ impl World {
         let (node, past, site) = (self.node(host), self.past(host), self.site(host));
         // A request of the operator may take effect at any later time.
         let is_dismissed = site.declared_lost.contains(&node) || site.dismissed.contains(&node);
-        past.is_old_copy || is_dismissed || site.alarms.contains(&past.store) || *action == Action::Damage(host)
+        past.is_old_copy
+            || site.moved.contains(&past.store)
+            || is_dismissed
+            || site.alarms.contains(&past.store)
+            || *action == Action::Damage(host)
     }
 
     /// The running hosts that have served with `host`, if they must still be able to.

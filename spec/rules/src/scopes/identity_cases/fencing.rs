@@ -52,6 +52,10 @@ fn other_stores(tables: &Tables<'_>) {
 
     let foreign = t.given(|c| (c.peer.cluster, c.told.is_at_its_address) = (Some(8), true));
     foreign.is("another cluster has that store at the node's address", None);
+    let alone = foreign.given(|c| c.settings().next_number = 1);
+    alone.is("the node never had another member", second_cluster());
+    alone.case("but the operator made its store", |c| c.record.origin = Explicit, None);
+    alone.case("but it is at another address", |c| c.told.is_at_its_address = false, None);
     foreign.case("the node has only voted to bootstrap", |c| c.blank().view.history = History::Voted, None);
     foreign.case("the node's cluster has raised its level", |c| c.record.begins_at_level_1 = false, None);
     let foreign = foreign.given(|c| _ = c.at_level_0());
@@ -222,6 +226,7 @@ fn removals(tables: &Tables<'_>) {
     foreign.case("the node has called it", |c| c.contact.is_at_its_address = true, second_cluster());
     let here = foreign.given(|c| c.told.is_at_its_address = true);
     here.is("it had the node's address", second_cluster());
+    here.case("it is younger", |c| c.told.created = 60, None);
     here.case("it is not older", |c| c.told.created = 50, None);
     here.case("the operator made the node's store", |c| c.record.origin = Explicit, None);
     let unsure = here.given(|c| c.at_level_0().told.begins_at_level_1 = false);
