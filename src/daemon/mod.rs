@@ -12,4 +12,5 @@ mod retired;
 pub mod serve;
 mod service_manager;
 pub mod signals;
+pub mod spare_bootstrap;
 mod started_with;

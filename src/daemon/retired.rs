@@ -64,7 +64,10 @@ pub(crate) fn retire_origin(node: &NodeConfig) {
 /// Fails if a recovered node has taken the place of the one in `data`.
 pub(crate) fn refuse(data: &Path) -> Result<(), String> {
     let path = data.join(RETIRED_FILE);
-    let Ok(command) = fs::read(&path) else { return Ok(()) };
+    if !path.exists() {
+        return Ok(());
+    }
+    let command = fs::read(&path).unwrap_or_else(|_| "the command that `node recover` has printed".into());
     Err(format!(
         "{} belongs to a cluster that `node recover` has replaced. To go back to that cluster, switch the new one off for \
          good, and move the file {} aside. Otherwise start this host's node with: {}",

@@ -3,7 +3,7 @@
 use super::output::print_line;
 use super::signals::Signals;
 use super::started_with::{StartedWith, absolute};
-use super::{retired, service_manager};
+use super::{retired, service_manager, spare_bootstrap};
 use crate::addresses::NodeSockets;
 use crate::config::{Config, NodeConfig, TlsMode, TlsOptions};
 use crate::first_token;
@@ -165,6 +165,7 @@ pub async fn one_node_until(
             let client_cert_auth = config.serving().tls.demands_certificate;
             StartedWith::new(file.filter(|_| is_needed), config.details(index).listen, client_cert_auth)
                 .record(&config.nodes[index].data);
+            spare_bootstrap::keep(&config.nodes[index].data);
             retired::retire_origin(&config.nodes[index]);
             if requires_init {
                 store.1.require_init();

@@ -20,7 +20,7 @@ use flags::{Flags, Parsed};
 use paxos::checked_build;
 use paxos::daemon::serve::{self, Allowed, Start, TraceFlags};
 use paxos::daemon::signals::Signals;
-use paxos::daemon::{log, output};
+use paxos::daemon::{log, output, spare_bootstrap};
 use paxos::storage::process_limits;
 use paxos_runtime::memory;
 use std::io::{self, Write};
@@ -74,6 +74,7 @@ fn run(flags: &Flags) -> Result<(), String> {
     let allowed = Allowed { insecure: true, allow_network_disk: flags.is_set("allow-network-disk") };
     serve::block_on(async {
         let signals = Signals::listen()?;
+        spare_bootstrap::restore(&bootstrap::Directory::open(flags)?.store());
         let (config, seat) = options::configure(flags).await?;
         let start = Start { requires_init: false, may_repair: true };
         serve::one_node_until(signals, (config, None), seat, start, &TraceFlags::default(), allowed).await

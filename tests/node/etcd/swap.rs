@@ -139,6 +139,22 @@ fn a_member_starts_after_a_kill_amid_its_first_file() {
 }
 
 #[test]
+fn a_member_starts_although_one_copy_of_its_first_file_is_damaged() {
+    let mut members = Members::new(1);
+    let data = members.cluster.directory.path().join("m0.etcd/member/paxos");
+    members.start(0, &members.list([0]), &[]);
+    for file in ["bootstrap.spare", "bootstrap.json"].map(|name| data.join(name)) {
+        members.cluster.kill(0);
+        let sound = fs::read(&file).unwrap();
+        // The name of the cluster changes, so the file is still JSON.
+        fs::write(&file, [&sound[..13], b"X", &sound[14..]].concat()).unwrap();
+        members.start(0, &members.list([0]), &[]);
+        assert_eq!(fs::read(&file).unwrap(), sound);
+    }
+    members.until_ready(0);
+}
+
+#[test]
 fn the_image_finds_a_relative_data_directory_below_the_root() {
     let mut members = Members::new(1);
     let (list, volume) = (members.list([0]), members.cluster.directory.path().to_owned());

@@ -1,13 +1,14 @@
 //! A node whose store is damaged is repaired by its peers, and a scrub finds damage while it runs.
 
 use crate::identity::{are_healthy, grown, metric, record, three, until_fenced, until_whole, write};
-use paxos_harness::programs::{copy_data, kv};
+use paxos_harness::programs::{copy_data, kv, workspace};
 use paxos_harness::{Cluster, text, until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
+use std::process::Command;
 
 const PAGE: usize = 4096;
 
@@ -117,7 +118,35 @@ fn a_damaged_journal_and_a_missing_file_are_repaired() {
         |data| fs::remove_file(data.join("journal")).expect("it is there"),
         |data| edit(&data.join("data.mdb"), |bytes| bytes.truncate(3 * PAGE)),
         |data| fs::remove_file(data.join("data.mdb")).expect("it is there"),
+        |data| fs::remove_file(data.join("peers.json")).expect("it is there"),
     ]);
+}
+
+#[test]
+fn a_node_comes_back_after_an_unreadable_sector() {
+    let mut cluster = three(&[("snapshot_every", json!(16))]);
+    let library = cluster.directory.path().join("bad_sector.so");
+    let source = workspace().join("tests/node/identity/bad_sector.c");
+    assert!(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status().unwrap().success());
+    until("a write", || cluster.put(0, "long", &"v".repeat(5 * PAGE), None).filter(|answer| answer.status == 200));
+    (0..20).for_each(|_| write(&cluster, 0, "kept"));
+    // `None` is a page amid the long value. After a repair, no free page has a copy of that.
+    for (file, page) in [("data.mdb", Some(1)), ("data.mdb", None), ("peers.json", Some(0)), ("lock.mdb", Some(0))] {
+        (0..20).for_each(|_| write(&cluster, 1, "kept"));
+        let (old, path) = (stop(&mut cluster, 1), cluster.data(1).join(file));
+        let page = page.or_else(|| fs::read(&path).unwrap().chunks(PAGE).rposition(|page| page == [b'v'; PAGE]));
+        let mut command = cluster.command(1);
+        command.env("LD_PRELOAD", &library).env("BAD_PAGE", page.unwrap().to_string());
+        cluster.start_as(1, command.env("BAD_INODE", path.metadata().unwrap().ino().to_string()));
+        if file == "lock.mdb" {
+            until("the warning", || fs::read_to_string(cluster.log(1)).ok()?.find("lock.mdb is written again"));
+        } else {
+            until_repaired(&cluster, 1, &old);
+            let aside = cluster.directory.path().join(old.as_str().unwrap());
+            fs::rename(cluster.data(1).join("damaged"), aside).unwrap();
+        }
+        are_healthy(&cluster, &[1], "kept");
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@
 
 use crate::cluster::maintenance::submit_apart;
 use crate::config::Config;
-use crate::identity::pin_files::{Content, Files, version};
+use crate::identity::pin_files::{self, Content, Files, version};
 use crate::identity::pins::{self, Pins};
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
@@ -40,7 +40,10 @@ impl Repair {
         error: String,
     ) -> Result<(Repair, MemoryStore<M>, Pins), String> {
         let data = &config.nodes[index].data;
-        let content = OpenError::tells_damage(&error, data).then(|| Files::new(data).read_record());
+        let names_pins = error.contains(&data.join(pins::FILE).display().to_string());
+        let in_pins = names_pins.then(|| pin_files::damage(|name| std::fs::read(data.join(name)))).flatten();
+        let content =
+            (in_pins.is_some() || OpenError::tells_damage(&error, data)).then(|| Files::new(data).read_record());
         let Some(Ok(Some(content))) = content else { return Err(error) };
         let damage = Damage {
             may_repair: is_enabled,
@@ -54,6 +57,7 @@ impl Repair {
         let cluster = cluster_of::<M>(config);
         let loaded =
             DiskStore::<M>::of_machine(data, &cluster, number, config.store_max_mib << 20).and_then(|mut it| it.load());
+        let loaded = loaded.and_then(|_| in_pins.map_or(Ok(()), |why| Err(OpenError::Damaged(data.clone(), why))));
         if loaded.is_ok() {
             let finding = error.split(". It is left as it is").next().unwrap_or_default();
             return Err(format!("{finding}. But a second look finds the store sound: start the node again"));

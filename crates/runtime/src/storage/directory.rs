@@ -19,6 +19,9 @@ pub const NEW_TOKEN_FILE: &str = "new-token.json";
 /// The name of the file in which `paxos-etcd` notes who a node is, before it has a store.
 #[doc(hidden)]
 pub const BOOTSTRAP_FILE: &str = "bootstrap.json";
+/// The name of its second copy.
+#[doc(hidden)]
+pub const SPARE_BOOTSTRAP_FILE: &str = "bootstrap.spare";
 
 /// The name of the file that each data directory with a store has.
 #[doc(hidden)]
@@ -38,7 +41,7 @@ pub fn data_directory(path: &Path) -> PathBuf {
 }
 
 /// The files in the directory of a store. The last two belong to the connections with other nodes.
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     LOCK,
     file_names::FILE,
     file_names::READERS,
@@ -46,6 +49,7 @@ const FILES: [&str; 10] = [
     reserve::FILE,
     NEW_TOKEN_FILE,
     BOOTSTRAP_FILE,
+    SPARE_BOOTSTRAP_FILE,
     "started_with.json",
     "peers.json",
     "identity.json",

@@ -31,7 +31,11 @@ pub(crate) fn prepare(path: &Path, copied: &[&str]) -> io::Result<()> {
     let aside = path.join(UNFINISHED);
     private_files::create_directory(&aside)?;
     for file in copied {
-        unless_missing(fs::copy(path.join(file), aside.join(file)).and_then(|_| sync(&aside.join(file))))?;
+        let (from, to) = (path.join(file), aside.join(file));
+        // Copying onto the link of an earlier attempt would truncate the original.
+        unless_missing(fs::remove_file(&to))?;
+        // A link also keeps a file that cannot be read. These files are replaced, never edited.
+        unless_missing(fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).and_then(|_| sync(&to))))?;
     }
     sync(&aside).and_then(|()| sync(path))
 }

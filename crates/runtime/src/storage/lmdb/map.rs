@@ -93,12 +93,20 @@ fn clone(path: &Path) -> io::Result<tempfile::TempDir> {
 /// Allocates disk blocks for the file of LMDB's reader table, and keeps its content.
 ///
 /// LMDB writes to this file through a memory map. If the block were not allocated yet and the disk
-/// were full, the write would kill the process with SIGBUS.
+/// were full, the write would kill the process with SIGBUS. So would a page that the disk cannot
+/// read. Such a page is overwritten: no process can be using it, and the table holds no data.
 pub(crate) fn allocate_reader_table(path: &Path) -> io::Result<()> {
     const BYTES: usize = 8192;
+    const PAGE: usize = 4096;
     let mut options = fs::File::options();
-    options.create(true).write(true).truncate(false);
+    options.create(true).read(true).write(true).truncate(false);
     let file = private_files::open(&mut options, &path.join(READERS))?;
+    for at in (0..BYTES as u64).step_by(PAGE) {
+        if file.read_at(&mut [0; PAGE], at).is_err_and(|error| error.raw_os_error() == Some(libc::EIO)) {
+            tracing::warn!("an unreadable page of {READERS} is written again: it holds no data. Check this disk");
+            file.write_all_at(&[0; PAGE], at)?;
+        }
+    }
     match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, BYTES as u64) {
         Err(Errno::OPNOTSUPP) if file.metadata()?.len() < BYTES as u64 => file.write_all_at(&[0; BYTES], 0),
         Err(Errno::OPNOTSUPP) => Ok(()),

@@ -426,7 +426,7 @@ fn open_verified<M: Hosted>(
     bytes_max: usize,
 ) -> Result<(Identity, Env<WithoutTls>), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
-    with_reserve(path, || sync_before_use(path).map_err(unusable))?;
+    with_reserve(path, || sync_before_use(path))?;
     let (mut identity, newest) = verify_or_complete(path, cluster, node)?;
     identity.check(path, cluster, node)?;
     identity.check_format::<M>(path)?;

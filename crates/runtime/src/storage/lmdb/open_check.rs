@@ -114,12 +114,14 @@ pub(crate) fn complete(path: &Path, commit: &UnnumberedCommit) -> std::io::Resul
 /// can be missing from the disk. Syncing alone is not enough: after a failed sync the kernel may
 /// consider them clean and skip them. So this function first rewrites both with their current
 /// content.
-pub(crate) fn sync_before_use(path: &Path) -> std::io::Result<()> {
-    let file = fs::File::options().read(true).write(true).open(path.join(FILE))?;
-    for (place, meta) in metas(&file)? {
-        file.write_all_at(&meta, place)?;
+pub(crate) fn sync_before_use(path: &Path) -> Result<(), OpenError> {
+    let unusable = |error| OpenError::from_io(path, &error);
+    let unreadable = |error| OpenError::Damaged(path.into(), format!("{FILE}: a meta page cannot be read: {error}"));
+    let file = fs::File::options().read(true).write(true).open(path.join(FILE)).map_err(unusable)?;
+    for (place, meta) in metas(&file).map_err(unreadable)? {
+        file.write_all_at(&meta, place).map_err(unusable)?;
     }
-    file.sync_all()
+    file.sync_all().map_err(unusable)
 }
 
 /// The two meta pages in `file`, each with its file offset. Empty if they cannot be located;

@@ -200,8 +200,9 @@ impl<'f> Walk<'f> {
                 })?;
             } else if whole {
                 self.tree(name, tree, Ord::cmp, &mut |_, value| match value {
-                    Value::Inline(_) | Value::Overflow { .. } => Ok(()),
-                    Value::Tree(_) => Err("a tree lies among the records".into()),
+                    Value::Inline(_) => Ok(()),
+                    // In LMDB's map, an unreadable page of a long record would cause SIGBUS.
+                    Value::Overflow { .. } | Value::Tree(_) => value.bytes(file, page_size).map(drop),
                 })?;
             }
         }
