@@ -43,7 +43,7 @@ impl Hosted for Mvcc {
 
     fn extent(&self) -> Option<super::Extent> {
         let keys = self.count(&paxos_model::mvcc::KeyRange::all()) as u64;
-        self.is_upgraded().then(|| super::Extent { revision: self.revision(), keys })
+        self.released().is_none().then(|| super::Extent { revision: self.revision(), keys })
     }
 
     fn member_name(&self, node: u64) -> Option<&str> {
