@@ -192,6 +192,7 @@ impl<M: Hosted> Running<M> {
             snapshot_every_max: config.snapshot_every_max(),
             peer_hosts: config.details(index).peer_hosts,
             founders: serving.founders,
+            keeps_address: serving.is_like_etcd,
         });
         pins.versions.note_snapshot_every_max(number, config.snapshot_every_max());
         pins.versions.set_supported(M::highest_level(), M::draft());

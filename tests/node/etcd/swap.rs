@@ -239,7 +239,9 @@ fn the_clone_of_a_member_that_joined_calls_the_addresses_in_its_flags() {
     (0..2).for_each(|n| members.cluster.kill(n));
     let original = members.peers[0].replace("http://", "");
     members.peers = (0..2).map(|_| format!("http://{}", members.cluster.address())).collect();
-    [1, 0].into_iter().for_each(|n| members.start(n, &members.list(0..=n), &[]));
+    members.start(0, &members.list([0]), &[]);
+    until("its listening time", || members.log(0).find("waits for a peer to call"));
+    members.start(1, &members.list(0..2), &[]);
     until("the clones to serve", || members.has(1, "old").then_some(()));
     let log = members.log(1);
     assert!(!log.split_once("all nodes have new addresses").unwrap().1.contains(&original), "{log}");

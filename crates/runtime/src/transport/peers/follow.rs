@@ -108,6 +108,22 @@ pub(crate) fn abandon_with_peer((node, address): (u64, &str), abandoned: &Abando
     if known.send_if_modified(|known| known.calling.follow(abandoned) | known.calling.met_at(node, address)) {
         warn_unless(pins.save_with(|content| content.abandoned.clone_from(known.borrow().calling.abandoned())));
     }
+    if pins.roster.needs_call() && known.send_if_modified(|known| known.calling.listened()) {
+        let (number, address) = (pins.roster.own_number(), pins.roster.own_address());
+        warn_unless(pins.save_with(|content| drop(content.addresses.insert(number, address))));
+    }
+}
+
+fn stop_awaiting_call(pins: &Pins) {
+    let known = &pins.roster.known;
+    if !pins.roster.needs_call() {
+        known.send_if_modified(|known| known.calling.listened());
+    } else if known.borrow().calling.clone().listened() {
+        tracing::warn!(
+            "this member has a new address, and may be a copy, so it waits for a peer to call. To move it, run `etcdctl member \
+             update`. If all members have new addresses, list them all in --initial-cluster"
+        );
+    }
 }
 
 fn warn_unless(saved: io::Result<()>) {
@@ -133,7 +149,7 @@ pub(crate) async fn follow_store(pins: Arc<Pins>) {
                 }
                 if listened == LISTEN_TIME {
                     pins.apply(|identity, _| identity.listened());
-                    pins.roster.known.send_if_modified(|known| known.calling.listened());
+                    stop_awaiting_call(&pins);
                 }
             }
         }

@@ -79,6 +79,8 @@ pub(crate) struct Own {
     pub(crate) peer_hosts: BTreeMap<u64, String>,
     /// See [`Serving::founders`](crate::config::Serving::founders).
     pub(crate) founders: u64,
+    /// Whether only the operator changes its address in the log, as in etcd.
+    pub(crate) keeps_address: bool,
 }
 
 /// What a node tells of itself in its introduction, beside its versions.
@@ -120,6 +122,26 @@ impl Roster {
         self.is_registered.store(true, Ordering::Relaxed);
     }
 
+    /// Whether this node, if it has a new address and knows no peer's, waits for a call without a
+    /// time limit. If the operator has moved it, its peers call. Otherwise it may be a copy.
+    pub(crate) fn needs_call(&self) -> bool {
+        let known = self.known.borrow();
+        let has_run = |node| {
+            let registration = known
+                .log
+                .settings
+                .as_ref()
+                .filter(|it| it.latest().members.contains_key(&id(node)))
+                .and_then(|it| it.registration(id(node)));
+            registration.is_some_and(|it| !it.store.is_empty())
+        };
+        self.own.keeps_address && known.peers().any(|node| node != self.own.number && has_run(node))
+    }
+
+    pub(crate) fn own_number(&self) -> u64 {
+        self.own.number
+    }
+
     pub(crate) fn founders(&self) -> u64 {
         self.own.founders
     }
@@ -134,8 +156,9 @@ impl Roster {
         let is_new = !self.is_registered.load(Ordering::Relaxed);
         let Own { number, address, snapshot_every_max, .. } = &self.own;
         let known = self.known.borrow();
-        // An operator may have named another address, at which others see this node.
-        let in_log = known.registered(*number).filter(|_| !is_new);
+        // An operator may have named another address, at which others see this node. But a copy
+        // must not send its peers to its original.
+        let in_log = known.registered(*number).filter(|address| !is_new && known.calling.calls(*number, address));
         Told {
             address: in_log.unwrap_or_else(|| address.clone()),
             is_new,
