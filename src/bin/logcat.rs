@@ -10,17 +10,20 @@ use paxos::storage::{OpenError, disk};
 use paxos_model::kv::{Put, StoreKey};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Bytes, Command, ItemKey, KeyRange, Maintenance, Mvcc, Request};
+use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Operation};
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
+use paxos_model::replica::{Options, Replica};
 use paxos_runtime::storage::STORE_FILE;
 use std::fmt::Debug;
 use std::fs;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 /// The most characters of a key or a value that people are shown.
 const SHOWN_MAX: usize = 100;
@@ -60,7 +63,7 @@ pub(crate) fn main() -> ExitCode {
 fn print_log(out: &mut impl Write, directory: &Path, in_words: bool) -> io::Result<()> {
     let (identity, stored) =
         disk::peek_of(directory).map_err(|error| io::Error::other(why_unreadable(directory, &error)))?;
-    print(out, &identity, stored.as_deref(), in_words)?;
+    print(out, &identity, stored.as_ref(), in_words)?;
     out.flush()
 }
 
@@ -94,7 +97,12 @@ fn why_unreadable(directory: &Path, error: &OpenError) -> String {
     }
 }
 
-fn print(out: &mut impl Write, identity: &Identity, stored: Option<&Durable<Mvcc>>, in_words: bool) -> io::Result<()> {
+fn print(
+    out: &mut impl Write,
+    identity: &Identity,
+    stored: Option<&Arc<Durable<Mvcc>>>,
+    in_words: bool,
+) -> io::Result<()> {
     writeln!(out, "# node {} of cluster {:?}, store {}", identity.node, identity.cluster, identity.store)?;
     let Some(durable) = stored else { return writeln!(out, "# nothing was saved yet") };
     let incarnation = incarnation(durable.incarnation, in_words);
@@ -110,6 +118,11 @@ fn print(out: &mut impl Write, identity: &Identity, stored: Option<&Durable<Mvcc
         };
         writeln!(out, "# arriving of slot {}: {}; {received}", executor.applied, summary(executor))?;
     }
+    // A young store has all its keys in the log, so its snapshot does not tell it from an empty one.
+    let replica = Replica::new(Configuration::of_voters(0), Options::default());
+    let state = replica.with_votes((identity.node as usize).into(), durable.clone());
+    let cluster = state.settings.as_ref().map_or("none".into(), |settings| format!("{:x}", settings.cluster_id));
+    writeln!(out, "# with all entries: {}; cluster ID {cluster}", summary(&state))?;
     for (slot, entry) in &durable.log {
         let state = match durable.accepted.get(slot) {
             Some(ballot) if ballot.round == 0 => "marked for a new cluster".to_owned(),

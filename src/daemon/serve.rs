@@ -21,6 +21,7 @@ use crate::trace::Trace;
 use crate::transport::pins::Pins;
 use clap::Args;
 use metrics_exporter_prometheus::PrometheusHandle;
+use paxos_runtime::advice::Setup;
 use paxos_runtime::cluster::repair::Repair;
 use paxos_runtime::memory;
 use std::future::pending;
@@ -156,10 +157,12 @@ pub async fn one_node_until(
         refuse_insecure(&config, seat, allowed.insecure)?;
     }
     let (mut opened_trace, metrics) = (open_trace(trace, &config, seat)?, metrics::install()?);
+    let setup = Setup::of((&config, index), seat.number(), file.filter(|_| matches!(seat, Seat::InFile(_))));
     loop {
         let serve = async {
             let (sockets, opened_trace) = (sockets, opened_trace);
             let store = open_store(&config, seat, allowed.allow_network_disk)?;
+            store.1.refused.setup.get_or_init(|| setup.clone());
             // Otherwise the defaults do for `node recover` and `node replace`.
             let is_needed = config.tls.is_some() || matches!(seat, Seat::Joins(..));
             let client_cert_auth = config.serving().tls.demands_certificate;
@@ -183,7 +186,9 @@ pub async fn one_node_until(
                 Err(error) => (error, servers),
             },
         };
-        let (mut repair, store, pins) = Repair::begin((&config, index), seat.number(), may_repair, error)?;
+        let (mut repair, store, pins) =
+            Repair::begin((&config, index), seat.number(), may_repair, error).map_err(|why| with_steps(why, &setup))?;
+        pins.refused.setup.get_or_init(|| setup.clone());
         for (_, server) in failed {
             // Its error is the one above.
             let _ = server.stop().await;
@@ -197,6 +202,18 @@ pub async fn one_node_until(
         repair.accept(record)?;
         (sockets, opened_trace) = (released(bind).await?, released(async || open_trace(trace, &config, seat)).await?);
     }
+}
+
+/// Adds the commands to an error after which the node must be replaced.
+fn with_steps(why: String, setup: &Setup) -> String {
+    let has_bad_sector = why.contains("cannot be read") && why.contains("(os error 5)");
+    if !has_bad_sector
+        && !["replace the node", "replace this node"].iter().any(|words| why.to_lowercase().contains(words))
+    {
+        return why;
+    }
+    let why = if setup.is_etcd() { why.replace(" (`node replace`)", "") } else { why };
+    format!("{why}. {}. If no other node has the data, restore a backup", setup.without_its_disk(true))
 }
 
 /// Takes what the tasks of a stopped node let go of as they end, which nothing announces.

@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_types, reason = "tests play clients and peers over real sockets")]
 
 mod access;
+mod advice;
 mod backup;
 mod binaries;
 mod clients;

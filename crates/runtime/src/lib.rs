@@ -7,6 +7,8 @@
 //! Programs use this crate through `paxos`, which re-exports what stays stable between releases.
 
 pub mod addresses;
+#[doc(hidden)]
+pub mod advice;
 pub mod cluster;
 pub mod config;
 mod identity;

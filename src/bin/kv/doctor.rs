@@ -48,12 +48,11 @@ pub(crate) fn run(client: &Client, json: bool) -> Result<(), Exit> {
             Severity::Warning => "WARNING",
             Severity::Note => "note",
         };
-        lines.extend([
-            String::new(),
-            format!("{severity}: {title}"),
-            format!("  {detail}"),
-            format!("  Remedy: {remedy} (In the runbook: {code})"),
-        ]);
+        lines.extend([String::new(), format!("{severity}: {title}")]);
+        for text in [format!("  {detail}"), format!("  Remedy: {remedy} (In the runbook: {code})")] {
+            // Each alternative gets a line. A line break from a node must not begin one.
+            lines.extend(output::visible(&text).replace(". If ", ".\n    If ").lines().map(String::from));
+        }
     }
     if json {
         output::print(&serde_json::to_string(&diagnosis).expect("a diagnosis has a form in JSON"))?;

@@ -51,8 +51,7 @@ fn main() -> ExitCode {
     }
     let ended = run(&flags);
     if let Err(why) = &ended {
-        let steps = ". With etcd's flags, a member is replaced by `etcdctl member remove` and `member add`";
-        output::say_last(&format!("{why}{}", if why.contains("node replace") { steps } else { "" }));
+        output::say_last(why);
     }
     output::finish();
     if ended.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -110,10 +110,11 @@ impl Recovery {
         let stored = old.load().map_err(|error| in_data(error.to_string()))?;
         let stored = stored.ok_or_else(|| in_data("this node has stored nothing".into()))?;
         print_line(format_args!(
-            "node {node} of cluster {cluster:?} has everything that was decided in the first {} slots, and {} entries that it voted for and \
+            "node {node} of cluster {cluster:?} has everything that was decided in the first {} slots, and {} {} that it voted for and \
              does not know to be decided",
             stored.decided,
-            stored.accepted.len()
+            stored.accepted.len(),
+            if stored.accepted.len() == 1 { "entry" } else { "entries" }
         ));
         print_line(format_args!(
             "All other writes are lost, even those that were answered. If another node is left that has more, \
@@ -127,7 +128,7 @@ impl Recovery {
         let (id, replica) = (Id::from(node as usize), Replica::<Mvcc>::new(configuration, config.options()));
         let state = replica.on_start(id, &Some(stored.clone()), &mut Out::new());
         if state.has_left(id) || crate::transport::pins::fence_in(&data)?.is_some() {
-            print_line(format_args!("This node was removed from the cluster or is fenced, so the others had more"));
+            print_line(format_args!("This node was removed from the cluster or is fenced, so others may have more"));
         }
         if crate::daemon::retired::refuse(&data).is_err() {
             print_line(format_args!("A recovered cluster has replaced this node, so the nodes of that one have more"));

@@ -1,5 +1,7 @@
 //! Commands that are printed for a shell, above all the one that starts an added node.
 
+#[doc(hidden)]
+pub use paxos_runtime::advice::word;
 use paxos_runtime::config::split;
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -13,7 +15,9 @@ const LONG: &str = "paxos-";
 static PREFIX: LazyLock<&str> = LazyLock::new(|| {
     let program = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
     let short = program.file_name().and_then(|name| name.to_str()?.strip_prefix(LONG));
-    if matches!(short, Some("node" | "kv")) { LONG } else { "" }
+    // `paxos-etcd` has that name in every installation, so its neighbours decide.
+    let is_beside = |name| std::env::current_exe().is_ok_and(|own| own.with_file_name(name).exists());
+    if matches!(short, Some("node" | "kv")) || is_beside("paxos-kv") && !is_beside("kv") { LONG } else { "" }
 });
 
 /// `text` with the names under which the binaries are installed, in all commands in backquotes.
@@ -23,14 +27,6 @@ pub fn as_installed(text: &str) -> Cow<'_, str> {
         "" => text.into(),
         prefix => text.replace("`node ", &format!("`{prefix}node ")).replace("`kv ", &format!("`{prefix}kv ")).into(),
     }
-}
-
-/// Text as one word of a shell.
-#[doc(hidden)]
-pub fn word(text: &str) -> String {
-    let is_plain = |char: char| char.is_ascii_alphanumeric() || "._:/-".contains(char);
-    let is_word = !text.is_empty() && text.chars().all(is_plain);
-    if is_word { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// An option with its value, to append to a command.

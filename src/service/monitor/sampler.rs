@@ -82,6 +82,8 @@ impl Sampler {
             gateway_certificate_login: serving.has_gateway_certificate_login(),
             demands_certificates: deployment.demands_certificates,
             users: self.auth.local_users().is_some_and(|users| users.are_enforced()),
+            keys: deployment.refused_stores.other_clusters.own_extent().map(|extent| extent.keys),
+            setup: deployment.refused_stores.setup.get().cloned(),
             traffic: Traffic {
                 uptime_ms: self.node.about.started.elapsed().as_millis() as u64,
                 requests: self.requests.load(Relaxed),

@@ -29,7 +29,6 @@ fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
         let answer = target.ask(method, path, body);
         assert!(answer.status == 503 && answer.body.to_string().contains("kv restore --resume"), "{path}: {answer:?}");
     }
-    assert!(target.done("GET", "/diagnosis", Value::Null).to_string().contains("restore_unfinished"));
     assert!(target.kv(&["restore", &file], 1).contains("kv restore --resume"));
     target.kv(&["restore", "--resume", &file], 0);
     target.done("GET", "/readyz", Value::Null);

@@ -174,6 +174,7 @@ fn logcat_prints_a_line_a_slot() {
     assert!(output.status.success() && printed.starts_with("# node 0 of cluster"), "{output:?}");
     assert!((0..3).all(|number| printed.lines().any(|line| line.contains(&format!("value{number}")))), "{printed}");
     assert!(printed.contains("# snapshot of slot 0: 0 keys, 0 deleted, 0 sessions; entries from 0 on"), "{printed}");
+    assert!(printed.contains("# with all entries: 1 keys, "), "{printed}");
     // The form that programs know since the first release.
     let write = r#"Apply(Write { puts: [Put { key: "k", val: "value0", ver: None }], atomic: false })"#;
     // The node's own registration may share the slot.

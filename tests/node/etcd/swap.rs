@@ -334,7 +334,7 @@ fn members_that_a_recovery_has_fenced_go_on_after_the_command_that_they_name() {
         assert!(node(&members.cluster, &["init", &data, "--force"]).contains("is not fenced"));
         members.start(n, &list, &[token]);
         let why = until("the fence", || members.get(n, "/status").1["fenced"].as_str().map(str::to_owned));
-        assert!(why.contains("`node init DATA-DIR --force`"), "{why}");
+        assert!(why.contains(&format!("/{data} --force`")), "{why}");
         assert_eq!(members.cluster.node(&["init", &data, "--force"]).status.code(), Some(1), "the member runs");
         assert!(members.cluster.terminate(n).success());
         assert_eq!(members.cluster.node(&["init", &data]).status.code(), Some(2));

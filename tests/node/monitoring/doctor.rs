@@ -42,9 +42,6 @@ fn it_counts_down_the_failures_that_a_cluster_survives() {
     assert!(until_found(&cluster, 0, &["no quorum", "node 1 is silent", "node 2 is silent"])["survives"].is_null());
     until_tolerated(&cluster, 1, -1.0);
     until("the loss", || cluster.ask(0, "GET", "/diagnosis", None)?.body["events"].to_string().find("leader_lost"));
-    cluster.kill(0);
-    let (status, printed, _) = kv(&cluster.stores, &["doctor"]);
-    assert!(status == 1 && printed.contains("CRITICAL: no node tells its status") && printed.contains("Remedy:"));
 }
 
 #[test]

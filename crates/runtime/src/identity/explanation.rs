@@ -1,76 +1,92 @@
 //! Fences and refusals in words, each with its remedy.
 
-use paxos_model::identity::{Fence, Identity, Origin, Record, Refusal, View};
+use crate::advice::Setup;
+use paxos_model::identity::{Fence, History, Holder, Identity, Origin, Refusal, View};
 
-/// How to free a node's place for a new store. No node can know that its directory is dispensable:
-/// the peer that refuses it may be the one with the wrong disk.
-pub(super) const MOVE_ASIDE: &str = "move its data directory aside (`kv backup --data DIR -` prints the keys in it)";
-
-/// Why node `node` neither votes nor serves, if that is so.
-pub(crate) fn of_exclusion(record: &Record, node: u64) -> Option<String> {
-    let awaits = || {
-        format!(
-            "its store is empty, and --require-init keeps it from founding a cluster. If this is its first start, stop it and run `node \
-             init CONFIG {node}`. If its disk is not mounted, mount it. If the disk is lost, stop it, {MOVE_ASIDE}, and run \
-             `kv member replace {node} HOST:PORT`, or `node replace` at a peer"
-        )
-    };
-    record.fence.map(of_fence).or_else(|| (record.origin == Origin::Awaiting).then(awaits))
-}
-
-/// Why the node pauses, if it does.
-pub(crate) fn of_pause(identity: &Identity, view: &View) -> Option<String> {
+/// Why the node neither votes nor serves, if that is so, and what to do.
+pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> Option<String> {
+    let record = identity.record();
     if let Some(witness) = identity.waits_for().map(usize::from) {
         return Some(format!(
-            "it waits with its restored snapshot, because node {witness} of an earlier restore of that snapshot still runs. It goes on by \
-             itself once all such nodes are stopped. To keep their cluster instead, stop this node, {MOVE_ASIDE}, and run \
-             `etcdctl member remove` and `member add` there"
+            "it waits with its restored snapshot, because node {witness} of an earlier restore of that snapshot still \
+             runs. If you want the new restore, stop all such nodes, and this one goes on by itself. If you want this \
+             node in their cluster, {}",
+            setup.replace()
         ));
     }
-    identity.is_paused(view).then(|| {
+    let Some(fence) = record.fence else {
+        return (record.origin == Origin::Awaiting).then(|| {
+            format!(
+                "its store is empty, and --require-init keeps it from founding a cluster. If this is the first start \
+                 of a new cluster, {}. If its disk is not mounted, mount it. Otherwise the disk is lost. {}",
+                setup.init(),
+                setup.without_its_disk(true)
+            )
+        });
+    };
+    let is_in_log = matches!(fence, Fence::OtherStore { holder: Some(Holder::Registered(..)), .. });
+    let replace = || setup.without_its_disk(record.cluster.is_none() && !is_in_log);
+    let keep = || {
         format!(
-            "it has founded a cluster of one, and another cluster calls its address as that of a member. It pauses until the calls \
-             end. Either cluster may have your data. If this node has lost its disk, stop it, {MOVE_ASIDE}, and replace it in the \
-             other cluster. To keep this node's cluster, stop the other one, or stop this node and run `node init DATA-DIR --force`"
+            "Either cluster may have your data: {} prints the keys of this one. If this node has your data, switch \
+             the other cluster off, {}",
+            setup.show_keys(),
+            setup.unfence()
         )
-    })
+    };
+    let remedy = match fence {
+        // At level 0, the older disk of another cluster looks like a witness of the node's own.
+        Fence::OtherStore { .. } if record.cluster.is_none() && view.history != History::Blank => {
+            format!("That node may belong to another cluster. {}. {}", keep(), replace())
+        }
+        Fence::OtherStore { .. } => format!(
+            "If its disk is not mounted, mount it. If that store runs on another host, stop this node for good. \
+             Otherwise the disk is lost. {}",
+            replace()
+        ),
+        Fence::SecondCluster { .. } if identity.is_paused(view) => {
+            format!("It pauses until the calls of that cluster end. {}. {}", keep(), replace())
+        }
+        Fence::SecondCluster { .. } => format!("{}. {}", keep(), replace()),
+        Fence::Copy { .. } => format!(
+            "A reverted machine is such a copy, and so is a directory that has lost its identity.json. If the \
+             original exists, use only that. Otherwise the disk is lost. {}",
+            replace()
+        ),
+        Fence::Removed => format!("If you want it back, under a new number, {}", setup.add()),
+        Fence::Damaged { .. } => format!(
+            "They repair one node at a time, if most voters are healthy and reach this one at its registered \
+             address, and if it is no old copy. Otherwise the disk is lost. {}",
+            replace()
+        ),
+        Fence::Succeeded { .. } => format!("{}. If you want this node in the new cluster, {}", keep(), setup.add()),
+        _ => replace(),
+    };
+    Some(format!("{}. {remedy}", cause(fence)))
 }
 
+/// For commands that find a fence in a data directory, and don't know how its node is started.
 pub(crate) fn of_fence(fence: Fence) -> String {
+    format!("{}. While it runs, its log and `kv doctor` print the commands that end this", cause(fence))
+}
+
+fn cause(fence: Fence) -> String {
+    let number = usize::from;
     match fence {
-        Fence::OtherStore { witness, .. } => format!(
-            "node {} knows another store under its number. If its disk is not mounted, mount it. If the disk is lost, stop this node, \
-             {MOVE_ASIDE}, and run `kv member replace`, or `node replace` at a peer. With etcd's flags, run `etcdctl \
-             member remove` and `member add` instead",
-            usize::from(witness)
-        ),
+        Fence::OtherStore { witness, .. } => format!("node {} knows another store under its number", number(witness)),
         Fence::SecondCluster { witness } => format!(
-            "it seems to have founded a second cluster: node {} of a cluster with the same name knows another store \
-             under its number. Either cluster may have your data, so compare their keys first. To keep the other \
-             cluster, stop this node, {MOVE_ASIDE}, and replace it as a node that lost its disk. To keep this node's \
-             cluster, switch the other one off, stop this node, and run `node init DATA-DIR --force`",
-            usize::from(witness)
+            "it seems to have founded a second cluster: node {} of another one knows another store at its address",
+            number(witness)
         ),
         Fence::Copy { witness } => format!(
-            "it runs on a copy of its data directory, and node {} has met the original since the copy was taken. Use the original. If \
-             that is lost, stop this node, {MOVE_ASIDE}, and replace the node as one that lost its disk. If most nodes are such copies, run \
-             `node recover`. A directory that has lost its identity.json looks like a copy, too",
-            usize::from(witness)
+            "it runs on a copy of its data directory, and node {} has met the original since the copy was taken",
+            number(witness)
         ),
-        Fence::Removed => format!(
-            "it was removed from the cluster, and can be switched off. To come back it needs a new number: stop it, \
-             {MOVE_ASIDE}, and run `kv member add`"
-        ),
-        Fence::Damaged { .. } => "its store is damaged, and it asks its peers for a repair. They repair one node at a time, if most \
-            voters are healthy and reach this one at its registered address, and if it is no old copy. Otherwise stop it, move its data \
-            directory aside, and run `kv member replace`, or `node replace` at a peer. If most voters are damaged, run `node recover` on a \
-            healthy one"
-            .into(),
+        Fence::Removed => "it was removed from the cluster, and can be switched off".into(),
+        Fence::Damaged { .. } => "its store is damaged, and it asks its peers for a repair".into(),
         Fence::Succeeded { witness } => format!(
-            "`node recover` has replaced its cluster, and the new one answers at the address of node {}. Stop this node for good. To use \
-             its host again, {MOVE_ASIDE}, and run `kv member add` at the new cluster. To keep the old cluster instead, switch \
-             the new one off, stop this node, and run `node init DATA-DIR --force`",
-            usize::from(witness)
+            "`node recover` has replaced its cluster, and the new one answers at the address of node {}",
+            number(witness)
         ),
         _ => format!("{fence:?}"),
     }

@@ -68,7 +68,7 @@ impl OtherClusters {
     }
 
     /// An old count could make the real cluster look empty.
-    pub(crate) fn own_extent(&self) -> Option<Extent> {
+    pub fn own_extent(&self) -> Option<Extent> {
         self.recent().extent.filter(|(at, _)| at.elapsed() < REPEATED_WITHIN).map(|(_, extent)| extent)
     }
 

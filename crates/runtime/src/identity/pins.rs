@@ -316,9 +316,7 @@ impl Pins {
         }
         let admission = Admission {
             participation: identity.participation(view),
-            fenced: explanation::of_pause(identity, view)
-                .or_else(|| explanation::of_exclusion(identity.record(), *node))
-                .map(Arc::from),
+            fenced: explanation::of_exclusion(identity, view, self.refused.setup_of(*node)).map(Arc::from),
             is_removed: identity.record().fence == Some(Fence::Removed),
         };
         self.admission.send_if_modified(|known| {

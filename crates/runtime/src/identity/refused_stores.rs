@@ -9,10 +9,10 @@
 //! A refused node retries every second. A refusal that is not repeated expires, since one of the
 //! two nodes has presumably stopped.
 
-use super::explanation::MOVE_ASIDE;
 use super::other_clusters::OtherClusters;
+use crate::advice::Setup;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -20,6 +20,8 @@ use tokio::time::Instant;
 /// A refusal is forgotten if it was not repeated for this long. On a slow network, a refused node's
 /// attempts to connect are up to six seconds apart.
 pub(super) const REPEATED_WITHIN: Duration = Duration::from_secs(10);
+
+const MOVE_ASIDE: &str = "move its data directory aside (`kv backup --data DIR -` prints the keys in it)";
 
 /// Why this node refuses the store of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,9 +71,16 @@ pub struct RefusedStores {
     pub other_clusters: OtherClusters,
     /// Whether a peer has said that this node was removed from the cluster.
     removed: watch::Sender<bool>,
+    /// What completes the commands in this node's advice. It is set before the node starts.
+    pub setup: OnceLock<Setup>,
 }
 
 impl RefusedStores {
+    /// A node that a library runs gets placeholders.
+    pub(crate) fn setup_of(&self, this_node: u64) -> &Setup {
+        self.setup.get_or_init(|| Setup::unknown(this_node))
+    }
+
     /// Notes that a peer has said that this node was removed.
     pub(crate) fn note_removed(&self) {
         self.removed.send_replace(true);
@@ -113,7 +122,7 @@ impl RefusedStores {
     /// text.
     pub fn of_peers(&self, this_node: u64) -> Vec<(u64, String)> {
         let refused = self.of_peers.at(Instant::now());
-        refused.into_iter().map(|(peer, reason)| (peer, advice(this_node, peer, reason))).collect()
+        refused.into_iter().map(|(peer, reason)| (peer, advice(self.setup_of(this_node), peer, reason))).collect()
     }
 
     /// The peers whose store this node has refused since its start.
@@ -127,8 +136,13 @@ impl RefusedStores {
     }
 }
 
-fn advice(this_node: u64, peer: u64, reason: Reason) -> String {
+fn advice(setup: &Setup, peer: u64, reason: Reason) -> String {
+    let this_node = setup.node;
     match reason {
+        Reason::Unexpected if setup.is_etcd() => format!(
+            "node {peer} has another store than before, and this node refuses it. Give it the disk that it had. If \
+             that is lost, `kv doctor` prints the commands that replace the member"
+        ),
         Reason::Unexpected => format!(
             "node {peer} has another store than before, and this node refuses it. If the disk of node {peer} was replaced, give it a new \
              number: `kv member replace {peer} HOST:PORT`. Or, if this node has a configuration file, stop it, run `node replace \

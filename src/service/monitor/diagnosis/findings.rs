@@ -1,9 +1,11 @@
 //! The rules of a diagnosis: what counts as wrong, how bad it is, and what to do about it.
 
+use super::clusters::{self, Cluster, refuse_each_other};
 use super::status::{Expiry, Memory, Status, Vitals};
 use super::{Member, Overview};
 use crate::service::level::without_draft;
 use Severity::{Critical, Note, Warning};
+use paxos_runtime::advice::{MEMBER_URL, word};
 use paxos_runtime::node::vitals::{EventKind, LAG_TIME, LinkReading, SLOW_SYNC, in_ms};
 use paxos_runtime::tls::WARN_DAYS;
 use serde::Serialize;
@@ -38,43 +40,34 @@ pub struct Finding {
     pub nodes: Vec<u64>,
     pub title: String,
     pub detail: String,
-    pub remedy: &'static str,
+    pub remedy: String,
 }
 
-/// The severity, the code and the remedy of a kind of finding.
+/// The severity, the code and the remedy of a kind of finding. [`Rules::advise`] adds commands.
 type Kind = (Severity, &'static str, &'static str);
 
 const NO_ANSWER: Kind = (
     Critical,
     "no_answer",
-    "Ask another node. Check the addresses, the CA and the token (`PAXOS_TOKEN` or `--token-file`).",
+    "Start the nodes, or ask another one. Check the addresses, the CA and the token (`PAXOS_TOKEN` or `--token-file`).",
 );
 const ONLY_EXCLUDED: Kind = (Critical, "no_answer", "Ask another member: the cluster may be healthy.");
-const TWO_CLUSTERS: Kind = (
-    Critical,
-    "two_clusters",
-    "Keep clients away until you know which has your data: `kv backup --data DIR -` prints a directory's keys. \
-     Correct the address. Or stop the other cluster's nodes, move their data directories aside, and run `kv member \
-     replace` for each. If only a minority has your data, use `node recover`.",
-);
-const TWO_SETS_OF_STORES: Kind = (
-    Critical,
-    "two_clusters",
-    "Keep clients away until you know which side has your data: `kv backup --data DIR -` prints a directory's keys. \
-     Give the other side its right disks. Or stop its nodes, move their data directories aside, and run `node \
-     replace` for them at each node that has the data. If only a minority has it, use `node recover`.",
-);
+const TWO_CLUSTERS: Kind =
+    (Critical, "two_clusters", "Erase nothing: either cluster may have your data, also one that does not serve.");
+const STRANGER: Kind = (Warning, "stranger", TWO_CLUSTERS.2);
+const MIXED_ENDPOINTS: Kind =
+    (Critical, "two_clusters", "These clusters do not call each other. Give each client the endpoints of only one.");
 const TWO_LEADERS: Kind = (
     Critical,
     "two_leaders",
-    "Only the highest ballot can decide. If this lasts longer than an election, look for copies of data \
-     directories that run apart, and stop them.",
+    "If this lasts longer than an election, copies of data directories run apart, and both sides take writes. Stop \
+     the copies, and erase nothing before you have compared their keys.",
 );
 const NO_QUORUM: Kind = (
     Critical,
     "no_quorum",
-    "Ask the silent voters yourself: they may serve beyond a broken network. Otherwise start them. Only if a \
-     majority is lost for good, use `node recover`.",
+    "Ask the silent voters yourself: they may serve beyond a broken network. Otherwise start them, each on its \
+     own disk.",
 );
 const NO_WINNER: Kind = (
     Critical,
@@ -83,31 +76,16 @@ const NO_WINNER: Kind = (
      network between the `rpc` addresses, and the certificates.",
 );
 const FENCED: Kind = (Critical, "fenced", "Do what the node says. Do not run `node init` on a disk that was lost.");
+const FENCED_STRANGER: Kind = (Warning, "stranger", FENCED.2);
 const QUORUM_FENCED: Kind = (
     Critical,
     "fenced",
-    "Most voters are fenced, perhaps by a foreign disk. Erase nothing, and replace no node before you know which \
-     disks have your data: `kv backup --data DIR -` prints a directory's keys. Then see docs/operate/fencing.md. Do \
-     not run `node init` on a disk that was lost.",
+    "Most voters are fenced. Erase nothing, and replace no node. If their own disks exist, start them on these.",
 );
-const DAMAGED: Kind = (
-    Critical,
-    "store_damaged",
-    "Run `kv backup` while the node still has its data in memory, and check its disk. If most other voters are \
-     healthy, stop it with SIGTERM and start it: its peers repair it, or it says what to do.",
-);
-const RESTORING: Kind = (
-    Critical,
-    "restore_unfinished",
-    "Unless it still runs, go on with `kv restore --resume FILE` or `kv import --resume`. To give it up, stop all \
-     nodes, move their data directories aside, and start them again. `logcat DIR` shows what one holds.",
-);
-const FULL: Kind = (Critical, "store_full", "Delete keys, free space on its file system, or raise `store_max_mib`.");
-const TOO_FULL: Kind = (
-    Critical,
-    "store_full",
-    "Delete keys, also the newest ones, or give it more space. Or use `kv member replace` for a node with a new disk.",
-);
+const DAMAGED: Kind = (Critical, "store_damaged", "Check its disk.");
+const RESTORING: Kind = (Critical, "restore_unfinished", "Wait if it still runs.");
+const FULL: Kind = (Critical, "store_full", "Free space on its file system.");
+const TOO_FULL: Kind = (Critical, "store_full", "Free space on its file system, also for the newest keys.");
 const NO_MEMORY: Kind = (
     Critical,
     "memory_full",
@@ -116,7 +94,8 @@ const NO_MEMORY: Kind = (
 const ADMITS_EVERYBODY: Kind = (
     Critical,
     "admits_everybody",
-    "Start the node with `--client-cert-auth`, and without a port that lacks TLS. Or enforce users: `node token`.",
+    "Start the node with `--client-cert-auth`, and without a port that lacks TLS. Or enforce users: see \
+     docs/operate/users.md.",
 );
 const REFUSED: Kind = (Warning, "store_refused", "Mount the right disk, or run `kv member replace`.");
 const SILENT: Kind = (
@@ -162,12 +141,8 @@ const ELECTIONS: Kind = (
     "elections",
     "Look for nodes that restart or lack CPU time, for disks that stall, and for links that fail.",
 );
-const CERTIFICATE: Kind = (
-    Warning,
-    "certificate",
-    "Make new ones with `node certs CONFIG --renew`, or with `--new-authority` for a CA, and copy them to the \
-     hosts. Nodes need no restart.",
-);
+const CERTIFICATE: Kind = (Warning, "certificate", "Replace the file. Nodes need no restart.");
+const LAST_DAYS: Kind = (Critical, "certificate", CERTIFICATE.2);
 const EVEN: Kind =
     (Warning, "even_voters", "Add a voter with `kv member add`, or take one out with `kv member remove`.");
 const EVEN_WITH_LEARNER: Kind = (
@@ -222,24 +197,22 @@ fn joined(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().collect::<Vec<_>>().join("; ")
 }
 
-fn refuse_each_other(one: &Status, other: &Status) -> bool {
-    let refuses = |by: &Status, peer: &Status| by.takes_part() && by.refuses.iter().any(|it| it.node == peer.node);
-    refuses(one, other) && refuses(other, one)
-}
-
 struct Rules<'a> {
     overview: &'a Overview,
+    clusters: &'a [Cluster<'a>],
     found: Vec<Finding>,
 }
 
 /// The worst first. Among equals, a cause comes before its effects.
 pub(super) fn of(overview: &Overview) -> Vec<Finding> {
-    let mut rules = Rules { overview, found: Vec::new() };
-    rules.split_brain();
-    rules.mutual_refusals();
+    let clusters = &clusters::of(overview);
+    let mut rules = Rules { overview, clusters, found: Vec::new() };
+    rules.other_clusters();
+    rules.two_leaders();
     if overview.has_active_node() {
         rules.quorum();
     }
+    rules.fences();
     overview.statuses().for_each(|status| rules.store(status));
     if overview.has_active_node() {
         overview.members.iter().for_each(|member| rules.contact(member));
@@ -266,7 +239,36 @@ impl Rules<'_> {
         detail: impl Into<String>,
     ) {
         let (title, detail) = (title.into(), detail.into());
-        self.found.push(Finding { severity, code, nodes: nodes.to_vec(), title, detail, remedy });
+        self.found.push(Finding { severity, code, nodes: nodes.to_vec(), title, detail, remedy: remedy.into() });
+    }
+
+    /// Adds sentences to the remedy of the last finding.
+    fn advise(&mut self, sentences: &str) {
+        self.found.last_mut().into_iter().for_each(|finding| finding.remedy += &format!(" {sentences}"));
+    }
+
+    /// Names the node from which to recover. Slots of different clusters cannot be compared.
+    fn advise_recovery(&mut self) {
+        let best = self.overview.statuses().filter(|it| it.applied > 0).max_by_key(|it| (it.applied, it.takes_part()));
+        if self.clusters.len() > 1 {
+            self.advise("But first decide which cluster has your data: see `two_clusters`.");
+        } else if let Some(best) = best {
+            self.advise(&format!(
+                "If a majority is lost for good, stop all nodes, and run {} at node {}, which has the most of those \
+                 that answer ({}).",
+                best.setup().recover(),
+                best.node,
+                best.sketch().data()
+            ));
+        }
+    }
+
+    /// Whether a node of another cluster runs in the place of this member.
+    fn is_displaced(&self, node: u64) -> bool {
+        let rpc = self.overview.statuses().flat_map(|it| &it.members).find(|it| it.node == node).map(|it| &it.rpc);
+        let is_there = |(_, it): &(String, Status)| it.fenced.is_some() && Some(&it.setup().rpc) == rpc;
+        self.found.iter().any(|it| it.code == TWO_CLUSTERS.1 && it.nodes.contains(&node))
+            || self.overview.answered.iter().any(is_there)
     }
 
     /// One finding for all members of which `holds` is true. Their names follow the `title`.
@@ -277,17 +279,33 @@ impl Rules<'_> {
         }
     }
 
-    fn split_brain(&mut self) {
+    /// Beside the only cluster that serves, the other nodes are at fault, and not that cluster.
+    fn other_clusters(&mut self) {
+        let all = self.clusters;
+        let Some((first, rest @ [second, ..])) = all.split_first() else { return };
+        let rivals_of = |one: &Cluster<'_>| {
+            Vec::from_iter(all.iter().filter(|it| !std::ptr::eq(*it, one) && (it.meets(one) || one.meets(it))))
+        };
+        let (title, detail) =
+            (format!("{} different clusters answer", all.len()), joined(all.iter().map(Cluster::describe)));
+        if all.iter().all(|it| rivals_of(it).is_empty()) {
+            return self.add(MIXED_ENDPOINTS, &[], title, detail);
+        }
+        let nodes: Vec<u64> = rest.iter().flat_map(|other| first.displaced_by(other)).map(|(node, _)| node).collect();
+        let (kind, title) = match nodes.is_empty() {
+            _ if !first.serves() || second.serves() => (TWO_CLUSTERS, title),
+            true => (STRANGER, format!("a node of another cluster runs at {}", clusters::addresses(rest))),
+            false => (TWO_CLUSTERS, format!("the disk of another cluster is at {}", named(&nodes))),
+        };
+        self.add(kind, &nodes, title, detail);
+        self.advise(&format!("Compare their keys: {}.", joined(all.iter().map(Cluster::show_keys))));
+        for cluster in all.iter().filter(|it| !rivals_of(it).is_empty()) {
+            self.advise(&cluster.how_to_keep(&rivals_of(cluster)));
+        }
+    }
+
+    fn two_leaders(&mut self) {
         let all = &self.overview.answered;
-        let is_apart = |one: &Status| all.iter().any(|(_, other)| !one.may_be_with(other));
-        let mut clusters = BTreeMap::<String, Vec<&str>>::new();
-        for (address, status) in all.iter().filter(|(_, status)| is_apart(status)) {
-            clusters.entry(cluster_of(status)).or_default().push(address);
-        }
-        if !clusters.is_empty() {
-            let each = clusters.iter().map(|(cluster, at)| format!("{cluster} is at {}", at.join(", ")));
-            self.add(TWO_CLUSTERS, &[], format!("{} different clusters answer", clusters.len()), joined(each));
-        }
         let leaders = all.iter().filter(|(_, status)| status.leads());
         // One node may answer at two addresses.
         let has_rival = |one: &Status| {
@@ -296,23 +314,10 @@ impl Rules<'_> {
         let rivals: Vec<_> = leaders.clone().filter(|(_, status)| has_rival(status)).collect();
         if !rivals.is_empty() {
             let nodes: Vec<u64> = rivals.iter().map(|(_, status)| status.node).collect();
-            let each = rivals.iter().map(|(at, it)| format!("node {} at {at} has ballot {}", it.node, it.ballot));
+            let each = rivals
+                .iter()
+                .map(|(at, it)| format!("node {} at {at} has ballot {} ({})", it.node, it.ballot, it.sketch().data()));
             self.add(TWO_LEADERS, &nodes, format!("{} leaders at once", nodes.len()), joined(each));
-        }
-    }
-
-    /// Clusters without an ID differ only in their stores. No side is blamed, since the one with a
-    /// leader may be a majority of empty disks.
-    fn mutual_refusals(&mut self) {
-        let all = || self.overview.statuses();
-        let refusals = |one: &Status| {
-            let peers: Vec<u64> = all().filter(|it| refuse_each_other(one, it)).map(|it| it.node).collect();
-            let text = format!("node {} is at slot {}, and refuses {}", one.node, one.applied, named(&peers));
-            (!peers.is_empty()).then_some((one.node, text))
-        };
-        let (nodes, each): (Vec<u64>, Vec<String>) = all().filter_map(refusals).unzip();
-        if !nodes.is_empty() {
-            self.add(TWO_SETS_OF_STORES, &nodes, "nodes refuse each other's stores", joined(each));
         }
     }
 
@@ -337,19 +342,51 @@ impl Rules<'_> {
                 "voters that answer and may vote: {up} of {all}. None knows a leader, which needs {needed} that hear each other"
             );
             self.add(if up < needed { NO_QUORUM } else { NO_WINNER }, &[], "no quorum", detail);
+            if up < needed {
+                self.advise_recovery();
+            }
+        }
+    }
+
+    fn fences(&mut self) {
+        let (overview, mut seen) = (self.overview, BTreeSet::new());
+        let url = overview.statuses().find(|it| it.serves()).map_or(MEMBER_URL.into(), |it| word(&it.url()));
+        let fenced = overview.voters().flat_map(|it| &it.status).filter(|it| it.fenced.is_some()).count();
+        for (_, status) in overview.answered.iter().filter(|(_, it)| !it.removed) {
+            let rpc = status.setup().rpc;
+            // One node may answer at two addresses.
+            let Some(why) = status.fenced.as_ref().filter(|_| seen.insert((status.node, rpc.clone()))) else {
+                continue;
+            };
+            let why = why.replace(MEMBER_URL, &url);
+            // A wiped member may take itself for another number.
+            let mut members = overview.statuses().filter(|it| it.serves()).flat_map(|it| &it.members);
+            let works = |node: &u64| overview.statuses().any(|it| it.node == *node && it.serves());
+            let node = members.find(|it| it.rpc == rpc && !works(&it.node)).map(|it| it.node);
+            let is_member = overview.statuses().any(|it| it.node == status.node && it.setup().rpc == rpc);
+            match node.or((is_member || overview.leader.is_none()).then_some(status.node)) {
+                None => self.add(FENCED_STRANGER, &[], format!("the node at {rpc} is no member, and is fenced"), why),
+                // New nodes that wait for `node init` have nothing to lose.
+                Some(node) if status.applied > 0 && fenced >= overview.quorum() => {
+                    self.add(QUORUM_FENCED, &[node], format!("node {node} is fenced"), why);
+                    self.advise_recovery();
+                }
+                Some(node) => self.add(FENCED, &[node], format!("node {node} is fenced"), why),
+            }
         }
     }
 
     fn store(&mut self, status: &Status) {
-        let node = status.node;
-        if let Some(why) = status.fenced.as_ref().filter(|_| !status.removed) {
-            let fenced = self.overview.voters().flat_map(|it| &it.status).filter(|it| it.fenced.is_some()).count();
-            // New nodes that wait for `node init` have nothing to lose.
-            let kind = if status.applied > 0 && fenced >= self.overview.quorum() { QUORUM_FENCED } else { FENCED };
-            self.add(kind, &[node], format!("node {node} is fenced"), why);
-        }
+        let (node, kv) = (status.node, format!("kv --endpoint {}", word(&status.url())));
         if status.restoring && self.overview.statuses().find(|it| it.restoring).is_some_and(|it| it.node == node) {
             self.add(RESTORING, &[], "a restore or an import is unfinished", "the cluster has only a part of its data");
+            let moves = self.overview.statuses().map(|it| format!("{} at node {}", it.setup().move_aside(), it.node));
+            self.advise(&format!(
+                "If a restore was interrupted, run `{kv} restore --resume FILE` with the same backup. If it was an \
+                 import, repeat its command with --resume. If you give it up, stop all nodes, and start a new cluster \
+                 after {}.",
+                joined(moves)
+            ));
         }
         if status.too_full_to_vote {
             let why = "it casts no vote, since its disk cannot take the keys that it has missed";
@@ -362,6 +399,12 @@ impl Rules<'_> {
                 "it refuses values, and serves reads and deletes",
             );
         }
+        if status.too_full_to_vote || status.full {
+            let limit = if status.setup().is_etcd() { "--quota-backend-bytes" } else { "store_max_mib" };
+            self.advise(&format!(
+                "If that has space, raise `{limit}`, and restart the node. If keys can go, run `{kv} delete KEY`."
+            ));
+        }
         if status.memory.full {
             let mib = |bytes: Option<u64>| bytes.map_or("?".into(), |bytes| (bytes >> 20).to_string());
             let Memory { used_bytes, quota_bytes, data_bytes, data_limit_bytes, .. } = status.memory;
@@ -373,10 +416,13 @@ impl Rules<'_> {
             self.add(NO_MEMORY, &[node], format!("node {node} is out of memory"), why);
         }
         // A fenced node's opinion of its peers is that of a wrong disk.
-        for peer in status.refuses.iter().filter(|_| status.takes_part()) {
+        let is_credible = status.takes_part() && !self.is_displaced(node);
+        for peer in status.refuses.iter().filter(|_| is_credible) {
             let has_other_finding = |it: &Status| !it.takes_part() || refuse_each_other(status, it);
             let member = self.overview.members.iter().find(|it| it.node == peer.node);
-            if member.is_some_and(|it| !it.status.as_ref().is_some_and(has_other_finding)) {
+            if !self.is_displaced(peer.node)
+                && member.is_some_and(|it| !it.status.as_ref().is_some_and(has_other_finding))
+            {
                 self.add(
                     REFUSED,
                     &[peer.node],
@@ -388,6 +434,11 @@ impl Rules<'_> {
         let (Some(vitals), limit) = (&status.vitals, in_ms(SLOW_SYNC)) else { return };
         if let Some(why) = &vitals.reading.damage {
             self.add(DAMAGED, &[node], format!("node {node} has damaged files"), why);
+            self.advise(&format!(
+                "Run `{kv} backup node{node}-slot{}.backup` while the node has its data in memory. If most other \
+                 voters are healthy, stop it with SIGTERM, and start it: its peers repair it, or it says what to do.",
+                status.applied
+            ));
         }
         if vitals.reading.has_files_aside {
             let why = "its damaged files are set aside, and while they exist it is not repaired again";
@@ -405,6 +456,9 @@ impl Rules<'_> {
 
     fn contact(&mut self, member: &Member) {
         let Member { node, ref address, .. } = *member;
+        if self.is_displaced(node) {
+            return;
+        }
         let heard =
             member.heard_ms_ago.map_or(String::new(), |ms| format!(". A peer last heard it {} s ago", ms / 1000));
         let Some(status) = &member.status else {
@@ -517,14 +571,29 @@ impl Rules<'_> {
             }
         }
         for ((days, file), nodes) in ending {
-            let kind = (if days < CRITICAL_DAYS { Critical } else { CERTIFICATE.0 }, CERTIFICATE.1, CERTIFICATE.2);
+            let kind = if days < CRITICAL_DAYS { LAST_DAYS } else { CERTIFICATE };
             let when = match days {
                 0 => "has expired, or does within a day".into(),
                 1 => "expires in 1 day".into(),
                 _ => format!("expires in {days} days"),
             };
             let title = format!("a certificate of {} {when}", named(&nodes));
+            let setup = self.overview.statuses().find(|it| it.node == nodes[0]).map(Status::setup).unwrap_or_default();
+            if setup.is_etcd() {
+                let flag = if file == "certificate" { "cert-file" } else { "trusted-ca-file" };
+                self.add(kind, &nodes, title, format!("it is in the file that `--{flag}` or `--peer-{flag}` names"));
+                continue;
+            }
             self.add(kind, &nodes, title, format!("it is in the file that `tls.{file}` names"));
+            self.advise(&match file.as_str() {
+                "certificate" => format!(
+                    "If you have tls/ca.key, run {} beside tls, and copy the new files to the hosts.",
+                    setup.renew_certificates()
+                ),
+                _ => {
+                    "A new CA takes several steps, which begin with `--new-authority`: see docs/operate/tls.md.".into()
+                }
+            });
         }
         let exposed_without = |has: fn(&Vitals) -> bool| {
             // A fenced node serves no keys, and on an empty disk it knows no users.

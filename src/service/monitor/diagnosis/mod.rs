@@ -3,6 +3,7 @@
 //!
 //! This file merges the answers into one overview, which `findings.rs` judges. Both are pure.
 
+mod clusters;
 mod findings;
 pub(super) mod status;
 #[cfg(test)]
@@ -95,9 +96,12 @@ impl Overview {
         }
         let all = || answered.iter().map(|(_, status)| status);
         let size = |of: &Status| all().filter(|it| it.cluster_id == of.cluster_id && it.cluster == of.cluster).count();
-        // The members are as the best informed node of the largest cluster has them.
-        let best = all()
-            .max_by_key(|it| (it.takes_part(), !it.members.is_empty(), it.cluster_id.is_some(), size(it), it.applied));
+        let serves =
+            |of: &Status| all().any(|it| it.serves() && it.cluster_id == of.cluster_id && it.cluster == of.cluster);
+        // The members are as the best informed node of the largest cluster that serves has them.
+        let best = all().max_by_key(|it| {
+            (it.takes_part(), !it.members.is_empty(), serves(it), it.cluster_id.is_some(), size(it), it.applied)
+        });
         let own = || all().filter(|it| best.is_some_and(|best| best.may_be_with(it)));
         let status_of = |node| own().filter(|it| it.node == node).max_by_key(|it| it.takes_part());
         let led = own()

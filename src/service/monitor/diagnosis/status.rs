@@ -1,5 +1,6 @@
 //! What a diagnosis reads of a node's status. Nodes of a release leave much of it out.
 
+use paxos_runtime::advice::Setup;
 use paxos_runtime::node::vitals::{Contact, Reading};
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +15,8 @@ pub(super) struct Status {
     pub(super) ballot: String,
     pub(super) decided: u64,
     pub(super) applied: u64,
+    pub(super) revision: Option<i64>,
+    pub(super) other_clusters: Vec<Sketch>,
     pub(super) version: String,
     pub(super) level: Level,
     pub(super) protocol: Protocol,
@@ -46,6 +49,8 @@ pub(super) struct Protocol {
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 pub(super) struct Member {
     pub(super) node: u64,
+    #[serde(default)]
+    pub(super) rpc: String,
     pub(super) store: String,
     pub(super) votes: Option<bool>,
 }
@@ -54,6 +59,25 @@ pub(super) struct Member {
 pub(super) struct Refusal {
     pub(super) node: u64,
     pub(super) why: String,
+}
+
+/// What tells the cluster of one node from another.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Sketch {
+    /// The node's address for peers.
+    pub(super) address: String,
+    pub(super) cluster_id: Option<String>,
+    revision: Option<i64>,
+    keys: Option<u64>,
+}
+
+impl Sketch {
+    pub(super) fn data(&self) -> String {
+        let mut text = format!("cluster ID {}", self.cluster_id.as_deref().unwrap_or("none"));
+        text.extend(self.revision.map(|revision| format!(", revision {revision}")));
+        text.extend(self.keys.map(|keys| format!(", {keys} {}", if keys == 1 { "key" } else { "keys" })));
+        text
+    }
 }
 
 /// The field `vitals` of a status. `docs/reference/diagnosis.md` describes its fields.
@@ -71,6 +95,8 @@ pub(crate) struct Vitals {
     pub(crate) implicit_certificate_login: bool,
     pub(crate) gateway_certificate_login: bool,
     pub(crate) users: bool,
+    pub(crate) keys: Option<u64>,
+    pub(crate) setup: Option<Setup>,
     pub(crate) traffic: Traffic,
 }
 
@@ -96,6 +122,32 @@ impl Status {
 
     pub(super) fn takes_part(&self) -> bool {
         !self.removed && self.fenced.is_none()
+    }
+
+    pub(super) fn serves(&self) -> bool {
+        self.takes_part() && self.leader.is_some()
+    }
+
+    fn as_member(&self) -> Option<&Member> {
+        self.members.iter().find(|member| member.node == self.node)
+    }
+
+    pub(super) fn setup(&self) -> Setup {
+        self.vitals.as_ref().and_then(|it| it.setup.clone()).unwrap_or_else(|| {
+            let mut setup = Setup::unknown(self.node);
+            setup.rpc = self.as_member().map_or(setup.rpc, |it| it.rpc.clone());
+            setup
+        })
+    }
+
+    /// Its URL for clients.
+    pub(super) fn url(&self) -> String {
+        self.setup().url_of(self.as_member().map_or("HOST:PORT", |it| &it.store))
+    }
+
+    pub(super) fn sketch(&self) -> Sketch {
+        let keys = self.vitals.as_ref().and_then(|it| it.keys);
+        Sketch { address: self.setup().rpc, cluster_id: self.cluster_id.clone(), revision: self.revision, keys }
     }
 
     /// The round and the node of its ballot.

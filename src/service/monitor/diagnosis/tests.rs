@@ -9,7 +9,7 @@ fn diagnose(count: u64, fault: impl Fn(&mut [Value])) -> Diagnosis {
             "node": node, "cluster": "c", "cluster_id": "1", "role": if node == 0 { "leader" } else { "follower" },
             "leader": 0, "ballot": "9.0", "decided": 100, "applied": 100, "uptime_seconds": 60,
             "level": {"present": 2, "supported": 2}, "protocol": {"digest": "", "checked": true},
-            "members": each(|node| json!({"node": node, "store": "", "votes": true})),
+            "members": each(|node| json!({"node": node, "rpc": format!("peer{node}"), "store": "", "votes": true})),
             "vitals": {
                 "sync_ms": 1, "decided_earlier": 90, "connected": each(Value::from),
                 "peers": each(|node| json!({"node": node})),
@@ -39,7 +39,9 @@ fn each_fault_has_its_finding_and_no_other() {
         (1, "applied", json!(90), "", 1),
         (1, "applied", json!(89), "lagging", 0),
         (1, "role", json!("leader"), "two_leaders", 1),
-        (1, "cluster_id", json!("2"), "two_clusters unreachable", 1),
+        (1, "cluster_id", json!("2"), "two_clusters", 1),
+        (1, "other_clusters", json!([{"address": "elsewhere", "cluster_id": "2"}]), "stranger", 1),
+        (1, "other_clusters", json!([{"address": "peer2", "cluster_id": "2"}]), "", 1),
         (1, "cluster_id", Value::Null, "", 1),
         (1, "leader", Value::Null, "cut_off", 0),
         (1, "fenced", json!("why"), "fenced", 0),
@@ -70,7 +72,7 @@ fn each_fault_has_its_finding_and_no_other() {
 }
 
 #[test]
-fn of_nodes_that_refuse_each_other_none_is_to_be_replaced() {
+fn of_nodes_that_refuse_each_other_the_one_outside_the_quorum_is_named() {
     let refusal = |node: u64| json!([{"node": node, "why": ""}]);
     let named = |by_leader: Value| {
         let found = diagnose(3, |all| {
@@ -79,7 +81,7 @@ fn of_nodes_that_refuse_each_other_none_is_to_be_replaced() {
         let of_stores = found.findings.into_iter().filter(|it| ["store_refused", "two_clusters"].contains(&it.code));
         of_stores.map(|it| (it.code, it.nodes)).collect::<Vec<_>>()
     };
-    assert_eq!(named(refusal(2)), [("two_clusters", vec![0, 2])]);
+    assert_eq!(named(refusal(2)), [("two_clusters", vec![2])]);
     assert_eq!(named(json!([])), [("store_refused", vec![0])]);
 }
 

@@ -1,0 +1,223 @@
+//! The advice of a node that is fenced, or does not start.
+
+use super::hosts::Binary::{self, Etcd, Node};
+use super::hosts::{Hosts, quoted, remedy};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use paxos_harness::until;
+use serde_json::{Value, json};
+use std::fs;
+
+const REPLACE: &str = "If the cluster serves your data without this node";
+const KEEP: &str = "If this node has your data";
+const RECOVER: &str = "If a majority is lost for good";
+
+fn with_an_empty_disk(binary: Binary, count: usize, fields: &[(&str, Value)]) -> (Hosts, String) {
+    let mut hosts = Hosts::serving(binary, count, fields);
+    hosts.swap_disks([1], "lost");
+    hosts.start([1]);
+    let why = hosts.fence("OtherStore", 1);
+    (hosts, why)
+}
+
+#[test]
+fn an_empty_disk_is_replaced() {
+    for binary in [Node, Etcd] {
+        let (mut hosts, _) = with_an_empty_disk(binary, 3, &[]);
+        hosts.put(0, "probe", "1");
+        // The doctor knows a member that serves.
+        let found = hosts.finding("fenced", 0, "member");
+        assert!(found["nodes"] == json!([1]) && !found.to_string().contains("URL-OF"), "{found}");
+        hosts.follow(1, found["detail"].as_str().unwrap(), REPLACE);
+        hosts.serve_the_data(0..3);
+    }
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn an_empty_disk_keeps_its_number_at_level_0_and_beside_one_voter() {
+    let (mut hosts, why) = with_an_empty_disk(Node, 3, &[("initial_feature_level", json!(0))]);
+    hosts.put(0, "probe", "1");
+    assert!(hosts.refused(quoted(&why, REPLACE)[0]).contains("run `node replace` at each other node"));
+    hosts.follow_at_each(1, &why, "If it has feature level 0");
+    hosts.serve_the_data(0..3);
+
+    let (mut hosts, why) = with_an_empty_disk(Node, 2, &[]);
+    hosts.follow_at_each(1, &why, "If there are only two voters");
+    hosts.serve_the_data(0..2);
+}
+
+#[test]
+fn a_new_node_is_initialized() {
+    let mut hosts = Hosts::new(Node, 1, &[]);
+    hosts.units[0] += " --require-init";
+    hosts.start([0]);
+    hosts.follow(0, &hosts.fence("awaits init", 0), "If this is the first start");
+    hosts.put(0, "owner", "real");
+    hosts.serve_the_data([0]);
+}
+
+/// Takes a snapshot of each of these machines, which restarts afterwards.
+fn take_snapshots(hosts: &mut Hosts, of: &[usize]) {
+    of.iter().for_each(|n| hosts.stop([*n]));
+    of.iter().for_each(|n| drop(hosts.run(&format!("cp -a data{n} snapshot{n}"))));
+    hosts.start(of.iter().copied());
+    for host in 0..3 {
+        hosts.put(host, "probe", "1");
+        let connected = || hosts.cluster.ask(host, "GET", "/status?vitals=true", None).map(|it| it.body);
+        until("all handshakes", || connected().filter(|it| it["vitals"]["connected"][1].is_number()));
+    }
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn a_reverted_machine_is_replaced() {
+    for binary in [Node, Etcd] {
+        let mut hosts = Hosts::serving(binary, 3, &[]);
+        take_snapshots(&mut hosts, &[1]);
+        hosts.swap_disks([1], "snapshot");
+        hosts.start([1]);
+        hosts.follow(1, &hosts.fence("Copy", 1), REPLACE);
+        hosts.serve_the_data(0..3);
+    }
+}
+
+#[test]
+fn a_cluster_whose_machines_were_all_reverted_is_recovered_from_the_newest() {
+    for binary in [Node, Etcd] {
+        let mut hosts = Hosts::serving(binary, 3, &[]);
+        hosts.put(0, "owner", "outdated");
+        take_snapshots(&mut hosts, &[0, 2]);
+        (0..2).for_each(|_| hosts.put(1, "owner", "real"));
+        take_snapshots(&mut hosts, &[1]);
+        hosts.swap_disks(0..3, "snapshot");
+        hosts.start([1]);
+        for host in [0, 2] {
+            hosts.start([host]);
+            assert_eq!(quoted(&hosts.fence("Copy", host), "If most voters are lost")[0], "kv doctor");
+        }
+        let found = hosts.finding("fenced", 0, "Most voters are fenced");
+        let recovered = hosts.recover(quoted(remedy(&found), RECOVER)[0]);
+        hosts.serve_the_data(recovered);
+    }
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn a_removed_node_comes_back() {
+    for binary in [Node, Etcd] {
+        let mut hosts = Hosts::serving(binary, 3, &[]);
+        hosts.stop([1]);
+        hosts.run("kv member remove 1 --wait");
+        hosts.start([1]);
+        hosts.follow(1, &hosts.fence("Removed", 1), "If you want it back");
+        hosts.serve_the_data(0..3);
+    }
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn a_damaged_node_that_gets_no_repair_is_replaced() {
+    for binary in [Node, Etcd] {
+        let mut hosts = Hosts::serving(binary, 3, &[]);
+        // Peers repair no old copy.
+        take_snapshots(&mut hosts, &[1]);
+        hosts.swap_disks([1], "snapshot");
+        hosts.run("find data1 -name journal -delete");
+        hosts.start([1]);
+        hosts.follow(1, &hosts.fence("Damaged", 1), REPLACE);
+        hosts.serve_the_data(0..3);
+
+        hosts.stop([2]);
+        hosts.run("echo damage > $(find data2 -name identity.json)");
+        hosts.follow(2, &hosts.refused(&hosts.units[2]), REPLACE);
+        hosts.serve_the_data(0..3);
+    }
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn the_nodes_of_a_recovered_cluster_join_its_successor_or_go_on_without_it() {
+    // `etcd/swap.rs` keeps an old cluster of `paxos-etcd`.
+    for (binary, keeps_old) in [(Node, false), (Node, true), (Etcd, false)] {
+        let mut hosts = Hosts::serving(binary, 3, &[]);
+        hosts.stop(0..3);
+        let printed = hosts.run("node recover data2 --into new --accept-lost-writes");
+        hosts.units[2] = printed.lines().last().unwrap().replace("paxos-etcd ITS-OTHER-FLAGS", &hosts.units[2]);
+        hosts.start([2, 0, 1]);
+        let messages = [0, 1].map(|host| hosts.fence("Succeeded", host));
+        assert!(hosts.run(quoted(&messages[0], "Either cluster")[0]).contains("real"));
+        hosts.stop(keeps_old.then_some(2));
+        for host in [1, 0] {
+            hosts.follow(host, &messages[host], if keeps_old { KEEP } else { "If you want this node in the new" });
+        }
+        hosts.serve_the_data(0..if keeps_old { 2 } else { 3 });
+    }
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn a_cluster_at_level_0_that_an_older_disk_has_fenced_keeps_its_data() {
+    for older_level in [0, 3] {
+        let mut hosts = Hosts::new(Node, 3, &[("initial_feature_level", json!(older_level))]);
+        hosts.found("trial");
+        hosts.swap_disks(0..3, "trial");
+        hosts.run("sed -i 's/level\":3/level\":0/' config.json");
+        hosts.found("real");
+        hosts.swap_disks([2], "trial");
+        hosts.start([2]);
+        let fence = |n| if older_level == 0 { hosts.fence("OtherStore", n) } else { hosts.fence("SecondCluster", n) };
+        let messages = [0, 1].map(fence);
+        let found = hosts.finding("two_clusters", 0, "Erase nothing");
+        assert_eq!(remedy(&found).matches("--force").count(), 2, "{found}");
+        let all = hosts.doctor(0)["findings"].to_string();
+        assert!(!all.contains("is silent") && !all.contains(RECOVER), "{all}");
+        hosts.swap_disks([2], "trial");
+        (0..2).for_each(|host| hosts.follow(host, &messages[host], KEEP));
+        hosts.start([2]);
+        hosts.serve_the_data(0..3);
+    }
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn a_wiped_member_that_takes_itself_for_the_first_replaces_no_other() {
+    let mut hosts = Hosts::serving(Etcd, 3, &[]);
+    hosts.stop(0..3);
+    hosts.swap_disks([2], "lost");
+    // The flags of `kubeadm upgrade`.
+    hosts.units[2] += &format!(" --initial-cluster m2=http://{}", hosts.peers[2]);
+    hosts.start([2]);
+    hosts.put(2, "owner", "wiped");
+    hosts.start(0..2);
+    let why = hosts.fence("pauses", 2);
+    hosts.finding("fenced", 0, "node 2 is fenced");
+    hosts.follow(2, &why, REPLACE);
+    hosts.serve_the_data(0..3);
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn a_member_that_was_restored_again_joins_the_first_restore() {
+    let mut hosts = Hosts::serving(Etcd, 3, &[]);
+    let url = format!("http://{}/v3/maintenance/snapshot", hosts.cluster.stores[0]);
+    let blob = |line| STANDARD.decode(serde_json::from_str::<Value>(line).ok()?["result"]["blob"].as_str()?).ok();
+    let lines = hosts.run(&format!("curl -sf -d {{}} {url}"));
+    let snapshot: Vec<u8> = lines.lines().filter_map(blob).flatten().collect();
+    // What a first start makes of the directory of `etcdutl snapshot restore`.
+    let restore = |hosts: &mut Hosts, n: usize| {
+        hosts.stop([n]);
+        hosts.run(&format!(
+            "cd data{n}/member && mv paxos old && mkdir -p paxos restore && touch paxos/lock && \
+             sed 's/\"snapshot\":null/\"snapshot\":1/' old/bootstrap.json > paxos/bootstrap.json && rm -r old"
+        ));
+        fs::write(hosts.cluster.data(n).join("member/restore/db"), &snapshot[..snapshot.len() - 32]).unwrap();
+    };
+    (0..3).for_each(|host| restore(&mut hosts, host));
+    hosts.start(0..3);
+    hosts.serve_the_data(0..3);
+    restore(&mut hosts, 1);
+    hosts.start([1]);
+    hosts.follow(1, &hosts.fence("restored", 1), "If you want this node in their cluster");
+    hosts.serve_the_data(0..3);
+}

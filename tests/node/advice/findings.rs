@@ -1,0 +1,179 @@
+//! The advice of `kv doctor`.
+
+use super::hosts::Binary::{self, Etcd, Node};
+use super::hosts::{Hosts, quoted, remedy};
+use crate::access::security::{certify, tls};
+use paxos_harness::programs::copy_data;
+use paxos_harness::until;
+use serde_json::{Value, json};
+
+/// Hosts 0 and 1 serve as the cluster of `majority`, and host 2 has a disk of that of `minority`.
+/// Returns the advice for the cluster in which the printed commands find the real data.
+fn with_two_clusters(binary: Binary, [majority, minority]: [&str; 2]) -> (Hosts, String) {
+    let mut hosts = Hosts::new(binary, 3, &[]);
+    hosts.found(minority);
+    hosts.swap_disks(0..3, "other");
+    hosts.found(majority);
+    hosts.put(0, "third", "key");
+    hosts.swap_disks([2], "other");
+    hosts.start([2]);
+    hosts.put(0, "probe", "1");
+    let [_, found] = [0, 2].map(|asked| {
+        let found = hosts.finding("two_clusters", asked, "the disk of another cluster is at node 2");
+        let all = hosts.doctor(asked)["findings"].to_string();
+        assert!(["no_quorum", "is silent", "is fenced"].iter().all(|words| !all.contains(words)), "{all}");
+        found
+    });
+    for (host, keys) in [(0, 3), (2, 2)] {
+        let status = hosts.cluster.status(host).unwrap();
+        let data = format!("{}, revision {}, {keys} keys", status["cluster_id"].as_str().unwrap(), status["revision"]);
+        assert!(hosts.finding("two_clusters", 0, &data)["detail"].as_str().unwrap().contains(&hosts.peers[host]));
+    }
+    let real = quoted(remedy(&found), "Compare their keys").iter().position(|it| hosts.run(it).contains("\"real\""));
+    let advice = remedy(&found).split("If your data is at").nth(1 + real.unwrap()).unwrap().into();
+    (hosts, advice)
+}
+
+fn a_foreign_disk_is_replaced(binary: Binary) {
+    let (mut hosts, advice) = with_two_clusters(binary, ["real", "trial"]);
+    hosts.follow(2, &advice, "start node 2 on this cluster's disk, or if that is lost");
+    hosts.serve_the_data(0..3);
+}
+
+fn the_data_of_a_minority_is_recovered(binary: Binary) {
+    let (mut hosts, advice) = with_two_clusters(binary, ["empty", "real"]);
+    let recovered = hosts.recover(quoted(&advice, "only if most of these are lost")[0]);
+    hosts.serve_the_data(recovered);
+}
+
+#[test]
+fn either_of_two_clusters_can_be_kept() {
+    a_foreign_disk_is_replaced(Node);
+    the_data_of_a_minority_is_recovered(Node);
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn either_of_two_clusters_of_paxos_etcd_can_be_kept() {
+    a_foreign_disk_is_replaced(Etcd);
+    the_data_of_a_minority_is_recovered(Etcd);
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn stopped_nodes_are_started_and_a_lost_majority_is_recovered() {
+    for binary in [Node, Etcd] {
+        let mut hosts = Hosts::serving(binary, 3, &[]);
+        hosts.stop(0..3);
+        hosts.finding("no_answer", 0, "Start the nodes");
+        assert!(hosts.refused("kv doctor").contains("CRITICAL: no node tells its status"));
+        hosts.start(0..3);
+        hosts.serve_the_data(0..3);
+        hosts.swap_disks(0..2, "lost");
+        let found = hosts.finding("no_quorum", 2, "node recover");
+        let recovered = hosts.recover(quoted(remedy(&found), "If a majority is lost for good")[0]);
+        hosts.serve_the_data(recovered);
+    }
+}
+
+#[test]
+fn a_copy_that_leads_is_stopped() {
+    let (mut hosts, mut copy) = (Hosts::serving(Node, 1, &[]), Hosts::new(Node, 1, &[]));
+    hosts.stop([0]);
+    copy_data(&hosts.cluster.data(0), &copy.cluster.data(0));
+    hosts.start([0]);
+    copy.start([0]);
+    let own = hosts.cluster.stores[0].clone();
+    hosts.cluster.stores[0] += &format!(",http://{}", copy.cluster.stores[0]);
+    let found = hosts.finding("two_leaders", 0, "Stop the copies");
+    assert!(found["detail"].as_str().unwrap().contains(&copy.cluster.stores[0]), "{found}");
+    copy.stop([0]);
+    assert!(!hosts.doctor(0).to_string().contains("two_leaders"));
+    hosts.cluster.stores[0] = own;
+    hosts.serve_the_data([0]);
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn a_node_with_damaged_files_is_backed_up_and_restarted() {
+    let mut hosts = Hosts::serving(Etcd, 3, &[]);
+    hosts.run("rm data1/member/paxos/journal");
+    let found = hosts.finding("store_damaged", 0, "node 1 has damaged files");
+    hosts.run(quoted(remedy(&found), "Run")[0]);
+    assert!(hosts.run("cat *.backup").contains("real"));
+    hosts.follow(1, remedy(&found), "stop it with SIGTERM, and start it");
+    hosts.serve_the_data(0..3);
+}
+
+#[test]
+fn a_restore_is_resumed_or_given_up() {
+    let mut hosts = Hosts::serving(Node, 1, &[]);
+    let beginning: Value = serde_json::from_str(&hosts.run("kv backup FILE >&2 && sed -n 2p FILE")).unwrap();
+    let interrupt = |hosts: &Hosts| {
+        let begin = json!({"begin": {"revision": beginning["revision"]}});
+        until("a restore", || {
+            hosts.cluster.ask(0, "POST", "/restore", Some(begin.clone())).filter(|it| it.status == 200)
+        });
+        hosts.finding("restore_unfinished", 0, "")
+    };
+    hosts.swap_disks([0], "lost");
+    hosts.start([0]);
+    hosts.follow(0, remedy(&interrupt(&hosts)), "If you give it up");
+    crate::levels::until_ready(&hosts.cluster, 0);
+    hosts.run(quoted(remedy(&interrupt(&hosts)), "If a restore was interrupted")[0]);
+    hosts.serve_the_data([0]);
+}
+
+/// One member with this `flag`, and the number of large keys that it has taken.
+fn filled(flag: &str) -> (Hosts, usize) {
+    let (mut hosts, value) = (Hosts::new(Etcd, 1, &[]), "v".repeat(500_000));
+    hosts.units[0] += flag;
+    hosts.found("real");
+    let is_refused = |key: &usize| hosts.cluster.put(0, &key.to_string(), &value, None).unwrap().status == 503;
+    let count = (0..200).find(is_refused).unwrap();
+    (hosts, count)
+}
+
+/// Restarts the node with the flag that the remedy names.
+fn restart_with_flag(hosts: &mut Hosts, found: &Value, value: &str) {
+    let flag = remedy(found).split('`').find(|it| it.starts_with("--")).unwrap();
+    hosts.units[0] += &format!(" {flag} {value}");
+    hosts.stop([0]);
+    hosts.start([0]);
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn a_full_node_gets_a_higher_limit_or_fewer_keys() {
+    for deletes in [false, true] {
+        let (mut hosts, count) = filled(" --quota-backend-bytes 8000000");
+        let found = hosts.finding("store_full", 0, "node 0");
+        let delete = quoted(remedy(&found), "If keys can go")[0];
+        match deletes {
+            true => (0..count).for_each(|key| drop(hosts.run(&delete.replace("KEY", &key.to_string())))),
+            false => restart_with_flag(&mut hosts, &found, "80000000"),
+        }
+        hosts.serve_the_data([0]);
+    }
+    let (mut hosts, _) = filled(" --memory-max-mib 64");
+    let found = hosts.finding("memory_full", 0, "");
+    restart_with_flag(&mut hosts, &found, "512");
+    hosts.serve_the_data([0]);
+}
+
+#[test]
+fn a_certificate_is_renewed_and_then_demanded() {
+    let mut hosts = Hosts::new(Node, 1, &[("tls", tls("required", "optional"))]);
+    certify(&hosts.cluster);
+    hosts.run("node certs config.json --renew --days 1");
+    hosts.found("real");
+    hosts.run(quoted(remedy(&hosts.finding("certificate", 0, "critical")), "If you have tls/ca.key")[0]);
+    let found = hosts.finding("admits_everybody", 0, "without a port that lacks TLS");
+    hosts.run("sed -i s/optional/required/ config.json");
+    restart_with_flag(&mut hosts, &found, "");
+    let kv = format!("kv --ca tls/ca.pem --endpoint https://{}", hosts.cluster.stores[0]);
+    let as_user = format!("{kv} --cert tls/user-ada.pem --cert-key tls/user-ada.key");
+    assert_eq!(hosts.run(&format!("{as_user} get --raw owner")), "real");
+    hosts.run(&format!("{as_user} doctor"));
+    hosts.refused(&format!("{kv} --timeout-ms 300 get owner"));
+}

@@ -1,0 +1,45 @@
+//! Advice is tested by following it. Each test brings about a fence or a critical finding, runs the
+//! commands in its message, and ends with a cluster that serves the data.
+
+mod fences;
+mod findings;
+mod hosts;
+
+use paxos_harness::programs::workspace;
+use std::fs;
+
+/// Each fence, and words of its message. The last three are no variants of `Fence`.
+const FENCES: [(&str, &str); 9] = [
+    ("OtherStore", "knows another store under its number"),
+    ("SecondCluster", "founded a second cluster"),
+    ("Copy", "runs on a copy"),
+    ("Removed", "was removed"),
+    ("Damaged", "its store is damaged"),
+    ("Succeeded", "has replaced its cluster"),
+    ("awaits init", "--require-init"),
+    ("pauses", "It pauses"),
+    ("restored", "waits with its restored snapshot"),
+];
+
+/// The files of a directory, without white space.
+fn source(directory: &str) -> String {
+    let files = fs::read_dir(workspace().join(directory)).unwrap().map(|file| file.unwrap().path());
+    files.filter_map(|file| fs::read_to_string(file).ok()).collect::<String>().split_whitespace().collect()
+}
+
+#[test]
+fn each_fence_and_each_critical_finding_has_a_test() {
+    let (tests, doctor) = (source("tests/node/advice"), source("src/service/monitor/diagnosis"));
+    let model = fs::read_to_string(workspace().join("model/consensus/src/identity/fencing.rs")).unwrap();
+    let lines = model.lines().skip_while(|line| *line != "pub enum Fence {").take_while(|line| *line != "}");
+    let names = lines.filter_map(|line| line.trim().split(|it: char| !it.is_alphanumeric()).next());
+    let variants: Vec<&str> = names.filter(|name| name.starts_with(char::is_uppercase)).collect();
+    let codes: Vec<&str> = doctor.split("Critical,\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+    assert!(variants.contains(&"Removed") && codes.contains(&"certificate"), "{variants:?} {codes:?}");
+    for fence in variants.into_iter().chain(FENCES.map(|(name, _)| name)) {
+        assert!(tests.contains(&format!(".fence({:?},", fence.replace(' ', ""))), "no test follows the fence {fence}");
+    }
+    for code in codes {
+        assert!(tests.contains(&format!(".finding({code:?},")), "no test follows the finding {code}");
+    }
+}
