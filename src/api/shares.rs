@@ -6,7 +6,6 @@
 //! - What ends by itself waits in a queue: calls for their *turn*, and large requests for the
 //!   memory of an *upload*.
 
-use crate::service::ALL_TURNS;
 use paxos_runtime::memory;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,6 +14,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until};
 
+/// The permits for turns. Under a limit of n calls, each takes the nth part.
+const ALL_TURNS: usize = 1 << 28;
 /// Every connection may hold this many bytes, whatever the others do.
 const HELD_MIN: usize = 32 << 10;
 /// A request of up to this many bytes needs no upload.

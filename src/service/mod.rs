@@ -56,7 +56,7 @@ pub(crate) use backup::{BackupFormat, BackupSource, Restored, required_to_restor
 pub(crate) use monitor::{Figures, NodeStatus};
 pub use monitor::{checked_build, diagnosis};
 pub use node::About;
-pub(crate) use node::{ALL_TURNS, Link, queue_deadline};
+pub(crate) use node::{Link, queue_deadline};
 pub(crate) use paxos_model::mvcc::Required;
 pub(crate) use paxos_runtime::node::Consistency;
 pub(crate) use request::{

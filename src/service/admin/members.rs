@@ -268,7 +268,8 @@ impl Cluster {
             (state.applied, Common::of(&state))
         };
         // An upgrade needs every node, so it is no remedy for a lost disk.
-        let what = "if a node has lost its disk, run `node replace` at each other node; members can be changed";
+        let what = "if a node has lost its disk, start it on a new directory, and run the `node replace` \
+                    commands that it prints. If all nodes serve, members can be changed";
         let before = require_settings(common.settings.clone(), what)?;
         // It begins with the first step that changes something.
         let mut audited: Option<Audited> = None;

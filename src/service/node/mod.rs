@@ -13,4 +13,4 @@ pub(crate) use link::{Link, MachineHandle, Queued, State, of_replica, states_of}
 pub use local::About;
 pub(crate) use local::{Deployment, Node};
 pub(crate) use submit::OWN_TIMEOUT;
-pub(crate) use turns::{ALL_TURNS, queue_deadline};
+pub(crate) use turns::queue_deadline;

@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
 /// The permits of a semaphore whose limit varies. Under a limit of n, a turn takes the nth part.
-pub(crate) const ALL_TURNS: usize = 1 << 28;
+const ALL_TURNS: usize = 1 << 28;
 /// So many requests may be queued in the node loop, beside the writes that are under way.
 const QUEUED_MAX: usize = 2048;
 /// Reads have so many further turns, so that they wait for no write.

@@ -38,7 +38,7 @@ fn an_empty_disk_is_replaced() {
 fn an_empty_disk_keeps_its_number_at_level_0_and_beside_one_voter() {
     let (mut hosts, why) = with_an_empty_disk(Node, 3, &[("initial_feature_level", json!(0))]);
     hosts.put(0, "probe", "1");
-    assert!(hosts.refused(quoted(&why, REPLACE)[0]).contains("run `node replace` at each other node"));
+    assert!(hosts.refused(quoted(&why, REPLACE)[0]).contains("run the `node replace` commands"));
     hosts.follow_at_each(1, &why, "If it has feature level 0");
     hosts.serve_the_data(0..3);
 

@@ -177,3 +177,16 @@ fn a_certificate_is_renewed_and_then_demanded() {
     hosts.run(&format!("{as_user} doctor"));
     hosts.refused(&format!("{kv} --timeout-ms 300 get owner"));
 }
+
+#[test]
+fn a_forgotten_node_is_named_and_the_cluster_beside_it_is_not_condemned() {
+    let (mut hosts, mut trial) = (Hosts::serving(Node, 1, &[]), Hosts::serving(Node, 2, &[]));
+    trial.stop(0..2);
+    trial.run(&format!("sed -i s/{}/{}/ config.json", trial.peers[0], hosts.peers[0]));
+    trial.start([1]);
+    hosts.finding("stranger", 0, &trial.peers[1]);
+    until("the summary", || hosts.doctor(0)["summary"].as_str()?.find("Serves, but a node of another cluster"));
+    hosts.stop([0]);
+    hosts.start([0]);
+    hosts.serve_the_data([0]);
+}

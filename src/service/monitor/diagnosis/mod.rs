@@ -214,6 +214,9 @@ impl Diagnosis {
         let checked = (all_answer || !all_checked).then_some(all_checked);
         let health = match troubles {
             0 => "Healthy".into(),
+            _ if findings[..troubles].iter().all(|it| it.code == "stranger") => {
+                format!("Serves, but {}", findings[0].title)
+            }
             1 => format!("Not healthy: {}", findings[0].title),
             _ => format!("Not healthy: {} (and {} more)", findings[0].title, troubles - 1),
         };
