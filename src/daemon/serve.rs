@@ -15,6 +15,7 @@ use crate::private_files::create_directory;
 use crate::server::{self, Server, Sockets, limit_store};
 use crate::storage::Store;
 use crate::storage::disk::DiskStore;
+use crate::storage::memory::MemoryStore;
 use crate::storage::process_limits::{SmallerStore, store_mib_max};
 use crate::tls::authority::{Authority, Wanted};
 use crate::trace::Trace;
@@ -23,7 +24,7 @@ use clap::Args;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_runtime::advice::Setup;
 use paxos_runtime::cluster::repair::Repair;
-use paxos_runtime::memory;
+use paxos_runtime::memory::{self, headroom};
 use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -186,6 +187,14 @@ pub async fn one_node_until(
                 Err(error) => (error, servers),
             },
         };
+        let bind = async || NodeSockets::bind(&config, index).await;
+        // A process that ended would be started over and over, and could tell the doctor nothing.
+        if headroom::has_failed_to_load() && failed.is_empty() {
+            tracing::error!("this node stays out of its cluster: {}", headroom::TOO_SMALL);
+            let empty = (MemoryStore::of_machine(&config.cluster, seat.number()), Pins::open(None, 0, false)?);
+            let mut idle = vec![(seat.number(), start(&config, seat, empty, released(bind).await?, metrics, None)?)];
+            return until_stopped(&mut idle, &mut signals, |_| {}, pending::<()>()).await.map(drop);
+        }
         let (mut repair, store, pins) =
             Repair::begin((&config, index), seat.number(), may_repair, error).map_err(|why| with_steps(why, &setup))?;
         pins.refused.setup.get_or_init(|| setup.clone());
@@ -193,7 +202,6 @@ pub async fn one_node_until(
             // Its error is the one above.
             let _ = server.stop().await;
         }
-        let bind = async || NodeSockets::bind(&config, index).await;
         let mut fenced =
             vec![(seat.number(), start(&config, seat, (store, pins), released(bind).await?, metrics.clone(), None)?)];
         let Some(record) = until_stopped(&mut fenced, &mut signals, |_| {}, repair.granted()).await? else {

@@ -37,6 +37,7 @@ pub struct Service {
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) leader: Arc<LeaderTracker>,
     pub(crate) audit: Arc<Audit>,
+    auth: Arc<Authorizer>,
     default_timeout: DefaultTimeout,
     pub(super) gate: Arc<Gate>,
     pub(super) node: Arc<Node>,
@@ -114,12 +115,20 @@ impl Service {
             backups: Arc::new(Backups::new(node.clone(), auth.clone(), gate.clone(), audit.clone(), store.clone())),
             cluster: Arc::new(Cluster::new(node.clone(), auth.clone(), gate.clone(), audit.clone(), store.clone())),
             users: Arc::new(UserAdmin::new(node.clone(), auth.clone(), gate.clone(), audit.clone())),
-            monitor: Arc::new(Monitor::new(node.clone(), auth, gate.clone(), store.clone(), watches.clone(), metrics)),
+            monitor: Arc::new(Monitor::new(
+                node.clone(),
+                auth.clone(),
+                gate.clone(),
+                store.clone(),
+                watches.clone(),
+                metrics,
+            )),
             leader: Arc::new(LeaderTracker::new(node.status().clone(), node.vitals().clone())),
             default_timeout,
             store,
             watches,
             audit,
+            auth,
             gate,
             node,
         }
@@ -131,6 +140,7 @@ impl Service {
         let mut tasks = JoinSet::new();
         self.watches.spawn_into(&mut tasks);
         tasks.spawn(self.leader.clone().run());
+        tasks.spawn(self.auth.clone().time_logins());
         if self.is_like_etcd() {
             tasks.spawn(say_when_ready(self.node.clone()));
         }

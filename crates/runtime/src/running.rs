@@ -13,9 +13,9 @@ use crate::cluster::{Members, promote, register, removal, repair, slow_disk};
 use crate::config::{Config, TlsMode};
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
-use crate::memory;
+use crate::memory::{self, headroom};
 use crate::node::health::differing_state;
-use crate::node::{self, Ended, NodeHandle, Peers, Settings, Status};
+use crate::node::{self, Admission, Ended, NodeHandle, Peers, Settings, Status};
 use crate::storage::disk::DiskStore;
 use crate::storage::process_limits::{SmallerStore, store_mib_max};
 use crate::storage::{OpenError, Store, refuse_network};
@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::net::UdpSocket;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle as Task;
 use tokio::time::timeout;
 
@@ -183,7 +183,9 @@ impl<M: Hosted> Running<M> {
         };
         let others = (0..).zip(&file).filter(|(node, _)| *node != number);
         let told = others.map(|(node, member)| (node, member.rpc.clone()));
-        let addresses = told.chain(config.details(index).peers).collect();
+        // Its store is an empty stand-in, which no peer must meet.
+        let stays_out = headroom::has_failed_to_load();
+        let addresses = told.chain(config.details(index).peers).filter(|_| !stays_out).collect();
         pins.roster = Roster::new(Own {
             joins: file.is_empty(),
             follows_log: true,
@@ -219,7 +221,8 @@ impl<M: Hosted> Running<M> {
         let in_file = Arc::new(CommonSettings::of_file(&configuration, &options));
         let id = Id::from(number as usize);
         let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };
-        let (node, thread) = node::start_boxed(settings, store, peers, trace, pins.admission.subscribe())?;
+        let admission = if stays_out { watch::channel(Admission::too_small()).1 } else { pins.admission.subscribe() };
+        let (node, thread) = node::start_boxed(settings, store, peers, trace, admission)?;
         pins.follow(node.view.clone());
         pins.timeouts.follow(node.vitals());
         let scrubbing = scrub.map(|scrub| Scrubbing::start(scrub, node.vitals(), number)).transpose()?;
@@ -235,23 +238,20 @@ impl<M: Hosted> Running<M> {
         let (refused, counted) = (pins.refused.clone(), node.clone());
         let mut background = vec![
             tokio::spawn(async move { refused.other_clusters.count_keys(counted).await }),
-            of_peers.spawn(transport::follow_log(
-                book.clone(),
-                pins.clone(),
-                queues,
-                node.clone(),
-                serving.named_peers.clone(),
-            )),
             tokio::spawn(transport::follow_store(pins.clone())),
             tokio::spawn(register::run(node.clone(), id, (registration, serving.is_like_etcd), pins.clone())),
             tokio::spawn(promote::run(node.clone(), book.clone(), pins.clone())),
             tokio::spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
             tokio::spawn(replacement::run(pins.clone(), node.clone())),
             tokio::spawn(repair::run(pins.clone(), node.clone())),
-            of_peers.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())),
             tokio::spawn(slow_disk::run(node.clone(), number)),
             tokio::spawn(maintenance::run(node.clone(), config.limits())),
         ];
+        if !stays_out {
+            let follows = transport::follow_log(book.clone(), pins.clone(), queues, node.clone(), serving.named_peers);
+            background.push(of_peers.spawn(follows));
+            background.push(of_peers.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())));
+        }
         background.extend(tls.iter().chain(&peer_tls).map(|tls| tokio::spawn(tls::follow_files(tls.clone()))));
         if config.raise_level_after_ms > 0 {
             let time = Duration::from_millis(config.raise_level_after_ms);
@@ -264,7 +264,7 @@ impl<M: Hosted> Running<M> {
             )));
         }
         let takes_datagrams = pins.tls.as_ref().is_none_or(|tls| tls.peers() != TlsMode::Required);
-        for socket in datagrams.into_iter().filter(|_| takes_datagrams) {
+        for socket in datagrams.into_iter().filter(|_| takes_datagrams && !stays_out) {
             background.push(of_peers.spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
         }
         let (ended, data) = (end_of(thread), own.data.clone());

@@ -39,6 +39,7 @@ pub mod limits;
 mod listing;
 #[doc(hidden)]
 pub mod lock;
+mod login_ages;
 mod password;
 mod permission;
 mod quotas;
@@ -79,6 +80,8 @@ pub use lease_timers::Contact;
 pub use lease_timers::{FOLLOWER_DELAY_MS, LeaseTimers, TICK_MS_MAX};
 #[doc(hidden)]
 pub use listing::Listing;
+#[doc(hidden)]
+pub use login_ages::{LoginAges, TimedBarrier};
 #[doc(hidden)]
 pub use password::{LoginLifetime, PasswordHash};
 pub use permission::{Caller, Permission, Required};

@@ -3,8 +3,8 @@
 //! Nodes read these limits, and refuse a request before they propose it. Applying an entry depends
 //! only on [`RequestLimits::CEILING`], which is the same everywhere.
 //!
-//! Each node declares its memory quota in the log. So that of the smallest voter holds also while
-//! that node is down, and it can start again with all the data.
+//! Each node declares its memory quota in the log, so it counts also while the node is down. The
+//! data is limited to what a quorum of the voters can hold, and may outgrow the other members.
 
 use super::keyspace::weight;
 use super::limits::{OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, REQUEST_BYTES_MAX};
@@ -79,6 +79,10 @@ pub struct Quotas {
     pub(super) is_upgraded: bool,
 }
 
+fn voters(state: &Executor<Mvcc>) -> impl Iterator<Item = u64> {
+    state.settings.iter().flat_map(|it| it.latest().voters()).map(|node| usize::from(node) as u64)
+}
+
 impl Mvcc {
     /// The limits within which requests are applied: see [`super::Request::validate_within`].
     #[doc(hidden)]
@@ -121,6 +125,12 @@ impl Mvcc {
         }
     }
 
+    /// About the disk space that the present keys need, in bytes.
+    #[doc(hidden)]
+    pub fn present_bytes(&self) -> u64 {
+        self.keyspace.present[1]
+    }
+
     /// The memory that the present keys and the leases need, in bytes. An allocator rounds a size
     /// up by a quarter at most. It lacks the keys from before feature level 2.
     #[doc(hidden)]
@@ -135,15 +145,43 @@ impl Mvcc {
         weight(record) * 5 / 4 + long_key_bytes(&record.key) + ENTRY_BYTES
     }
 
-    /// The least memory quota that a voter has declared.
-    #[doc(hidden)]
-    pub fn memory_quota(state: &Executor<Mvcc>) -> Option<u64> {
-        let voters = state.settings.as_ref()?.latest().voters();
-        voters.filter_map(|node| state.machine.declaration(usize::from(node) as u64).memory_bytes).min()
+    /// The memory quota of `node`. One that has declared none limits nothing.
+    fn memory_of(&self, node: u64) -> u64 {
+        self.declaration(node).memory_bytes.unwrap_or(u64::MAX)
     }
 
-    /// The [`Mvcc::data_bytes`] from which values are refused: half of that quota. The history has
-    /// a quarter, and the rest is for the log, requests and answers.
+    /// The largest memory quota that each voter of some quorum has.
+    #[doc(hidden)]
+    pub fn memory_quota(state: &Executor<Mvcc>) -> Option<u64> {
+        let mut quotas = Vec::from_iter(voters(state).map(|node| state.machine.memory_of(node)));
+        quotas.sort_unstable();
+        quotas.get(state.settings.as_ref()?.latest().may_fail()).copied().filter(|quota| *quota < u64::MAX)
+    }
+
+    /// Whether the data is too large for `node`, which has less memory than a quorum.
+    #[doc(hidden)]
+    pub fn has_outgrown(state: &Executor<Mvcc>, node: u64) -> bool {
+        let own = state.machine.memory_of(node);
+        state.machine.data_bytes() >= own / 2 && Mvcc::memory_quota(state).is_none_or(|quota| own < quota)
+    }
+
+    /// Whether `learner` is known to have the memory of a voter. Every node declares a quota,
+    /// unless the store is upgraded.
+    #[doc(hidden)]
+    pub fn may_promote(state: &Executor<Mvcc>, learner: u64) -> bool {
+        let will_declare = !state.machine.is_upgraded() && Mvcc::memory_quota(state).is_some();
+        let is_unknown = will_declare && state.machine.memory_of(learner) == u64::MAX;
+        !is_unknown && !Mvcc::has_outgrown(state, learner)
+    }
+
+    /// The voters to which `leader` may hand over when it has used up its memory `quota`.
+    #[doc(hidden)]
+    pub fn larger_voters(state: &Executor<Mvcc>, leader: u64, quota: u64) -> Vec<u64> {
+        voters(state).filter(|node| *node != leader && state.machine.memory_of(*node) > quota).collect()
+    }
+
+    /// The [`Mvcc::data_bytes`] from which values are refused: half of the quorum's quota. The
+    /// history has a quarter, and the rest is for the log, requests and answers.
     #[doc(hidden)]
     pub fn data_bytes_max(state: &Executor<Mvcc>) -> Option<u64> {
         Mvcc::memory_quota(state).map(|quota| quota / 2)

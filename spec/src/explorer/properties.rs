@@ -84,6 +84,8 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "raise-keeps-members" => "A raise above level 1 does not change the members.",
         "raise-waits-for-all" => "The level is raised above 1 only if every member supports that.",
         "commands-wait-for-level" => "No command is proposed before the raise to its level is decided.",
+        "minority-limits-nobody" => "Values are refused for want of memory only if no quorum can hold the data.",
+        "login-lasts-its-ttl" => "A wrong wall clock neither ends nor prolongs a login at a node that runs.",
         "lease-stays-with-owner" => "No other user locks the owner of a lease out, or takes its empty lease.",
         "rewrites-use-up-no-leases" => "Writes that each make a lease for one key keep nobody from a lease.",
         "remaining-time-is-true" => "A lease lasts about as long as any node says, and no timer runs ahead.",

@@ -79,7 +79,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         topic: "permissions",
         sentence: "A request that begins after its permission was removed is refused.",
         property: "removed-permission-holds",
-        supporting: &["lease-stays-with-owner"],
+        supporting: &["lease-stays-with-owner", "login-lasts-its-ttl"],
     },
     Guarantee {
         topic: "leases",
@@ -103,7 +103,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         topic: "progress",
         sentence: "Once faults end, a leader emerges and answers every request.",
         property: "progress",
-        supporting: &["timers-set", "timers-as-long", "delete-is-answered"],
+        supporting: &["timers-set", "timers-as-long", "delete-is-answered", "minority-limits-nobody"],
     },
     Guarantee {
         topic: "snapshots",

@@ -9,7 +9,7 @@ use crate::service::auth::Audited;
 use crate::service::level::require_settings;
 use crate::service::node::of_replica;
 use crate::service::request::{Context, Error, Unavailable};
-use paxos_model::mvcc::{Command, Label, LabelKind, Maintenance, Required};
+use paxos_model::mvcc::{Command, Label, LabelKind, Maintenance, Mvcc, Required};
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Promotion;
@@ -265,6 +265,12 @@ impl Cluster {
         let How { dry_run, force } = how;
         let (confirmed, mut common) = {
             let state = self.auth.authorized_state(context, &Required::Admin, Consistency::Linearizable).await?;
+            if let Desired::Votes(node) = desired
+                && let Standing::Learner(_) = standing(&self.gate.membership(state.settings.clone()), node)
+                && Mvcc::has_outgrown(&state, usize::from(node) as u64)
+            {
+                return Err(Error::invalid("the learner has too little memory for the data: give it more first"));
+            }
             (state.applied, Common::of(&state))
         };
         // An upgrade needs every node, so it is no remedy for a lost disk.

@@ -4,6 +4,7 @@ use super::users::UserAdmin;
 use crate::service::auth::token_for;
 use crate::service::level::require_request_limits;
 use crate::service::request::{AtRevision, Context, Error};
+use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Caller, PasswordHash, Request, Required, Revision, RoleChange, Users};
 use paxos_runtime::config::PasswordLogin;
 use paxos_runtime::machine::users::{hash, random_text};
@@ -89,7 +90,8 @@ impl UserAdmin {
             // Without passwords there is nothing to guess.
             let is_right =
                 !users.roles().holders.is_empty() && self.passwords.verify(context, (name, own), password).await?;
-            holder.filter(|_| is_right).and_then(|it| token_for(&users, it)).map_or(Login::WrongPassword, Login::Token)
+            let token = holder.filter(|_| is_right).map(|it| token_for(&self.node, context.deadline, &users, it));
+            OptionFuture::from(token).await.flatten().map_or(Login::WrongPassword, Login::Token)
         };
         Ok(AtRevision { revision, repeated: false, value })
     }

@@ -40,15 +40,27 @@ impl Authorizer {
         Authorizer { cache: node.deployment.authorizes.then(UsersCache::default), node, logins }
     }
 
+    /// Keeps track of the ages of logins while any user may have a password.
+    pub(crate) async fn time_logins(self: Arc<Self>) {
+        let mut permissions = self.node.permissions().clone();
+        loop {
+            if self.local_users().is_some_and(|users| !users.roles().holders.is_empty()) {
+                self.logins.time_barrier(&self.node).await;
+            } else if permissions.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Who the caller is among `users`. `None` if permissions are not enforced.
     fn identify(&self, context: &Context<'_>, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
-        self.logins.recognise(context.caller, users);
+        self.logins.recognise(&self.node, context.caller, users);
         context.caller.identify(users)
     }
 
     /// The caller as `state` knows it, which may have a login that was unknown at admission.
     pub(crate) fn caller_in(&self, context: &Context<'_>, state: &State) -> Caller {
-        self.logins.recognise(context.caller, state.machine.users());
+        self.logins.recognise(&self.node, context.caller, state.machine.users());
         context.caller.for_store()
     }
 

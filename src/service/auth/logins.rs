@@ -3,31 +3,47 @@
 //! A token names a user, the serial number of its password, and its own time. Its signature takes
 //! the cluster's secret and the hash of that password, which no trace has. The state machine checks
 //! the serial number. The age counts once, when a call arrives, so it ends no stream.
+//!
+//! A token also has a number, which holds the slot by which [`LoginAges`] tells its age. Nodes of
+//! 0.3.0 draw the whole number at random, so their tokens go by the wall clocks alone.
 
+use crate::service::node::{Node, OWN_TIMEOUT};
 use crate::service::request::Caller;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use paxos_model::mvcc::{self, Holder, LoginLifetime, Users};
+use paxos_model::mvcc::{self, Holder, LoginAges, LoginLifetime, Maintenance, TimedBarrier, Users};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::message::Act;
 use paxos_runtime::config::{PasswordLogin, Serving};
 use paxos_runtime::machine::users::{hash, mark};
+use paxos_runtime::node::Consistency;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
-use tokio::time::Instant;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::time::{Instant, sleep};
 
 const PREFIX: &str = "pxl_";
 /// The most tokens whose last use is remembered. Any other expires by its age.
 const USED_MAX: usize = 1 << 17;
+/// The low bits of a token's number, which tell the logins of one slot apart.
+const RANDOM_BITS: u32 = 16;
+/// A number that is further beyond the applied slots is a random one, or that of another cluster.
+const SLOTS_AHEAD_MAX: Slot = 1 << 16;
+/// How many barriers a node passes in the lifetime of a token, and the least time between two.
+const BARRIERS: u64 = 64;
+const PAUSE_MIN: Duration = Duration::from_millis(100);
 
 pub(super) struct Logins {
     accepts_tokens: bool,
     lifetime: LoginLifetime,
+    started: Instant,
     used: Mutex<Used>,
 }
 
 struct Used {
-    /// By the random number in the token.
-    last: BTreeMap<u64, Instant>,
+    /// By the time and the number in the token.
+    last: BTreeMap<(u64, u64), Instant>,
+    ages: LoginAges,
     swept: Instant,
 }
 
@@ -42,9 +58,29 @@ fn signed(users: &Users, holder: &Holder, time: u64, number: u64) -> Option<Stri
     Some(format!("{text}.{}", mark(&key, "login", &text)))
 }
 
+/// A restored cluster has the same secret, and counts its slots anew. Its ID is part of the number,
+/// so that an expired token does not come back to life there.
+fn cluster_id(node: &Node) -> u64 {
+    node.common().borrow().settings.clone().map_or(0, |settings| settings.cluster_id)
+}
+
+fn slot_in(node: &Node, number: u64) -> Option<Slot> {
+    let slot = (number ^ cluster_id(node)) >> RANDOM_BITS;
+    (slot <= node.status().borrow().applied + SLOTS_AHEAD_MAX).then_some(slot)
+}
+
+/// Writes an entry that changes no key, and returns a number with the slot after it.
+async fn new_number(node: &Node, deadline: Instant) -> Option<u64> {
+    node.act(deadline, None, Act::Apply(Maintenance::Sweep.into())).await.ok()?;
+    let slot = node.applied_state(deadline, 0).await.ok()?.applied;
+    Some((slot << RANDOM_BITS | rand::random::<u64>() >> (u64::BITS - RANDOM_BITS)) ^ cluster_id(node))
+}
+
 /// A new token for `holder`, unless it has no password.
-pub(crate) fn token_for(users: &Users, holder: &Holder) -> Option<String> {
-    signed(users, holder, now_ms(), rand::random())
+pub(crate) async fn token_for(node: &Node, deadline: Instant, users: &Users, holder: &Holder) -> Option<String> {
+    // An administrator must get into a cluster whose disks take no entry.
+    let number = new_number(node, deadline - (deadline - Instant::now()) / 2).await;
+    signed(users, holder, now_ms(), number.unwrap_or_else(rand::random))
 }
 
 /// Whether `token` has the form that a login gives.
@@ -67,19 +103,39 @@ impl Logins {
         Logins {
             accepts_tokens: serving.password_login != PasswordLogin::Off,
             lifetime: serving.logins,
-            used: Mutex::new(Used { last: BTreeMap::new(), swept: Instant::now() }),
+            started: Instant::now(),
+            used: Mutex::new(Used { last: BTreeMap::new(), ages: LoginAges::default(), swept: Instant::now() }),
         }
     }
 
+    /// Passes a barrier for [`LoginAges`], and waits until the next one is due.
+    pub(super) async fn time_barrier(&self, node: &Node) {
+        let began = self.uptime_ms();
+        let Ok(applied) = node.barrier(node.deadline_after(OWN_TIMEOUT), Consistency::Linearizable).await else {
+            return sleep(PAUSE_MIN).await;
+        };
+        let barrier = TimedBarrier { began, passed: self.uptime_ms(), applied };
+        self.used.lock().unwrap_or_else(PoisonError::into_inner).ages.note(barrier, self.lifetime);
+        let (LoginLifetime::Unused(ms) | LoginLifetime::Fixed(ms)) = self.lifetime;
+        sleep(PAUSE_MIN.max(Duration::from_millis(ms / BARRIERS))).await;
+    }
+
+    fn uptime_ms(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64
+    }
+
     /// Tells `caller` who it is, if its token is that of a login among `users` and has not expired.
-    pub(super) fn recognise(&self, caller: &Caller, users: &Users) {
+    pub(super) fn recognise(&self, node: &Node, caller: &Caller, users: &Users) {
         let token = caller.unrecognised_token().filter(|_| self.accepts_tokens);
         let Some((holder, time, number)) = token.and_then(|token| read(token, users)) else {
             return;
         };
+        let (slot, key) = (slot_in(node, number), (time, number));
         let (mut used, now) = (self.used.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
         let since = |last: &Instant| Some((now - *last).as_millis() as u64);
-        if !self.lifetime.admits(now_ms().saturating_sub(time), used.last.get(&number).and_then(since)) {
+        let by_wall_clocks = now_ms().saturating_sub(time);
+        let age = slot.map_or(by_wall_clocks, |slot| used.ages.age(self.uptime_ms(), slot, by_wall_clocks));
+        if !self.lifetime.admits(age, used.last.get(&key).and_then(since)) {
             return;
         }
         caller.recognise(mvcc::Caller::Login(holder.name.clone(), holder.serial));
@@ -87,8 +143,8 @@ impl Logins {
             used.last.retain(|_, last| self.lifetime.admits(u64::MAX, since(last)));
             used.swept = now;
         }
-        if used.last.len() < USED_MAX || used.last.contains_key(&number) {
-            used.last.insert(number, now);
+        if used.last.len() < USED_MAX || used.last.contains_key(&key) {
+            used.last.insert(key, now);
         }
     }
 }

@@ -43,6 +43,7 @@ pub(crate) struct Revisions {
     leases: usize,
     data_bytes: u64,
     data_limit_bytes: Option<u64>,
+    is_outgrown: bool,
 }
 
 /// The state of a node, as of its latest step.
@@ -213,6 +214,8 @@ impl Monitor {
                 file_system,
                 memory: Memory {
                     full: self.node.lacks_memory(),
+                    outgrown: revisions.is_some_and(|it| it.is_outgrown),
+                    stays_out: self.node.fenced().is_some_and(|why| *why == *memory::headroom::TOO_SMALL),
                     used_bytes: memory::used(),
                     quota_bytes: memory::limit(),
                     data_bytes: revisions.map(|it| it.data_bytes),
@@ -236,6 +239,7 @@ impl Monitor {
             leases: store.leases().len(),
             data_bytes: store.data_bytes(),
             data_limit_bytes: Mvcc::data_bytes_max(state),
+            is_outgrown: Mvcc::has_outgrown(state, self.node.about.node),
         }))
     }
 

@@ -272,9 +272,9 @@ fn an_answer_has_up_to_2_gib_and_those_who_do_not_read_theirs_cost_little() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn the_smallest_voter_limits_the_data_also_while_it_is_down_and_starts_again() {
+fn a_majority_limits_the_data_also_while_one_of_it_is_down_and_starts_again() {
     let _alone = alone();
-    let (mut cluster, client) = capped(&[QUOTA_MIB, QUOTA_MIB, 64], &[], &[]);
+    let (mut cluster, client) = capped(&[QUOTA_MIB, 64, 64], &[], &[]);
     let memory = |cluster: &Cluster| cluster.status(0).map(|status| status["memory"].clone());
     until("the quotas to be declared", || (memory(&cluster)?["data_limit_bytes"] == 32 << 20).then_some(()));
     cluster.kill(2);

@@ -8,6 +8,7 @@ mod faults;
 mod gateway;
 mod grpc;
 mod limits;
+mod odd_member;
 mod proxies;
 mod roles;
 pub(crate) mod swap;

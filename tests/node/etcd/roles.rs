@@ -9,11 +9,11 @@ use std::process::Command;
 
 const FLAGS: [&str; 2] = ["--etcd-auth", "--etcd-snapshots"];
 
-fn auth(client: &Client, call: &str, request: Message) -> Result<Message, (u32, String)> {
+pub(super) fn auth(client: &Client, call: &str, request: Message) -> Result<Message, (u32, String)> {
     client.call(&format!("/etcdserverpb.Auth/{call}"), request).map_err(|(code, why)| (code as u32, why))
 }
 
-fn two(first: &str, second: &str) -> Message {
+pub(super) fn two(first: &str, second: &str) -> Message {
     message().with(1, first).with(2, second)
 }
 
@@ -22,7 +22,7 @@ fn log_in(client: &Client, name: &str, password: &str) -> Client {
 }
 
 /// `ann` may read the keys from `a` up to `c` by two grants, and write `w`.
-fn add_users(client: &Client) {
+pub(super) fn add_users(client: &Client) {
     let grant = |kind, key: &str, end: &str| {
         message().with(1, "clerk").with(2, message().with_number(1, kind).with(2, key).with(3, end))
     };

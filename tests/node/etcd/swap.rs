@@ -570,3 +570,24 @@ fn a_founder_that_was_down_does_not_vouch_for_a_wiped_one() {
     assert!(!paxos_harness::wait(wiped).success() && !directory.exists());
     assert!(fs::read_to_string(&log).unwrap().contains("has already been bootstrapped"));
 }
+
+#[test]
+fn a_new_member_votes_only_once_its_disk_can_hold_the_data() {
+    let mut members = Members::new(2);
+    members.start(0, &members.list([0]), &[]);
+    members.until_ready(0);
+    let value = STANDARD.encode(vec![0; 1 << 20]);
+    (0..24).for_each(|key| drop(members.post(0, "kv/put", json!({"key": STANDARD.encode([key]), "value": value}))));
+    members.post(0, "cluster/member/add", json!({"peerURLs": [members.peers[1]]}));
+    let (list, flags) = (members.list([0, 1]), ["--initial-cluster-state=existing", "--quota-backend-bytes=10000000"]);
+    members.start(1, &list, &flags);
+    members.until_listed(0, &[0, 1]);
+    // The leader looks for learners five times a second.
+    let uptime = || members.get(0, "/status").1["uptime_seconds"].as_u64().unwrap();
+    let end = uptime() + 2;
+    until("several chances of a promotion", || (uptime() >= end).then_some(()));
+    assert!(members.put(0, "k")["header"].is_object());
+    members.cluster.kill(1);
+    members.start(1, &list, &flags[..1]);
+    until("its promotion", || (members.get(0, "/status").1["members"][1]["votes"] == true).then_some(()));
+}

@@ -2,7 +2,8 @@
 //!
 //! - The leader sweeps what is compacted, and forgets idempotency keys after the session timeout.
 //! - Any node that is short of space compacts, since a delete alone frees none. So does one whose
-//!   store is so small that the history would fill it before reaching its own limit.
+//!   store is so small that the history would fill it before reaching its own limit. A follower
+//!   that cannot even hold the present keys leaves the history to the others.
 
 use super::maintenance::{Limits, Samples, submit};
 use crate::node::NodeHandle;
@@ -36,9 +37,11 @@ pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max
         let forget = serials
             .timed_out(Instant::now(), store.last_serial(), &limits)
             .filter(|serial| leads && store.oldest_remembered().is_some_and(|oldest| oldest <= *serial));
+        let is_outgrown = !leads && full && store.present_bytes() > usage.limit;
         // Watchers that keep up have had a pause to read what is trimmed.
         let trim = if is_after_sweep { None } else { earlier_revision.replace(store.revision()) }.filter(|revision| {
-            store.history_bytes() > if is_tight { 0 } else { store_bytes_max.min(usage.limit) / 3 }
+            !is_outgrown
+                && store.history_bytes() > if is_tight { 0 } else { store_bytes_max.min(usage.limit) / 3 }
                 && (*revision >= store.compacted() || store.needs_sweep())
         });
         let needs_sweep = store.needs_sweep();

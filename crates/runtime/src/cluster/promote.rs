@@ -1,5 +1,5 @@
 //! The leader promotes learners to voters once they have caught up, if their registration in the
-//! log asks for promotion.
+//! log asks for promotion and they have the memory and the disk space for the data.
 //!
 //! It first tries to promote all connected learners in one change. If a lagging learner stalls that
 //! change, it tries them one at a time.
@@ -53,10 +53,14 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, 
     while common.wait_for(is_asked).await.is_ok() {
         let settings = common.borrow().settings.clone();
         let leads = node.status().borrow().role == "leader";
-        if let Some(settings) = settings.filter(|_| leads) {
+        if let Some(settings) = settings.filter(|_| leads)
+            && let Ok(state) = node.applied_states().next().await
+        {
             let connected = pins.versions.levels();
             let mut ready = waiting(&settings);
             ready.retain(|learner| connected.contains_key(&(usize::from(*learner) as u64)));
+            ready.retain(|learner| M::is_fit_to_vote(&state, *learner) && !node.vitals().is_full_learner(*learner));
+            drop(state);
             if attempts > 0 && !ready.is_empty() {
                 ready = vec![ready[attempts % ready.len()]];
             }

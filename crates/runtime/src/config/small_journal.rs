@@ -2,6 +2,7 @@
 //! stored in the first element of [`Config::details`].
 
 use super::{Config, NodeDetails};
+use crate::memory::headroom;
 use paxos_model::storage::Limits;
 
 impl Config {
@@ -18,7 +19,7 @@ impl Config {
         if self.details.first().is_some_and(|details| details.has_small_journal) {
             Limits::SMALL
         } else {
-            Limits::SHIPPED
+            Limits { ring_max: Limits::SHIPPED.ring_max.min(headroom::journal_bytes_max()), ..Limits::SHIPPED }
         }
     }
 }

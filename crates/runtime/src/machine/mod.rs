@@ -45,6 +45,7 @@ use paxos_model::mvcc::RequestLimits;
 use paxos_model::replica::executor::Executor;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
+use stateright::actor::Id;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -63,7 +64,7 @@ pub type PermissionsRecord = (u64, Arc<str>);
 pub struct Intake {
     /// The state is only a part of a backup, and serves no client.
     pub awaits_restore: bool,
-    /// It has as much data as the memory quota of a voter allows.
+    /// It has as much data as the memory quota of a quorum allows.
     pub lacks_memory: bool,
     /// It is from before the quota, which has not kept memory free for its deletions.
     pub lacks_headroom: bool,
@@ -157,6 +158,12 @@ pub trait Hosted: StateMachine {
     #[doc(hidden)]
     fn member_name(&self, _node: u64) -> Option<&str> {
         None
+    }
+
+    /// Whether `learner` can hold the state as a voter.
+    #[doc(hidden)]
+    fn is_fit_to_vote(_state: &Executor<Self>, _learner: Id) -> bool {
+        true
     }
 
     /// Lets an `item` of an arriving snapshot share its memory with an equal one of this state.

@@ -13,6 +13,7 @@ use paxos_model::mvcc::{
     TableItem, Users,
 };
 use paxos_model::replica::executor::Executor;
+use stateright::actor::Id;
 use std::borrow::Cow;
 
 /// What a command has beside the keys and values of its request: the framing and the caller.
@@ -68,6 +69,10 @@ impl Hosted for Mvcc {
             limits: state.machine.request_limits(),
             command_bytes: state.machine.request_bytes_max() + AROUND_BYTES,
         }
+    }
+
+    fn is_fit_to_vote(state: &Executor<Mvcc>, learner: Id) -> bool {
+        Mvcc::may_promote(state, usize::from(learner) as u64)
     }
 
     fn share_memory(&self, item: &mut Item) {

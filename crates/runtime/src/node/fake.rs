@@ -47,6 +47,7 @@ impl Default for FakeLoop {
             permissions,
             view,
             admission,
+            stays_out: Default::default(),
             vitals,
             links: Default::default(),
         };

@@ -10,6 +10,7 @@ use super::requests::applied_state::{AppliedStates, StateChannel};
 use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, Waiter, is_urgent};
 use super::requests::sizes;
 use crate::machine::{Hosted, PermissionsRecord};
+use crate::memory::headroom::TOO_SMALL;
 use crate::{MessageOf, RequestOf, memory};
 use crossbeam_channel::Sender;
 use paxos_model::identity::{Participation, View};
@@ -19,7 +20,7 @@ use paxos_model::replica::executor::Executor;
 use paxos_model::replica::settings::Settings;
 use stateright::actor::Id;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::{oneshot, watch};
 
 /// The byte limit for queued peer messages. A single message may exceed it.
@@ -90,6 +91,13 @@ pub(crate) struct Admission {
     pub(crate) is_removed: bool,
 }
 
+impl Admission {
+    /// That of a node which could not load its data.
+    pub(crate) fn too_small() -> Admission {
+        Admission { participation: Participation::Excluded, fenced: Some(TOO_SMALL.into()), is_removed: false }
+    }
+}
+
 /// A message from a peer, and an estimate of its size in bytes.
 pub(super) type Delivered<M = Kv> = (Id, super::Envelope<M>, usize);
 /// A client's request, and the number under which the client waits for the answer.
@@ -117,6 +125,8 @@ pub struct NodeHandle<M: Hosted = Kv> {
     /// What the rules of identity read of the replica.
     pub(crate) view: watch::Receiver<View>,
     pub(super) admission: watch::Receiver<Admission>,
+    /// See [`super::memory_guard::MemoryGuard`].
+    pub(super) stays_out: Arc<AtomicBool>,
     pub(super) vitals: Arc<Vitals>,
     pub(crate) links: Arc<super::Links>,
 }
@@ -236,7 +246,11 @@ impl<M: Hosted> NodeHandle<M> {
 
     /// Why this node neither votes nor serves, with the remedy: see [`paxos_model::identity`].
     pub fn fenced(&self) -> Option<Arc<str>> {
-        self.admission.borrow().fenced.clone()
+        self.admission
+            .borrow()
+            .fenced
+            .clone()
+            .or_else(|| self.stays_out.load(Ordering::Relaxed).then(|| TOO_SMALL.into()))
     }
 
     /// Tells the clients whose requests the replica has that their outcome is unknown.

@@ -39,6 +39,7 @@ pub mod fake;
 mod flow;
 mod handle;
 pub(crate) mod health;
+mod memory_guard;
 pub(crate) mod requests;
 mod run;
 

@@ -18,6 +18,7 @@ use super::health::leadership::Leadership;
 use super::health::member_events;
 use super::health::peer_contact::PeerContact;
 use super::health::vitals::{EventKind, OfLoop};
+use super::memory_guard::MemoryGuard;
 use super::requests::applied_state::StatePublisher;
 use super::requests::pending_requests::PendingRequests;
 use crate::StoredOf;
@@ -25,7 +26,6 @@ use crate::machine::{Hosted, PermissionsRecord};
 use crate::memory::{self, Pressure};
 use crate::storage::identity::Identity;
 use crate::storage::{CommitError, OpenError, Store, Usage};
-use crate::telemetry::log_throttle;
 use crate::telemetry::trace::Trace;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 use paxos_model::identity::{Participation, View};
@@ -122,6 +122,7 @@ pub(crate) fn start_boxed<M: Hosted>(
     let (publish_permissions, permissions) = watch::channel(None);
     let (publish_view, view) = watch::channel(View::default());
     let inbox_bytes = Arc::new(AtomicUsize::new(0));
+    let memory_guard = MemoryGuard::default();
     let handle = NodeHandle {
         peers: peer_sender,
         inbox_bytes: inbox_bytes.clone(),
@@ -137,6 +138,7 @@ pub(crate) fn start_boxed<M: Hosted>(
         permissions,
         view,
         admission: admission.clone(),
+        stays_out: memory_guard.stays_out.clone(),
         vitals: router.vitals.clone(),
         links: router.peers.links().unwrap_or_default(),
     };
@@ -176,6 +178,7 @@ pub(crate) fn start_boxed<M: Hosted>(
             differences,
             vitals_due: begin,
             memory_due: begin,
+            memory_guard,
             resend: pause,
         };
         let ended = running.run();
@@ -298,6 +301,7 @@ struct ActorThread<M: Hosted> {
     differences: DifferenceLog,
     vitals_due: Instant,
     memory_due: Instant,
+    memory_guard: MemoryGuard,
     resend: Duration,
 }
 
@@ -349,6 +353,7 @@ impl<M: Hosted> ActorThread<M> {
         self.driver.set_pressure(pressure);
         if now >= self.memory_due {
             self.memory_due = now + if pressure == Pressure::Tight { TIGHT_INTERVAL } else { CHECK_INTERVAL };
+            self.memory_guard.follow(now);
             if pressure >= Pressure::Tight {
                 self.driver.free_log();
             }
@@ -387,12 +392,11 @@ impl<M: Hosted> ActorThread<M> {
         self.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let now = now();
         self.contact.heard(src, now);
+        if !self.memory_guard.admits::<M>(&envelope.0, bytes, now) {
+            return;
+        }
         // The old state stays until the whole snapshot is here.
         if let Message::Part { pieces, .. } = &mut envelope.0 {
-            if memory::is_at_last_limit() {
-                let why = "give the node more memory, or replace it by a new one with `kv member replace`";
-                return log_throttle::warn("no memory for a snapshot beside the old state", "snapshot", why);
-            }
             for (_, piece) in pieces {
                 if let SnapshotItem::Item(item) = piece {
                     self.driver.applied().machine.share_memory(item);

@@ -128,7 +128,8 @@ impl Scrub {
         // A read may miss a record that is being appended, and see the next. It then finds that
         // record the second time. A commit moves the start of the journal.
         let is_same_commit = || commit.is_some() && *self.writer.lock() == commit;
-        if let Some(why) = broken_chain()?.filter(|_| is_same_commit())
+        if crate::memory::headroom::can_spare(2 * start.sectors * journal::SECTOR_BYTES)
+            && let Some(why) = broken_chain()?.filter(|_| is_same_commit())
             && broken_chain()?.is_some_and(|again| again == why && is_same_commit())
         {
             return Err(Stop::Damaged(format!("{}: {why}", journal::FILE)));

@@ -86,11 +86,8 @@ const DAMAGED: Kind = (Critical, "store_damaged", "Check its disk.");
 const RESTORING: Kind = (Critical, "restore_unfinished", "Wait if it still runs.");
 const FULL: Kind = (Critical, "store_full", "Free space on its file system.");
 const TOO_FULL: Kind = (Critical, "store_full", "Free space on its file system, also for the newest keys.");
-const NO_MEMORY: Kind = (
-    Critical,
-    "memory_full",
-    "Delete keys. Or give the voter with the smallest quota more memory, or a higher `--memory-max-mib`.",
-);
+const NO_MEMORY: Kind =
+    (Critical, "memory_full", "Delete keys. Or give the node more memory, or a higher `--memory-max-mib`.");
 const ADMITS_EVERYBODY: Kind = (
     Critical,
     "admits_everybody",
@@ -213,7 +210,8 @@ pub(super) fn of(overview: &Overview) -> Vec<Finding> {
         rules.quorum();
     }
     rules.fences();
-    overview.statuses().for_each(|status| rules.store(status));
+    rules.found.extend(overview.statuses().filter_map(|status| super::small_members::finding(overview, status)));
+    overview.statuses().filter(|status| !status.memory.stays_out).for_each(|status| rules.store(status));
     if overview.has_active_node() {
         overview.members.iter().for_each(|member| rules.contact(member));
     } else {
@@ -352,7 +350,7 @@ impl Rules<'_> {
         let (overview, mut seen) = (self.overview, BTreeSet::new());
         let url = overview.statuses().find(|it| it.serves()).map_or(MEMBER_URL.into(), |it| word(&it.url()));
         let fenced = overview.voters().flat_map(|it| &it.status).filter(|it| it.fenced.is_some()).count();
-        for (_, status) in overview.answered.iter().filter(|(_, it)| !it.removed) {
+        for (_, status) in overview.answered.iter().filter(|(_, it)| !it.removed && !it.memory.stays_out) {
             let rpc = status.setup().rpc;
             // One node may answer at two addresses.
             let Some(why) = status.fenced.as_ref().filter(|_| seen.insert((status.node, rpc.clone()))) else {
@@ -411,7 +409,7 @@ impl Rules<'_> {
             let [used, quota, data, most] = [used_bytes, Some(quota_bytes), data_bytes, data_limit_bytes].map(mib);
             let mut why = format!("it refuses values, and serves reads and deletes. It uses {used} of {quota} MiB");
             if data_limit_bytes.is_some() {
-                why += &format!(", and the data takes {data} of the {most} MiB that the smallest voter allows");
+                why += &format!(", and the data takes {data} of the {most} MiB that a majority can hold");
             }
             self.add(NO_MEMORY, &[node], format!("node {node} is out of memory"), why);
         }

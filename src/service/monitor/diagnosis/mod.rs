@@ -5,6 +5,7 @@
 
 mod clusters;
 mod findings;
+mod small_members;
 pub(super) mod status;
 #[cfg(test)]
 mod tests;

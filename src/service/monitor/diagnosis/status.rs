@@ -171,6 +171,8 @@ impl Status {
 #[serde(default)]
 pub(crate) struct Memory {
     pub(crate) full: bool,
+    pub(crate) outgrown: bool,
+    pub(crate) stays_out: bool,
     pub(crate) used_bytes: Option<u64>,
     pub(crate) quota_bytes: u64,
     pub(crate) data_bytes: Option<u64>,

@@ -2,6 +2,8 @@
 //! [`paxos_model::replica::room`].
 
 use crate::machine::Hosted;
+use crate::memory::headroom::{self, Headroom};
+use crate::memory::{self, Pressure};
 use crate::storage::{Store, Usage};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::room::{Grant, Report, Room};
@@ -14,11 +16,18 @@ pub(crate) struct Granted {
     pub(crate) grant: Grant,
     /// The size of the largest entry, which the credit must cover.
     pub(crate) entry_bytes: usize,
+    /// Whether the node is a learner whose disk or memory is full.
+    pub(crate) is_full_learner: bool,
 }
 
 impl Default for Granted {
     fn default() -> Self {
-        Granted { room: None, grant: Grant { report: Report::UNLIMITED, ..Grant::default() }, entry_bytes: 0 }
+        Granted {
+            room: None,
+            grant: Grant { report: Report::UNLIMITED, ..Grant::default() },
+            entry_bytes: 0,
+            is_full_learner: false,
+        }
     }
 }
 
@@ -49,6 +58,17 @@ impl Granted {
             let report = if usage.is_nearly_full() { Report::default() } else { Report::UNLIMITED };
             self.grant.report = Report { free_at_quorum: self.grant.report.free_at_quorum, ..report };
         }
+    }
+
+    /// The report for the peers.
+    pub(crate) fn report(&self) -> Report {
+        let mut report = self.grant.report;
+        // A value that needs this node's vote, and that it then drops, would block the deletes.
+        if headroom::now() != Headroom::Enough && memory::pressure() == Pressure::Exhausted {
+            report.credit.bytes = 0;
+        }
+        // It may have caught up in memory alone, beside a store that is nearly empty.
+        Report { free: if self.is_full_learner { 0 } else { report.free }, ..report }
     }
 
     /// Whether the store needs the space of its history and its log.

@@ -115,6 +115,10 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     pressure: Pressure,
 }
 
+fn is_learner<M: Hosted>(state: &State<M>, node: Id) -> bool {
+    state.executor.settings.as_ref().is_some_and(|it| !it.latest().is_voter(node))
+}
+
 enum Step<M: Hosted> {
     Message(Id, MessageOf<M>),
     Timer(Timer),
@@ -289,6 +293,8 @@ impl<M: Hosted> ReplicaDriver<M> {
                 // A transfer keeps a whole old state, so it gets no more time while memory lacks.
                 allowance.flow.iter_mut().for_each(|flow| flow.awaits_chunk &= !allowance.lacks_memory);
                 allowance.saves_decisions = self.space.granted.room.is_some_and(|it| it.is_tight);
+                self.router.granted().is_full_learner =
+                    (allowance.is_full || allowance.lacks_memory) && is_learner(state, self.id);
                 self.router.granted().grant.report.free_at_quorum = self.reports.free(&self.replica, state);
             }
             Step::Timer(Timer::Election) => {
@@ -429,6 +435,9 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub fn take_with_report(&mut self, src: Id, (message, report): Envelope<M>, now: Instant) {
         if room::Report::goes_with::<M>(&message) {
             self.reports.note(src, report.unwrap_or(room::Report::UNLIMITED));
+            if is_learner(self.state(), src) {
+                self.router.vitals.note_learner(src, report.is_some_and(|report| report.free == 0));
+            }
             self.free_at_quorum = None;
         }
         if matches!(message, Message::Forward { .. } | Message::ReadIndex { .. }) {

@@ -132,7 +132,7 @@ impl<M: Hosted> OutputRouter<M> {
             messages = pace.pass(messages, now);
         }
         if !messages.is_empty() {
-            let report = self.granted().grant.report;
+            let report = self.granted().report();
             self.peers.send_with_report(messages, report);
         }
     }

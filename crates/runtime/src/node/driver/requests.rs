@@ -47,7 +47,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
-    /// Whether `request` brings a value for which this node or a quorum has no space, or a voter
+    /// Whether `request` brings a value for which this node or a quorum has no space, or a quorum
     /// has no memory.
     fn lacks_space_for(&mut self, request: &RequestOf<M>) -> bool {
         let Request::Write { act: Act::Apply(command), .. } = request else { return false };

@@ -49,6 +49,7 @@ struct Measured {
     timeouts: Timeouts,
     links: BTreeMap<Id, LinkReading>,
     is_too_full_to_vote: bool,
+    full_learners: Vec<Id>,
     space: Option<(Usage, Option<Room>)>,
     round_trips: BTreeMap<(Id, Trip), Samples>,
     of_loop: OfLoop,
@@ -229,6 +230,17 @@ impl Vitals {
     /// Whether the node has learned more than its disk could take at the last probe.
     pub fn is_too_full_to_vote(&self) -> bool {
         self.lock().is_too_full_to_vote
+    }
+
+    pub(crate) fn note_learner(&self, learner: Id, is_full: bool) {
+        let full = &mut self.lock().full_learners;
+        full.retain(|other| *other != learner);
+        full.extend(is_full.then_some(learner));
+    }
+
+    /// Whether `learner` has last reported that it has no space for values.
+    pub(crate) fn is_full_learner(&self, learner: Id) -> bool {
+        self.lock().full_learners.contains(&learner)
     }
 
     pub(crate) fn set_space(&self, usage: Usage, room: Option<Room>) {

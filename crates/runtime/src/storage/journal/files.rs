@@ -6,6 +6,7 @@
 use super::gradual;
 use crate::StoredOf;
 use crate::machine::Hosted;
+use crate::memory::headroom;
 use crate::storage::identity::format_at;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::schema::level_of;
@@ -86,6 +87,8 @@ impl<M: Hosted> Disk<M> for Files<M> {
     fn read(&mut self) -> Result<Vec<u8>, Fault> {
         // The descriptor of a failed sync may report the error once more.
         self.journal = journal::open(&self.path).map_err(OpenError::into_fault)?;
+        // The file, and a copy of the records since the last checkpoint.
+        headroom::check_load((self.start().sectors * journal::SECTOR_BYTES) as u64 * 2).map_err(Fault::Failed)?;
         journal::read(&self.path).map_err(OpenError::into_fault)
     }
 

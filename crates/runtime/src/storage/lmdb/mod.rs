@@ -31,6 +31,7 @@ use super::space::reserve::{SMALL_COMMIT_BYTES, with_reserve};
 use super::{CommitError, OpenError, SpaceClass};
 use crate::StoredOf;
 use crate::machine::Hosted;
+use crate::memory::headroom;
 use checkpoint::Checkpoint;
 use create::create;
 use file_names::FILE;
@@ -194,7 +195,9 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
-        let loaded = tables.read::<M>(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
+        let loaded = headroom::load(|| tables.read::<M>(&txn));
+        let loaded = loaded.map_err(|why| OpenError::Directory(self.path.clone(), why))?;
+        let loaded = loaded.map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
         let (committed, in_second) = loaded.unzip();
         let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
         drop(txn);

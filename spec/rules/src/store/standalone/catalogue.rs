@@ -5,8 +5,8 @@ use super::requests::{
     txn, write,
 };
 use super::{
-    Commands, Pair, Questions, Step, ages, bulk, capacity, cases, listings, locks, operators, owners, quotas, random,
-    released, roles, run_cases, seeded_runs, several, snapshot, streams, timers, waiting,
+    Commands, Pair, Questions, Step, ages, bulk, capacity, cases, listings, locks, odd_member, operators, owners,
+    quotas, random, released, roles, run_cases, seeded_runs, several, snapshot, streams, timers, waiting,
 };
 use crate::scopes::standalone::{Alone, Found};
 use paxos_model::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
@@ -211,6 +211,24 @@ pub(crate) const SCOPES: &[Alone] = &[
             "Two users attach keys to the lease of a third, delete them, and revoke it.",
             "no replicas; 3 users, 4 keys, 1 lease; up to 6 commands",
             owners::stays_with_owner,
+        )
+    },
+    Alone {
+        property: "minority-limits-nobody",
+        ..scope(
+            "store-small-members",
+            "Voters and a learner have any memory quotas, or have declared none.",
+            "no replicas; 1 to 5 voters and a learner, each with any of 5 quotas; a new and an upgraded store",
+            || run_cases(&odd_member::QUOTAS),
+        )
+    },
+    Alone {
+        property: "login-lasts-its-ttl",
+        ..scope(
+            "store-login-ages",
+            "A node checks a token while the wall clocks are right, or wrong in either direction.",
+            "no replicas; 1 login at any of 24 times; 3 paces of barriers, 5 offsets; with and without a restart",
+            || run_cases(&odd_member::CLOCKS),
         )
     },
     Alone {

@@ -33,6 +33,7 @@ mod cases;
 mod catalogue;
 mod listings;
 mod locks;
+mod odd_member;
 mod operators;
 mod owners;
 mod pair;

@@ -136,7 +136,7 @@ fn upgrades() -> Check {
     Ok(())
 }
 
-fn declare(node: u64, memory_bytes: Option<u64>, request_bytes: Option<usize>) -> Command {
+pub(super) fn declare(node: u64, memory_bytes: Option<u64>, request_bytes: Option<usize>) -> Command {
     Maintenance::Declare(node, Declaration { memory_bytes, request_bytes }).into()
 }
 
@@ -156,7 +156,7 @@ fn declarations() -> Check {
         (declare(4, Some(1), Some(wide as usize)), None, false, 10 << 20),
         (declare(wide, Some(wide), None), None, false, 10 << 20),
         (declare(4, None, None), None, false, 2 << 20),
-        (declare(0, Some(wide), None), Some(wide), false, 2 << 20),
+        (declare(0, Some(1), None), None, false, 2 << 20),
         (declare(2, Some(1362), None), Some(1362), false, 2 << 20),
         (declare(1, Some(1361), None), Some(1361), true, 2 << 20),
         (txn([delete("a", "")]), Some(1361), false, 2 << 20),

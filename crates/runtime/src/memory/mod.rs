@@ -6,6 +6,10 @@
 
 #![allow(clippy::disallowed_types, reason = "the kernel says all this in files")]
 
+#[doc(hidden)]
+pub mod headroom;
+
+use headroom::Headroom;
 use rlimit::Resource;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
@@ -74,13 +78,18 @@ fn of_machine() -> Option<u64> {
     Some(kib << 10)
 }
 
+/// The memory of the machine, and the limit of this process's control group.
+fn of_system() -> (u64, Option<u64>) {
+    let listed = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    (of_machine().unwrap_or(16 << 30), of_cgroups(Path::new("/sys/fs/cgroup"), &listed))
+}
+
 fn limits() -> &'static Limits {
     LIMITS.get_or_init(|| {
-        let machine = of_machine().unwrap_or(16 << 30);
-        let listed = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let (machine, of_group) = of_system();
         // This limit also counts pages that are mapped and unused.
         let of_data = Resource::DATA.get().ok().map(|(soft, _)| soft / 3 * 2);
-        match of_cgroups(Path::new("/sys/fs/cgroup"), &listed).into_iter().chain(of_data).min() {
+        match of_group.into_iter().chain(of_data).min() {
             // The rest is for the program's code, sockets, and pages on their way to the disk.
             Some(all) if all < machine => Limits { quota: all / 4 * 3, all },
             _ => Limits { quota: machine / 4, all: machine },
@@ -126,10 +135,16 @@ pub fn left() -> u64 {
 
 /// The bytes that it uses, if the system tells.
 pub fn used() -> Option<u64> {
+    used_and_mapped().map(|(used, _)| used)
+}
+
+/// The same, and the bytes that `ulimit -d` counts.
+fn used_and_mapped() -> Option<(u64, u64)> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let mut pages = text.split(' ').skip(1).map_while(|number| number.parse::<u64>().ok());
     let (resident, of_files) = pages.next().zip(pages.next())?;
-    Some(resident.saturating_sub(of_files) * rustix::param::page_size() as u64)
+    let page = rustix::param::page_size() as u64;
+    Some((resident.saturating_sub(of_files) * page, pages.nth(2)? * page))
 }
 
 /// Counts so many `bytes` as used from now on, for something that cannot be refused when it comes.
@@ -164,7 +179,12 @@ pub fn is_at_last_limit() -> bool {
 
 /// Notes that the process uses `used` bytes.
 pub fn note_usage(used: u64) {
-    let now = pressure_at(used);
+    // A quota that was set may be above the system's limit.
+    let now = pressure_at(used).max(match headroom::now() {
+        Headroom::Enough => Pressure::Low,
+        Headroom::Low => Pressure::Tight,
+        Headroom::Spent => Pressure::Exhausted,
+    });
     LARGEST.fetch_sub(LARGEST.load(Relaxed) / 128, Relaxed);
     PRESSURE.send_if_modified(|before| std::mem::replace(before, now) != now);
 }

@@ -1,0 +1,41 @@
+//! Tells the age of a login by the log, so that nodes need not agree on the time.
+//!
+//! A login writes an entry, and its token names the slot after it. Each node passes read barriers,
+//! and times them with its own monotonic clock. A token is younger than a barrier that did not see
+//! its entry, and older than one that did. Wall clocks only choose an age between these bounds.
+
+use super::LoginLifetime;
+use paxos_consensus::replica::ballot::Slot;
+use std::collections::VecDeque;
+
+/// A linearizable read barrier. Times are in milliseconds since the node's start.
+#[derive(Clone, Copy, Debug)]
+pub struct TimedBarrier {
+    /// When it began.
+    pub began: u64,
+    /// When it had passed.
+    pub passed: u64,
+    /// The first slot that the node had not applied by then.
+    pub applied: Slot,
+}
+
+/// The barriers of one node, the oldest first. They are lost in a restart.
+#[derive(Clone, Debug, Default)]
+pub struct LoginAges(VecDeque<TimedBarrier>);
+
+impl LoginAges {
+    /// Notes the next `barrier`. Of those that are older than the `lifetime`, one is enough.
+    pub fn note(&mut self, barrier: TimedBarrier, lifetime: LoginLifetime) {
+        let expired = self.0.partition_point(|old| !lifetime.admits(barrier.passed - old.passed, None));
+        self.0.drain(..expired.saturating_sub(1));
+        self.0.push_back(barrier);
+    }
+
+    /// The age of a token with this `slot`, given its age `by_wall_clocks`.
+    pub fn age(&self, now: u64, slot: Slot, by_wall_clocks: u64) -> u64 {
+        let earlier = self.0.partition_point(|barrier| barrier.applied < slot);
+        let least = self.0.get(earlier).map_or(0, |next| now - next.passed);
+        let most = earlier.checked_sub(1).map_or(u64::MAX, |last| now - self.0[last].began);
+        by_wall_clocks.min(most).max(least)
+    }
+}

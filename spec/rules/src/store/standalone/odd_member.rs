@@ -1,0 +1,83 @@
+//! A member with little memory or a wrong clock does not affect the others.
+
+use super::quotas::declare;
+use super::requests::{put, txn};
+use super::{Case, Check, at_level_2, raised};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{LEVEL_3, LoginAges, LoginLifetime, Mvcc, TimedBarrier};
+use paxos_model::replica::Options;
+use paxos_model::replica::configuration::{Configuration, Role};
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::settings::Settings;
+
+pub(super) const QUOTAS: [Case; 2] = [
+    ("the members of a new cluster declare quotas", || quotas(raised())),
+    ("the members of an upgraded cluster declare quotas", || quotas(at_level_2())),
+];
+pub(super) const CLOCKS: [Case; 1] = [("a token is used at a node with another wall clock", clocks)];
+
+fn quotas(mut store: Mvcc) -> Check {
+    store.apply(&txn([put("a", "x")]));
+    store.raise_level(LEVEL_3);
+    same!(store.present_bytes(), 2 + 56 + 128, "the bytes of the present keys");
+    let full = 2 * store.data_bytes();
+    let choices = [None, Some(1), Some(full), Some(full + 2), Some(1 << 40)];
+    for voters in 1..=5 {
+        let mut members = Configuration::of_voters(voters);
+        members.members.insert(voters.into(), Role::Learner);
+        let settings = Some(Settings::of_file(&members, &Options::default()).into());
+        let mut state = Executor { machine: store.clone(), settings, ..Executor::default() };
+        for choice in 0..choices.len().pow(voters as u32 + 1) {
+            let digit = |node| choices[choice / choices.len().pow(node as u32) % choices.len()];
+            let declared = Vec::from_iter((0..=voters).map(digit));
+            (0..).zip(&declared).for_each(|(node, quota)| drop(state.machine.apply(&declare(node, *quota, None))));
+            check_quotas(&state, &members, &declared).map_err(|why| format!("with the quotas {declared:?}: {why}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// The last of the `declared` quotas is the learner's.
+fn check_quotas(state: &Executor<Mvcc>, members: &Configuration, declared: &[Option<u64>]) -> Check {
+    let (learner, full) = (declared.len() - 1, 2 * state.machine.data_bytes());
+    let own = |node: usize| declared[node].unwrap_or(u64::MAX);
+    let above = |quota| (0..learner).filter(move |node| own(*node) > quota);
+    let quorum_exceeds = |quota| members.is_quorum(&above(quota).map(Into::into).collect());
+    same!(Mvcc::lacks_memory(state), !quorum_exceeds(full), "whether values are refused");
+    let is_too_small = |node| own(node) <= full && quorum_exceeds(own(node));
+    for node in 0..=learner {
+        same!(Mvcc::has_outgrown(state, node as u64), is_too_small(node), "whether node {node} is too small");
+    }
+    let is_awaited = declared[learner].is_none() && !state.machine.is_upgraded() && !quorum_exceeds(u64::MAX - 1);
+    same!(Mvcc::may_promote(state, learner as u64), !is_too_small(learner) && !is_awaited, "whether the learner votes");
+    let successors = Vec::from_iter(above(full).filter(|node| *node != 0).map(|node| node as u64));
+    same!(Mvcc::larger_voters(state, 0, full), successors, "the successors of a leader that is out of memory");
+    Ok(())
+}
+
+fn clocks() -> Check {
+    for (login, pace) in (1..=24).flat_map(|login| [2, 3, 5].map(|pace| (login, pace))) {
+        for (offset, start) in [-1000, -4, 0, 4, 1000].into_iter().flat_map(|it| [(it, 0), (it, login + 3)]) {
+            check_clock(login, pace, offset, start)
+                .map_err(|why| format!("a login at {login}, a start at {start}, clocks {offset} apart: {why}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// From its `start` on, the node begins a barrier at each `pace`, which takes one tick.
+fn check_clock(login: u64, pace: u64, offset: i64, start: u64) -> Check {
+    const TTL: u64 = 12;
+    let (mut ages, lifetime) = (LoginAges::default(), LoginLifetime::Fixed(TTL));
+    for now in start + 1..login + 4 * TTL {
+        if (now - 1 - start).is_multiple_of(pace) {
+            ages.note(TimedBarrier { began: now - 1, passed: now, applied: u64::from(now > login) }, lifetime);
+        }
+        let Some(age) = now.checked_sub(login) else { continue };
+        let counts = lifetime.admits(ages.age(now, 1, age.saturating_add_signed(offset)), None);
+        ensure!(offset != 0 || counts == (age < TTL), "with right clocks, it is misjudged at the age of {age}");
+        ensure!(counts || age + pace >= TTL || start > login, "it has expired at the age of {age}");
+        ensure!(!counts || now < login.max(start) + TTL + pace, "it still counts at the age of {age}");
+    }
+    Ok(())
+}

@@ -1,0 +1,23 @@
+//! The finding about a member that has less memory than the data needs.
+
+use super::status::Status;
+use super::{Finding, Overview, Severity};
+
+const REMEDY: &str = "Start it again with more memory, and a higher `--memory-max-mib` if that is set. Or use \
+                      `kv member replace` for a larger node.";
+
+pub(super) fn finding(overview: &Overview, status: &Status) -> Option<Finding> {
+    let (node, memory) = (status.node, status.memory);
+    let (severity, effect) = match overview.voters().any(|voter| voter.node == node) {
+        _ if memory.stays_out => (Severity::Critical, "it neither votes nor serves, and its store is intact"),
+        _ if !memory.outgrown => return None,
+        true => (Severity::Warning, "it votes and serves for as long as the system gives it memory"),
+        false => (Severity::Warning, "it is not promoted"),
+    };
+    let mut detail = format!("{effect}. Its quota is {} MiB", memory.quota_bytes >> 20);
+    if let Some(data_bytes) = overview.statuses().filter_map(|it| it.memory.data_bytes).max() {
+        detail += &format!(", and the data needs one of at least {} MiB", (data_bytes >> 19) + 1);
+    }
+    let title = format!("node {node} has too little memory for the data");
+    Some(Finding { severity, code: "memory_too_small", nodes: vec![node], title, detail, remedy: REMEDY.into() })
+}
