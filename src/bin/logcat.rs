@@ -118,7 +118,8 @@ fn print(
         };
         writeln!(out, "# arriving of slot {}: {}; {received}", executor.applied, summary(executor))?;
     }
-    // A young store has all its keys in the log, so its snapshot does not tell it from an empty one.
+    // A young store has all its keys in the log, so its snapshot does not tell it from an empty
+    // one.
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
     let state = replica.with_votes((identity.node as usize).into(), durable.clone());
     let cluster = state.settings.as_ref().map_or("none".into(), |settings| format!("{:x}", settings.cluster_id));

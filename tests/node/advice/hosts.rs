@@ -118,8 +118,8 @@ impl Hosts {
         }
     }
 
-    /// Stops the hosts, and exchanges the disk of each with the one called `name`, which is empty at
-    /// first.
+    /// Stops the hosts, and exchanges the disk of each with the one called `name`, which is empty
+    /// at first.
     pub(super) fn swap_disks(&mut self, hosts: impl IntoIterator<Item = usize>, name: &str) {
         for n in hosts {
             self.stop([n]);
@@ -196,7 +196,8 @@ impl Hosts {
         hosts
     }
 
-    /// Requires that the hosts vote, have the real data and take writes, and that nothing is critical.
+    /// Requires that the hosts vote, have the real data and take writes, and that nothing is
+    /// critical.
     pub(super) fn serve_the_data(&self, hosts: impl IntoIterator<Item = usize>) {
         let hosts = Vec::from_iter(hosts);
         for host in hosts.iter().copied() {

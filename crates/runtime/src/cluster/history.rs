@@ -3,7 +3,8 @@
 //! - The leader sweeps what is compacted, and forgets idempotency keys after the session timeout.
 //! - Any node that is short of space compacts, since a delete alone frees none. So does one whose
 //!   store is so small that the history would fill it before reaching its own limit. A follower
-//!   that cannot even hold the present keys leaves the history to the others.
+//!   that cannot even hold the present keys leaves the history to the others, and one whose disk
+//!   stays full compacts only now and then.
 
 use super::maintenance::{Limits, Samples, submit};
 use crate::node::NodeHandle;
@@ -14,12 +15,27 @@ use tokio::time::{Instant, sleep};
 
 /// The time between two compactions while values wait for the space of the history.
 const SHORT_PAUSE: Duration = Duration::from_millis(200);
+/// A full follower compacts for this time, and then again after deletes or after [`RETRY_PAUSE`].
+const TRY_TIME: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_secs(300);
+
+/// Keeps one full disk from keeping the history of all nodes empty, which would end their paged
+/// listings and resumed watches. It holds the size of the keys when the last try began.
+#[derive(Default)]
+struct Tries(Option<(u64, Instant)>);
+
+impl Tries {
+    fn allow(&mut self, is_full_follower: bool, present_bytes: u64, now: Instant) -> bool {
+        self.0.take_if(|(bytes, begun)| !is_full_follower || present_bytes < *bytes || now >= *begun + RETRY_PAUSE);
+        !is_full_follower || now < self.0.get_or_insert((present_bytes, now)).1 + TRY_TIME
+    }
+}
 
 /// Runs until the task is aborted.
 pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max: u64) {
     let mut serials = Samples::default();
     let mut earlier_revision = None;
-    let mut has_swept = false;
+    let (mut has_swept, mut tries) = (false, Tries::default());
     loop {
         if !has_swept {
             pause(node, Samples::pause(&limits)).await;
@@ -38,9 +54,10 @@ pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max
             .timed_out(Instant::now(), store.last_serial(), &limits)
             .filter(|serial| leads && store.oldest_remembered().is_some_and(|oldest| oldest <= *serial));
         let is_outgrown = !leads && full && store.present_bytes() > usage.limit;
+        let may_help = tries.allow(!leads && full, store.present_bytes(), Instant::now()) && !is_outgrown;
         // Watchers that keep up have had a pause to read what is trimmed.
         let trim = if is_after_sweep { None } else { earlier_revision.replace(store.revision()) }.filter(|revision| {
-            !is_outgrown
+            may_help
                 && store.history_bytes() > if is_tight { 0 } else { store_bytes_max.min(usage.limit) / 3 }
                 && (*revision >= store.compacted() || store.needs_sweep())
         });
@@ -72,4 +89,19 @@ async fn pause(node: &NodeHandle<Mvcc>, time: Duration) {
 /// Returns whether the command is known to be applied.
 async fn maintain(node: &NodeHandle<Mvcc>, maintenance: Maintenance) -> bool {
     submit(node, Act::Apply(maintenance.into())).await.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_that_stays_full_compacts_only_after_deletes_or_a_long_time() {
+        let (mut tries, start) = (Tries::default(), Instant::now());
+        let steps =
+            [(true, 9, 0), (true, 9, 6), (true, 12, 7), (true, 8, 8), (true, 8, 14), (true, 8, 308), (false, 8, 320)];
+        let allowed =
+            steps.map(|(is_full, bytes, seconds)| tries.allow(is_full, bytes, start + Duration::from_secs(seconds)));
+        assert_eq!(allowed, [true, false, false, true, false, true, true]);
+    }
 }
