@@ -181,7 +181,7 @@ impl<M: Hosted> Running<M> {
             to: number,
             store: store_id,
         };
-        let others = (0..).zip(&file).filter(|(node, _)| *node != number);
+        let others = (0..).zip(&file).filter(|(node, _)| *node != number && !serving.outdated_peers.contains(node));
         let told = others.map(|(node, member)| (node, member.rpc.clone()));
         // Its store is an empty stand-in, which no peer must meet.
         let stays_out = headroom::has_failed_to_load();
@@ -239,7 +239,7 @@ impl<M: Hosted> Running<M> {
         let mut background = vec![
             tokio::spawn(async move { refused.other_clusters.count_keys(counted).await }),
             tokio::spawn(transport::follow_store(pins.clone())),
-            tokio::spawn(register::run(node.clone(), id, (registration, serving.is_like_etcd), pins.clone())),
+            tokio::spawn(register::run(node.clone(), id, registration, pins.clone())),
             tokio::spawn(promote::run(node.clone(), book.clone(), pins.clone())),
             tokio::spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
             tokio::spawn(replacement::run(pins.clone(), node.clone())),

@@ -176,6 +176,10 @@ pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
     let has_moved = flags.given("initial-advertise-peer-urls").is_some()
         && !bootstrap.peer_urls.split(',').any(|url| url.ends_with(&format!("//{}", peer_urls[0].address)))
         && (is_listed(&peer_urls[0]) || !flags.text("initial-cluster").contains(&bootstrap.peer_urls));
+    // If this is a copy, the founders that the flags leave out are its originals.
+    let is_outdated = |name: &String| has_moved && serving.named_peers.iter().all(|(listed, _)| listed != name);
+    serving.outdated_peers =
+        (0..).zip(&bootstrap.founders).filter(|(_, (name, _))| is_outdated(name)).map(|(node, _)| node).collect();
     let rpc = if has_moved { peer_urls[0].address.clone() } else { first_address(&bootstrap.peer_urls)? };
     let own = NodeConfig { data: directory.store(), rpc, store: client_urls[0].address.clone(), transport: None };
     let (config, seat) = if bootstrap.founders.is_empty() {

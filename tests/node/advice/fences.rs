@@ -48,6 +48,22 @@ fn an_empty_disk_keeps_its_number_at_level_0_and_beside_one_voter() {
 }
 
 #[test]
+fn a_new_cluster_is_founded_beside_a_forgotten_node() {
+    let mut hosts = Hosts::new(Node, 3, &[]);
+    hosts.found("trial");
+    hosts.swap_disks(0..2, "trial");
+    hosts.start(0..2);
+    for host in 0..2 {
+        let why =
+            until("the other's keys", || Some(hosts.fence("OtherStore", host)).filter(|why| why.contains("2 keys")));
+        hosts.follow(host, &why, "Only if you are founding a new cluster");
+    }
+    hosts.put(0, "owner", "real");
+    hosts.stop([2]);
+    hosts.serve_the_data(0..2);
+}
+
+#[test]
 fn a_new_node_is_initialized() {
     let mut hosts = Hosts::new(Node, 1, &[]);
     hosts.units[0] += " --require-init";

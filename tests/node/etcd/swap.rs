@@ -245,6 +245,20 @@ fn the_clone_of_a_member_that_joined_calls_the_addresses_in_its_flags() {
     until("the clones to serve", || members.has(1, "old").then_some(()));
     let log = members.log(1);
     assert!(!log.split_once("all nodes have new addresses").unwrap().1.contains(&original), "{log}");
+    members.until_listed(1, &[0, 1]);
+}
+
+#[test]
+fn the_clone_of_a_founder_calls_no_founder_that_its_flags_leave_out() {
+    let mut members = Members::new(2);
+    (0..2).for_each(|n| members.start(n, &members.list(0..2), &[]));
+    crate::identity::until_whole(&members.cluster, 2);
+    members.put(1, "saved");
+    members.cluster.kill(1);
+    members.peers[1] = format!("http://{}", members.cluster.address());
+    members.start(1, &members.list([1]), &[]);
+    until("its listening time", || members.log(1).find("waits for a peer to call"));
+    assert!(!members.log(0).contains(&members.peers[1].replace("http://", "")));
 }
 
 #[test]

@@ -28,14 +28,9 @@ fn missing(settings: Option<&Settings>, id: Id, own: &Registration, keeps_rpc: b
 
 /// Submits `own`, the addresses and store of node `id`, to the log, and returns once the log has
 /// them. If the registration in the log is changed later, this node does not correct it until it
-/// restarts. With `keeps_rpc`, it never corrects its address for peers.
-pub(crate) async fn run<M: Hosted>(
-    node: NodeHandle<M>,
-    id: Id,
-    (own, keeps_rpc): (Registration, bool),
-    pins: Arc<Pins>,
-) {
-    let mut common = node.common();
+/// restarts.
+pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, pins: Arc<Pins>) {
+    let (mut common, keeps_rpc) = (node.common(), pins.roster.keeps_address().await);
     let is_member =
         |common: &Common| common.settings.as_ref().is_some_and(|all| all.latest().members.contains_key(&id));
     while common.wait_for(is_member).await.is_ok() {

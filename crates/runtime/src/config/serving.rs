@@ -35,6 +35,8 @@ pub struct Serving {
     pub founders: u64,
     /// The names of members, each with the address that the present flags have for it.
     pub named_peers: Vec<(String, String)>,
+    /// The founders whose configured addresses date from before this node has moved.
+    pub outdated_peers: Vec<u64>,
     /// How much of the history is kept, if not by the store's own rule.
     pub kept: Option<Kept>,
     /// The size from which it is to refuse values, if the operator has named one.

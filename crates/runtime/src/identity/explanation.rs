@@ -62,7 +62,16 @@ pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> O
         Fence::Succeeded { .. } => format!("{}. If you want this node in the new cluster, {}", keep(), setup.add()),
         _ => replace(),
     };
-    Some(format!("{}. {remedy}", cause(fence)))
+    let may_be_new = record.cluster.is_none()
+        && view.history == History::Blank
+        && matches!(fence, Fence::OtherStore { .. } | Fence::Removed);
+    let as_new = may_be_new.then(|| {
+        format!(
+            ". Only if you are founding a new cluster, and the other node is left from an old one, {}",
+            setup.unfence()
+        )
+    });
+    Some(format!("{}. {remedy}{}", cause(fence), as_new.unwrap_or_default()))
 }
 
 /// For commands that find a fence in a data directory, and don't know how its node is started.

@@ -225,6 +225,10 @@ impl Pins {
                         .is_none_or(|pin| pin.holder.store().is_some_and(|it| it != greeting.store))
             }
         };
+        // An empty node that this one fences shows it to the operator, too.
+        if is_foreign || !has_data {
+            self.refused.other_clusters.want_extent();
+        }
         if is_foreign {
             self.refused.other_clusters.note(
                 ClusterSketch { address: self.roster.own_address(), cluster_id: record.cluster, extent: self.extent() },

@@ -72,8 +72,12 @@ impl OtherClusters {
         self.recent().extent.filter(|(at, _)| at.elapsed() < REPEATED_WITHIN).map(|(_, extent)| extent)
     }
 
-    pub(crate) fn note(&self, own: ClusterSketch, other: ClusterSketch) {
+    /// Makes the next handshakes tell this node's extent.
+    pub(crate) fn want_extent(&self) {
         self.noted.notify_one();
+    }
+
+    pub(crate) fn note(&self, own: ClusterSketch, other: ClusterSketch) {
         let heard = &mut *self.recent();
         let before = heard.others.extract_if(.., |(_, known)| known.address == other.address).last();
         if heard.others.len() < NODES_MAX {

@@ -80,6 +80,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
     loop {
         let call = Call { node, address: &address, is_probe: false };
         let time = patience + HANDSHAKE_ROUND_TRIPS * links.round_trip(id(node));
+        let called = Instant::now();
         let (why, moved_to) = match reach(call, &mut name, reached_at, time, &book, &pins).await {
             Ok(Reached { stream, peer, at, failed }) => {
                 patience = ANSWER_TIME;
@@ -131,7 +132,9 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
             }
             Err(NotReached { why, late }) => {
                 failures.increment(1);
-                patience = if late { (patience * 2).min(HELLO_TIME) } else { ANSWER_TIME };
+                // A far peer that refuses this node must hear the next call, too: it may pause for
+                // it.
+                patience = (2 * if late { patience } else { called.elapsed() }).clamp(ANSWER_TIME, HELLO_TIME);
                 (why, pins.roster.address_after(node, &address, &book))
             }
         };

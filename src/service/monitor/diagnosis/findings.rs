@@ -73,7 +73,7 @@ const NO_WINNER: Kind = (
     Critical,
     "no_quorum",
     "Enough voters run. Look for disks that hang, or whose syncs take several seconds. Otherwise check the \
-     network between the `rpc` addresses, and the certificates.",
+     network between the `rpc` addresses, and the certificates. If members have new addresses, read their logs.",
 );
 const FENCED: Kind = (Critical, "fenced", "Do what the node says. Do not run `node init` on a disk that was lost.");
 const FENCED_STRANGER: Kind = (Warning, "stranger", FENCED.2);

@@ -17,7 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 /// once a second.
 const LISTEN_TIME: Duration = Duration::from_secs(2);
 /// A pause ends after such a period without a call. It allows for a handshake over a slow link.
-const LISTENING_PERIOD: Duration = Duration::from_secs(3);
+const LISTENING_PERIOD: Duration = Duration::from_secs(4);
 /// How often the rules of identity look at a replica whose settings stay the same.
 const INTERVAL: Duration = Duration::from_millis(250);
 
@@ -118,10 +118,10 @@ fn stop_awaiting_call(pins: &Pins) {
     let known = &pins.roster.known;
     if !pins.roster.needs_call() {
         known.send_if_modified(|known| known.calling.listened());
-    } else if known.borrow().calling.clone().listened() {
+    } else if known.borrow().awaits_call() {
         tracing::warn!(
             "this member has a new address, and may be a copy, so it waits for a peer to call. To move it, run `etcdctl member \
-             update`. If all members have new addresses, list them all in --initial-cluster"
+             update`. Or list all members in --initial-cluster, with their old names and present addresses"
         );
     }
 }

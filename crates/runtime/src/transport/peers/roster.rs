@@ -138,6 +138,18 @@ impl Roster {
         self.own.keeps_address && known.peers().any(|node| node != self.own.number && has_run(node))
     }
 
+    /// Whether this node leaves its address in the log to the operator. It does not if all nodes
+    /// have moved, so this waits until that is known.
+    pub(crate) async fn keeps_address(&self) -> bool {
+        if !self.own.keeps_address {
+            return false;
+        }
+        self.started().await;
+        let _ = self.known.subscribe().wait_for(|known| !known.awaits_call()).await;
+        let (known, own) = (self.known.borrow(), self.own.number);
+        known.registered(own).is_none_or(|address| known.calling.calls(own, &address))
+    }
+
     pub(crate) fn own_number(&self) -> u64 {
         self.own.number
     }
@@ -237,6 +249,10 @@ impl Roster {
 }
 
 impl Known {
+    pub(crate) fn awaits_call(&self) -> bool {
+        self.calling.clone().listened()
+    }
+
     /// The members, and the nodes that the latest change has removed. Once that is complete these
     /// are refused, but still called: the handshake tells them so.
     fn peers(&self) -> impl Iterator<Item = u64> {
