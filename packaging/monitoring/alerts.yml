@@ -61,14 +61,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses values for want of memory."
-          description: "Delete keys, or give the voter with the smallest quota more memory."
+          description: "Delete keys, or give the voters more memory."
       - alert: PaxosMemoryNearlyFull
         expr: paxos_data_bytes / paxos_data_limit_bytes > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The data at {{ $labels.instance }} has four fifths of the memory that it may have."
-          description: "Delete keys, or give the voter with the smallest quota more memory."
+          description: "Delete keys, or give the voters more memory."
       - alert: PaxosStoreDamaged
         expr: paxos_store_damaged == 1
         labels: {severity: critical}

@@ -132,8 +132,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
             }
             Err(NotReached { why, late }) => {
                 failures.increment(1);
-                // A far peer that refuses this node must hear the next call, too: it may pause for
-                // it.
+                // A far peer that pauses for this node must hear its next call, too.
                 patience = (2 * if late { patience } else { called.elapsed() }).clamp(ANSWER_TIME, HELLO_TIME);
                 (why, pins.roster.address_after(node, &address, &book))
             }

@@ -403,7 +403,13 @@ impl Rules<'_> {
                 "If that has space, raise `{limit}`, and restart the node. If keys can go, run `{kv} delete KEY`."
             ));
         }
-        if status.memory.full {
+        let is_small =
+            |it: &&Status| it.memory.outgrown && Some(it.memory.quota_bytes / 2) == status.memory.data_limit_bytes;
+        if let Some(small) = self.overview.statuses().find(is_small).filter(|_| status.memory.full) {
+            let why =
+                format!("node {node} refuses values: its release goes by the smallest voter. An upgrade ends that");
+            self.add(NO_MEMORY, &[small.node], format!("node {} is out of memory", small.node), why);
+        } else if status.memory.full {
             let mib = |bytes: Option<u64>| bytes.map_or("?".into(), |bytes| (bytes >> 20).to_string());
             let Memory { used_bytes, quota_bytes, data_bytes, data_limit_bytes, .. } = status.memory;
             let [used, quota, data, most] = [used_bytes, Some(quota_bytes), data_bytes, data_limit_bytes].map(mib);

@@ -67,16 +67,8 @@ async fn numbered<M: Hosted>(node: NodeHandle<M>, named: &[(String, String)]) ->
         let (_, address) = named.iter().find(|(name, _)| state.machine.member_name(node) == Some(name))?;
         Some((node, address.clone()))
     };
-    Some(
-        state
-            .settings
-            .as_ref()?
-            .latest()
-            .members
-            .keys()
-            .filter_map(|node| address(usize::from(*node) as u64))
-            .collect(),
-    )
+    let members = state.settings.as_ref()?.latest().members.keys();
+    Some(members.filter_map(|node| address(usize::from(*node) as u64)).collect())
 }
 
 fn abandon_addresses(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Common) {
@@ -120,8 +112,9 @@ fn stop_awaiting_call(pins: &Pins) {
         known.send_if_modified(|known| known.calling.listened());
     } else if known.borrow().awaits_call() {
         tracing::warn!(
-            "this member has a new address, and may be a copy, so it waits for a peer to call. To move it, run `etcdctl member \
-             update`. Or list all members in --initial-cluster, with their old names and present addresses"
+            "this member has a new address, and may be a copy, so it waits for a peer to call. To move it, run \
+             `etcdctl member update`. If there is no quorum for that, first restart it with the old names and the \
+             present addresses of all members in --initial-cluster"
         );
     }
 }
