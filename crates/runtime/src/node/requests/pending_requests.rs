@@ -33,6 +33,9 @@ const ADMITTED_BYTES: usize = 32 << 20;
 const OVERLOAD_REFUSALS: usize = 16;
 /// How long a write may then wait for admission.
 const OVERLOAD_TIME: Duration = Duration::from_secs(2);
+/// It is also overloaded if writes wait this long in a queue that grows. Large writes have long
+/// deadlines, so their refusals would begin only when the queue outlasts the overload by far.
+const STANDING_TIME: Duration = Duration::from_secs(8);
 /// A write whose [`Waiter`] has given up is admitted only within this time.
 const ABANDONED_TIME: Duration = Duration::from_millis(500);
 /// A larger request is never urgent.
@@ -131,6 +134,8 @@ struct Table<M: Hosted> {
     largest: (usize, u64),
     /// By how many the writes that waited too long have lately outnumbered the admitted ones.
     refusals: usize,
+    /// The queued bytes when writes began to wait for longer than [`OVERLOAD_TIME`].
+    standing_bytes: Option<usize>,
     closed: bool,
 }
 
@@ -153,6 +158,15 @@ impl<M: Hosted> Table<M> {
     fn count_refusals(&mut self, count: usize) {
         // Writes are admitted in bursts, and one burst must not end the overload.
         self.refusals = (self.refusals + count).min(2 * (OVERLOAD_REFUSALS + self.admitted_writes));
+    }
+
+    /// A write is admitted after it has `waited`. The queue of a burst shrinks, and that of clients
+    /// who wait for their answers stays as it is. Only an overload doubles it.
+    fn note_wait(&mut self, waited: Duration, queued_bytes: usize) {
+        self.standing_bytes = self.standing_bytes.or(Some(queued_bytes)).filter(|_| waited > OVERLOAD_TIME);
+        if waited > STANDING_TIME && self.standing_bytes.is_some_and(|before| queued_bytes > 2 * before) {
+            self.count_refusals(OVERLOAD_REFUSALS);
+        }
     }
 
     fn remove(&mut self, number: u64) -> Option<Pending<M>> {
@@ -305,14 +319,16 @@ impl<M: Hosted> PendingRequests<M> {
         }
         let (deadline, bytes, before) = (waiting.deadline, waiting.bytes, waiting.due());
         waiting.admitted = true;
-        waiting.was_held = waiting.queued_at.is_some_and(|at| at + ABANDONED_TIME <= now);
-        let (due, cost) = (waiting.due(), waiting.cost());
+        let waited = waiting.queued_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
+        waiting.was_held = waited >= ABANDONED_TIME;
+        let (due, cost, queued_bytes) = (waiting.due(), waiting.cost(), table.queued_bytes);
         table.queued_bytes -= bytes;
         table.admitted_bytes += cost;
         if cost > 0 {
             table.admitted_writes += 1;
             table.largest = table.largest.max((cost, number));
             table.refusals = table.refusals.saturating_sub(weight(cost));
+            table.note_wait(waited, queued_bytes);
         }
         table.due.remove(&(before, number));
         table.due.insert((due, number));
@@ -428,6 +444,22 @@ mod tests {
         assert!((0..OVERLOAD_REFUSALS).all(|_| !is_admitted(Some(now), 4, true)));
         assert!(!is_admitted(Some(now), 3, true));
         assert!((0..OVERLOAD_REFUSALS).all(|_| is_admitted(Some(now), 1, true)) && is_admitted(Some(now), 3, true));
+    }
+
+    #[test]
+    fn a_growing_queue_is_cut_long_before_its_deadlines_and_a_burst_is_not() {
+        // One write is admitted in each second.
+        let first_refusal = |burst: u32, per_second: u32| {
+            let (clients, start) = (PendingRequests::<Kv>::default(), Instant::now());
+            (1..30).find(|second| {
+                let now = start + *second * SECOND;
+                for _ in 0..if *second == 1 { burst } else { per_second } {
+                    clients.insert(Waiter::Detached, now + 100 * SECOND, Some(now), 1).unwrap();
+                }
+                clients.admit((*second).into(), now).is_none()
+            })
+        };
+        assert_eq!([first_refusal(30, 0), first_refusal(20, 1), first_refusal(3, 3)], [None, None, Some(15)]);
     }
 
     #[test]
