@@ -46,7 +46,7 @@
 //! }
 //! let mut session = nodes[0].session().await?;
 //! assert_eq!(session.write(5).await?, 5);
-//! assert_eq!(session.write(2).await?, 7);
+//! assert_eq!(nodes[2].write(2).await?, 7); // without a session
 //! assert_eq!(nodes[1].read(()).await?, 7); // linearizable, at any node
 //! for node in nodes {
 //!     node.stop().await?;

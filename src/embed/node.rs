@@ -139,6 +139,13 @@ impl<M: Hosted> Node<M> {
         Session::open(self.running.node.clone(), self.timeout, self.session_lasts).await
     }
 
+    /// Applies `command` at most once, and returns its reply. Such writes run side by side, in any
+    /// order. A [`Session`] has one under way at a time and a cluster has 4,096 sessions by default,
+    /// so use this for a high rate over slow links or disks.
+    pub async fn write(&self, command: M::Command) -> Result<M::Reply, Error> {
+        super::session::write(&self.running.node, command, self.timeout).await
+    }
+
     /// A linearizable read: it sees every write that any node acknowledged before this call.
     pub async fn read(&self, query: M::Query) -> Result<M::Answer, Error> {
         self.answer(Request::Read(query)).await

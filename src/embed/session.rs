@@ -118,9 +118,7 @@ impl<M: Hosted> Session<M> {
 
     /// Applies `command`, and returns its reply once the write is on the disks of a majority.
     pub async fn write(&mut self, command: M::Command) -> Result<M::Reply, Error> {
-        if !M::is_allowed(&command) {
-            return Err(Error::NotDone(format!("the command is larger than {COMMAND_MAX} bytes, or not allowed")));
-        }
+        let act = allowed::<M>(command)?;
         if self.is_lost || self.used.elapsed() >= self.lasts {
             // End the old session first, so that its last write cannot be applied after this one.
             if submit(&self.node, Act::ExpireSession(self.id)).await.is_none() {
@@ -130,7 +128,7 @@ impl<M: Hosted> Session<M> {
             (self.id, self.next, self.is_lost) = (id, 1, false);
         }
         let operation = OperationId { session: self.id, sequence: self.next };
-        let request = Request::Write { session: Some((operation, self.next)), act: Act::Apply(command) };
+        let request = Request::Write { session: Some((operation, self.next)), act };
         // Retries are deduplicated by sequence number, except after these two answers.
         let may_repeat = |reason| !matches!(reason, Some(Uncertainty::SessionExpired | Uncertainty::Acknowledged));
         // If the caller drops this future, the outcome stays unknown.
@@ -138,13 +136,7 @@ impl<M: Hosted> Session<M> {
         let outcome = ask(&self.node, request, self.timeout, may_repeat).await;
         self.used = Instant::now();
         self.is_lost = !matches!(outcome, Ok(_) | Err(Error::NotDone(_)));
-        match outcome? {
-            Outcome::Done(Done::Applied(reply)) => {
-                self.next += 1;
-                Ok(reply)
-            }
-            other => Err(Error::Unknown(format!("unexpected: {other:?}"))),
-        }
+        reply::<M>(outcome?).inspect(|_| self.next += 1)
     }
 
     /// Lets the cluster forget the session. It would do so by itself after a while.
@@ -160,6 +152,28 @@ impl<M: Hosted> Drop for Session<M> {
     fn drop(&mut self) {
         self.end();
     }
+}
+
+fn allowed<M: Hosted>(command: M::Command) -> Result<Act<M::Command>, Error> {
+    let refusal = || Error::NotDone(format!("the command is larger than {COMMAND_MAX} bytes, or not allowed"));
+    Some(command).filter(M::is_allowed).map(Act::Apply).ok_or_else(refusal)
+}
+
+fn reply<M: Hosted>(outcome: OutcomeOf<M>) -> Result<M::Reply, Error> {
+    match outcome {
+        Outcome::Done(Done::Applied(reply)) => Ok(reply),
+        other => Err(Error::Unknown(format!("unexpected: {other:?}"))),
+    }
+}
+
+/// A write in the node's own session. A second attempt would be a second write, so only a refusal
+/// is retried.
+pub(super) async fn write<M: Hosted>(
+    node: &NodeHandle<M>,
+    command: M::Command,
+    time: DefaultTimeout,
+) -> Result<M::Reply, Error> {
+    reply::<M>(ask(node, Request::Write { session: None, act: allowed::<M>(command)? }, time, |_| false).await?)
 }
 
 /// Opens a session.

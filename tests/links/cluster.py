@@ -16,6 +16,7 @@ from time import monotonic as now
 from typing import Any
 
 from client import Client, Failed
+from embedded import EmbeddedClient
 from hosts import Hosts, client_ip, peer_ip
 from launcher import Wrong, expect, request
 from load import retry
@@ -25,7 +26,7 @@ CLIENT_PORT, PEER_PORT = 2379, 2380
 
 @dataclass
 class Setup:
-    # For each voter: `node`, `paxos-etcd` or `etcd`.
+    # For each voter: `node`, `paxos-etcd`, `etcd` or `embedded`.
     binaries: list[Path]
     transport: str
     level: int | None
@@ -42,10 +43,12 @@ class Cluster:
         self.hosts, self.setup, self.timeouts = hosts, setup, timeouts
         self.nodes = range(len(setup.binaries))
         self.running: dict[int, subprocess.Popen[bytes]] = {}
+        self.is_embedded = setup.binaries[0].name == "embedded"
         self.at = self.new_clients()
 
     def new_clients(self) -> list[Client]:
-        return [Client(client_ip(node), CLIENT_PORT) for node in self.nodes]
+        kind = EmbeddedClient if self.is_embedded else Client
+        return [kind(client_ip(node), CLIENT_PORT) for node in self.nodes]
 
     def anywhere(self, but: int | None = None) -> Client:
         return self.at[random.choice([node for node in self.running if node != but])]
@@ -84,9 +87,13 @@ class Cluster:
         file.write_text(json.dumps(config))
         return [str(file), str(node), "--insecure"]
 
+    def _embedded_arguments(self, node: int) -> list[str]:
+        return [str(node), f"0.0.0.0:{CLIENT_PORT}", *(f"{peer_ip(it)}:{PEER_PORT}" for it in self.nodes)]
+
     def start(self, node: int) -> None:
         binary = self.setup.binaries[node]
-        arguments = self._node_arguments if binary.name == "node" else self._etcd_arguments
+        of_program = {"node": self._node_arguments, "embedded": self._embedded_arguments}
+        arguments = of_program.get(binary.name, self._etcd_arguments)
         self.running[node] = self.hosts.start(node, binary, *arguments(node))
 
     def kill(self, node: int) -> None:
@@ -107,10 +114,17 @@ class Cluster:
 
         async def hand_over() -> None:
             if leader := await self.leader():
-                await self.at[leader].move_leader((await self.at[0].status()).member)
+                if self.is_embedded:
+                    # It has no command for this, so there is another election.
+                    self.kill(leader)
+                    await self.ready(0)
+                    self.start(leader)
+                    await self.ready(leader)
+                else:
+                    await self.at[leader].move_leader((await self.at[0].status()).member)
                 raise Failed("not yet confirmed")
 
-        expect(await retry(hand_over, 20) < inf, "node 0 does not become the leader")
+        expect(await retry(hand_over, 60) < inf, "node 0 does not become the leader")
         for client in self.at:
             await client.put()
 

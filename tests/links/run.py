@@ -29,6 +29,9 @@ from launcher import FAILURES, Processes, Untried
 from scenarios import SCENARIOS, Report, Scenario
 
 SCENARIO_SECONDS_MAX = 180
+PROGRAMS = ["paxos-etcd", "node", "etcd", "embedded"]
+# An embedded machine has no watches and no leases.
+OF_THE_STORE = {"watches", "lease-renewals"}
 TOOLS = {"cc": "gcc", "ip": "iproute2", "nsenter": "util-linux", "setpriv": "util-linux", "unshare": "util-linux"}
 
 
@@ -78,7 +81,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--list", action="store_true", help="describe the scenarios")
     add("--voters", type=int, choices=[3, 5], default=3)
     add("--transport", choices=["tcp", "tls", "udp"], default="tcp")
-    add("--program", choices=["paxos-etcd", "node", "etcd"], help="[default: paxos-etcd; node for UDP and --level]")
+    add("--program", choices=PROGRAMS, help="[default: paxos-etcd; node for UDP and --level]")
     add("--member", nargs=2, action="append", default=[], metavar=("N", "DIR"), help="run member N from DIR")
     add("--level", type=int, help="the initial feature level, for members of an older release")
     add("--jobs", type=int, default=1, metavar="N", help="scenarios that run at once")
@@ -90,6 +93,10 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("BINDIR is required")
     if unknown := set(arguments.names) - set(SCENARIOS):
         parser.error(f"no such scenario: {', '.join(unknown)}; see --list")
+    if arguments.program == "embedded":
+        if arguments.transport != "tcp" or OF_THE_STORE & set(arguments.names):
+            parser.error("the embedded machine runs over TCP, and has no watches and no leases")
+        arguments.names = arguments.names or [name for name in SCENARIOS if name not in OF_THE_STORE]
     if arguments.transport == "tls" if arguments.program == "node" else needs_node:
         parser.error("UDP and --level need the program node, and TLS needs one of the others")
     if set(dict(arguments.member)) - set(map(str, range(arguments.voters))):

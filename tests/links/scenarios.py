@@ -87,7 +87,8 @@ async def large_value(cluster: Cluster, report: Report) -> None:
     """30 ms, 10 Mbit/s: a put of 1 MiB succeeds, and so do small puts after it."""
     cluster.hosts.set_links(30, 10)
     await sleep(1)
-    call = await Call().make(lambda: cluster.at[0].put(MIB))
+    # The whole command of an embedded machine has 1 MiB at most.
+    call = await Call().make(lambda: cluster.at[0].put(MIB - KIB if cluster.is_embedded else MIB))
     report.at_most("large put", call.ended - call.began if call.succeeded else inf, RECOVERY_S, "s")
     await report.recovers("small puts", Load(lambda: cluster.anywhere().put(), 10))
     report.at_most("sent", cluster.hosts.sent() / MIB, 2 * len(cluster.nodes), "MiB")
@@ -305,20 +306,22 @@ async def overload(cluster: Cluster, report: Report, *, size: int, clients: int,
         node = next(renewers)
         await cluster.at[node].renew(leases[node])
 
-    leases = await asyncio.gather(*(leased(b"renewed%d" % node) for node in cluster.nodes))
-    renewers = itertools.cycle(cluster.nodes)
-    Load(renew, len(leases) / 2)
+    if has_leases := not cluster.is_embedded:
+        leases = await asyncio.gather(*(leased(b"renewed%d" % node) for node in cluster.nodes))
+        renewers = itertools.cycle(cluster.nodes)
+        Load(renew, len(leases) / 2)
     term = await cluster.term()
     peak = await saturate(put, clients, 7)
     report.check(peak >= peak_min, f"peak {peak:.0f} puts/s (min {peak_min:.0f})")
     peak = max(peak, peak_min)
     before = await Load(put, peak / 2).finish(4)
     expect(not before.failures(), f"at half of it {before}")
-    await leased(b"unrenewed")
+    if has_leases:
+        await leased(b"unrenewed")
 
     load = Load(put, 3 * peak)
-    is_etcd = cluster.setup.binaries[0].name == "etcd"
-    diagnosis = None if is_etcd else asyncio.create_task(diagnose(cluster, report, finding))
+    has_doctor = cluster.setup.binaries[0].name in ("node", "paxos-etcd")
+    diagnosis = asyncio.create_task(diagnose(cluster, report, finding)) if has_doctor else None
     await sleep(20)
     share = load.calls.goodput(last_s=15) / peak
     report.check(share > 0.7, f"goodput at 3x {100 * share:.0f} % (min 70)")
@@ -329,9 +332,10 @@ async def overload(cluster: Cluster, report: Report, *, size: int, clients: int,
         await report.recovers("goodput back after", load, within_s=30, latency_s=10)
     else:
         await report.recovers("latency back after", load, latency_s=min(3, 0.25 + 2 * before.latency_ms(0.99) / 1000))
-    report.at_most("unrenewed leases left", await cluster.at[0].has(b"unrenewed", serializable=True), 0)
-    alive = [await cluster.at[0].has(b"renewed%d" % node, serializable=True) for node in cluster.nodes]
-    report.at_most("renewed leases lost", alive.count(False), 0)
+    if has_leases:
+        report.at_most("unrenewed leases left", await cluster.at[0].has(b"unrenewed", serializable=True), 0)
+        alive = [await cluster.at[0].has(b"renewed%d" % node, serializable=True) for node in cluster.nodes]
+        report.at_most("renewed leases lost", alive.count(False), 0)
     report.at_most("new terms", await cluster.term() - term, 0)
     if diagnosis:
         await diagnosis
