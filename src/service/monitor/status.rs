@@ -26,6 +26,9 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
+/// How long a probe waits for a new node's registration. Kubernetes gives a probe one second.
+const REGISTRATION_TIME: Duration = Duration::from_millis(500);
+
 /// How long a request waits for the disk to tell how much it holds.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long it waits meanwhile for the applied state. With the node's grace, that is a second, too.
@@ -152,6 +155,10 @@ impl Monitor {
 
     async fn readiness(&self, context: &Context<'_>) -> Result<(), Error> {
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await;
+        if confirmed.is_ok() && self.node.common().borrow().settings.is_some() {
+            // Only a registered store is repaired. The node serves without, so this cannot fail.
+            let _ = timeout(REGISTRATION_TIME, self.node.vitals().until_registered()).await;
+        }
         let peers: Vec<String> = self.refused_by().iter().map(|peer| format!("node {peer}")).collect();
         let refused = (!peers.is_empty()).then(|| {
             format!(

@@ -31,18 +31,25 @@ fn missing(settings: Option<&Settings>, id: Id, own: &Registration, keeps_rpc: b
 /// restarts.
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, pins: Arc<Pins>) {
     let (mut common, keeps_rpc) = (node.common(), pins.roster.keeps_address().await);
+    let is_registering = &node.vitals().is_registering;
+    is_registering.send_replace(true);
     let is_member =
         |common: &Common| common.settings.as_ref().is_some_and(|all| all.latest().members.contains_key(&id));
     while common.wait_for(is_member).await.is_ok() {
         let (missing_now, may_register) = pins.apply(|identity, view| {
             (missing(view.settings.as_deref(), id, &own, keeps_rpc), identity.may_register(view))
         });
-        let Some((based_on, registration)) = missing_now else { return pins.roster.registered() };
+        let Some((based_on, registration)) = missing_now else {
+            is_registering.send_replace(false);
+            return pins.roster.registered();
+        };
         if may_register {
             submit_apart(&node, Act::Register { based_on, node: id, registration: registration.into() }).await;
         }
         // Whether this or something else was changed first, the settings are others now.
         let is_other = |common: &Common| common.settings.as_ref().is_none_or(|settings| settings.since != based_on);
-        let _ = timeout(PAUSE, common.wait_for(is_other)).await;
+        if timeout(PAUSE, common.wait_for(is_other)).await.is_err() {
+            is_registering.send_replace(false);
+        }
     }
 }

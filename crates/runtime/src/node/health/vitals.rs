@@ -14,6 +14,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
 /// A disk is slow if its median sync takes this long.
 pub const SLOW_SYNC: Duration = Duration::from_millis(50);
@@ -33,7 +34,11 @@ const EVENTS_MAX: usize = 32;
 
 /// The measurements of one node.
 #[derive(Default)]
-pub struct Vitals(Mutex<Measured>);
+pub struct Vitals {
+    measured: Mutex<Measured>,
+    /// Whether the node has just started, and is about to register its store in the log.
+    pub(crate) is_registering: watch::Sender<bool>,
+}
 
 #[derive(Default)]
 struct Measured {
@@ -161,7 +166,7 @@ pub const fn in_ms(time: Duration) -> f64 {
 
 impl Vitals {
     fn lock(&self) -> MutexGuard<'_, Measured> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.measured.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn time_commit<T>(&self, commit: impl FnOnce() -> T) -> T {
@@ -221,6 +226,11 @@ impl Vitals {
     /// The timeouts in force, as of the last resend tick.
     pub fn timeouts(&self) -> Timeouts {
         self.lock().timeouts
+    }
+
+    /// Waits until the node has registered its store, or has failed to at the first attempt.
+    pub async fn until_registered(&self) {
+        let _ = self.is_registering.subscribe().wait_for(|is_registering| !is_registering).await;
     }
 
     pub(crate) fn set_too_full_to_vote(&self, is_too_full: bool) {
