@@ -173,11 +173,7 @@ impl Identity {
     fn has_other_log(&self, peer: &Greeting) -> bool {
         let is_awaited =
             |pin: &Pin| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
-        // A second cluster may have admitted it, too. A cluster with an ID gives that to the disks
-        // that it admits; at level 0 there is only the peer's word.
-        let is_admitted = |told: &Testimony| told.is_replacement && self.record.cluster.is_none();
-        let has_log =
-            |told: &Testimony| told.history != History::Blank && !is_admitted(told) && !told.is_admitted_by_release;
+        let has_log = |told: &Testimony| told.history != History::Blank && !self.was_admitted_without_id(told);
         self.record.pins.get(&peer.node).is_some_and(is_awaited)
             && peer.testimony.as_ref().is_some_and(has_log)
             && !self.is_of_same_cluster(peer)
@@ -241,13 +237,6 @@ impl Identity {
             *pin = Pin { floor: slot, ..Pin::new(registered) };
         }
     }
-
-    /// Whether this node has pinned at least half of the `nodes` nodes of a configuration file,
-    /// counting itself. Otherwise the unknown ones could bootstrap a second cluster from that file.
-    pub fn has_met_majority_of(&self, nodes: usize) -> bool {
-        let is_known = |node: &Id| *node == self.node || self.record.pins.contains_key(node);
-        2 * (0..nodes).map(Id::from).filter(is_known).count() >= nodes
-    }
 }
 
 impl Pin {
@@ -282,8 +271,7 @@ impl Pin {
         match self.holder.store() {
             None => Err(Refusal::NotAdmittedYet),
             Some(store) if store != peer.store => Err(Refusal::OtherStore),
-            // A node of an earlier release knows no floors, so this node enforces the floor for it.
-            Some(_) if peer.testimony.is_none() && view.applied < self.floor => Err(Refusal::NotAdmittedYet),
+            Some(_) if self.holds_back_release(peer, view) => Err(Refusal::NotAdmittedYet),
             Some(_) => Ok(()),
         }
     }

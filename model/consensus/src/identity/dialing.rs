@@ -29,6 +29,8 @@ pub struct Calling {
     follows_peers: bool,
     /// Whether it waits for a peer to dial it before it dials any address from the log.
     awaits_call: bool,
+    /// Whether only a call ends that wait, and not the listening time.
+    needs_call: bool,
 }
 
 impl Calling {
@@ -63,7 +65,27 @@ impl Calling {
             *last = file;
         }
         let follows_peers = awaits_call || history == History::Blank;
-        (Calling { abandoned: abandoned.clone(), follows_peers, awaits_call }, have_all_moved)
+        (Calling { abandoned: abandoned.clone(), follows_peers, awaits_call, needs_call: false }, have_all_moved)
+    }
+
+    /// Call this at the start if only the operator changes the address of node `own`, as in etcd.
+    /// Its peers then dial it after a move, so without a call it may be a copy.
+    #[doc(hidden)]
+    pub fn leave_moves_to_operator(&mut self, own: Id, log: &Settings) {
+        let has_run = |node: &Id| log.registration(*node).is_some_and(|known| !known.store.is_empty());
+        self.needs_call = log.latest().members.keys().any(|node| *node != own && has_run(node));
+    }
+
+    /// Whether the node dials no address from the log yet.
+    #[doc(hidden)]
+    pub fn awaits_call(&self) -> bool {
+        self.awaits_call
+    }
+
+    /// A peer was admitted. Returns whether that ends the wait; the node must then save its address.
+    #[doc(hidden)]
+    pub fn was_called(&mut self) -> bool {
+        self.needs_call && std::mem::take(&mut self.awaits_call)
     }
 
     /// Whether the node dials `node` at the `address` that its log has.
@@ -97,10 +119,10 @@ impl Calling {
         &self.abandoned
     }
 
-    /// Call this once the node has run for longer than peers take to dial it. Returns whether it
-    /// was waiting for them.
+    /// Call this once the node has run for longer than peers take to dial it. Returns whether that
+    /// ends a wait.
     pub fn listened(&mut self) -> bool {
-        std::mem::take(&mut self.awaits_call)
+        !self.needs_call && std::mem::take(&mut self.awaits_call)
     }
 }
 

@@ -164,7 +164,7 @@ impl Identity {
         if self.is_of_same_cluster(peer) {
             self.fence(is_later.then_some(fence));
         } else if self.record.is_at_level_0() {
-            self.heed_legacy(peer, Legacy::Witness(told, call), view);
+            self.heed_legacy(Legacy::Witness(peer, told, call), view);
         } else {
             self.pause_if_wiped((peer, told), call, view);
         }
@@ -181,7 +181,7 @@ impl Identity {
     /// but a node of an earlier release refuses without a handshake message.
     pub fn heed_verdict(&mut self, peer: &Greeting, verdict: Result<(), Refusal>, view: &View) {
         if peer.testimony.is_none() {
-            return self.heed_legacy(peer, Legacy::Verdict(verdict), view);
+            return self.heed_legacy(Legacy::Verdict(peer.node, verdict), view);
         }
         // In a copied cluster every node takes the originals for copies. So trust this verdict only
         // from a peer that this node would admit.

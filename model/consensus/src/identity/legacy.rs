@@ -5,17 +5,31 @@
 //! bootstrapped implicitly is then fenced by a witness that has its address for an older disk. If
 //! each has such evidence against the other, the younger one is fenced. Only these rules compare
 //! the times at which disks were created.
+//!
+//! Level 0 has no members in its log, so each peer admits the successor of a lost disk by itself,
+//! once it has applied a slot that was proposed after that disk appeared. A quorum without the lost
+//! disk has then promised the leader's ballot. With more than three nodes, every other node must
+//! have restarted since the loss, because a candidate may hold the lost disk's promise. The lost
+//! disk must never return.
 
 use super::fencing::Call;
-use super::{Contact, Fence, Greeting, History, Holder, Identity, Known, Origin, Record, Refusal, Testimony, View};
+use super::{
+    Contact, Fence, Greeting, History, Holder, Identity, Known, Origin, Pin, Record, Refusal, StoreNumber, Testimony,
+    View,
+};
+use crate::replica::ballot::Slot;
 use stateright::actor::Id;
 
 /// Evidence that only these rules use.
 pub(super) enum Legacy<'a> {
     /// A witness denies a disk at level 0 its number.
-    Witness(&'a Testimony, Call),
+    Witness(&'a Greeting, &'a Testimony, Call),
     /// A node of an early release gives no evidence but its verdict.
-    Verdict(Result<(), Refusal>),
+    Verdict(Id, Result<(), Refusal>),
+    /// A peer at level 0 may say that another node has admitted it in place of a lost disk.
+    Successor(&'a Greeting, &'a Testimony),
+    /// A read that began after this new disk had connected has ended at this slot.
+    Barrier(Id, StoreNumber, Slot),
 }
 
 impl Record {
@@ -24,12 +38,55 @@ impl Record {
     }
 }
 
+impl Pin {
+    /// A node of an earlier release knows no floors, so its peers enforce the floor for it.
+    pub(super) fn holds_back_release(&self, peer: &Greeting, view: &View) -> bool {
+        peer.testimony.is_none() && view.applied < self.floor
+    }
+}
+
 impl Identity {
-    pub(super) fn heed_legacy(&mut self, peer: &Greeting, evidence: Legacy<'_>, view: &View) {
-        let (told, call) = match evidence {
-            Legacy::Witness(told, call) => (told, call),
-            Legacy::Verdict(verdict) => return self.heed_release(peer.node, verdict, view),
-        };
+    pub(super) fn heed_legacy(&mut self, evidence: Legacy<'_>, view: &View) {
+        match evidence {
+            Legacy::Witness(peer, told, call) => self.heed_at_level_0((peer, told), call, view),
+            Legacy::Verdict(peer, verdict) => self.heed_release(peer, verdict, view),
+            Legacy::Successor(peer, told) => {
+                let Some(pin) = self.record.pins.get_mut(&peer.node) else { return };
+                let is_new = pin.lost.and_then(Holder::store) != Some(peer.store);
+                if pin.holder == Holder::Expected && told.is_replacement && is_new && told.registered == 0 {
+                    let (holder, runs) = (Holder::Admitted(peer.store), told.runs.clone());
+                    *pin = Pin { holder, floor: told.floor, lost: pin.lost, runs, created: 0 };
+                }
+            }
+            Legacy::Barrier(peer, store, barrier) => {
+                let Some(pin) = self.record.pins.get_mut(&peer) else { return };
+                if view.applied > barrier {
+                    pin.pass_to(Holder::Admitted(store), barrier);
+                }
+            }
+        }
+    }
+
+    /// Whether a node without a cluster ID follows a registration that a peer has `told`. A peer that
+    /// refuses this disk may be of a second cluster, and the pin is this node's evidence against it.
+    pub(super) fn trusts_without_id(&self, told: &Testimony) -> bool {
+        told.is_replacement && !self.is_refused_by(told)
+    }
+
+    /// A cluster with an ID gives that to the disks that it admits. At level 0, and beside an early
+    /// release, there is only the peer's word.
+    pub(super) fn was_admitted_without_id(&self, told: &Testimony) -> bool {
+        told.is_replacement && self.record.cluster.is_none() || told.is_admitted_by_release
+    }
+
+    /// Whether this node has pinned at least half of the `nodes` nodes of a configuration file,
+    /// counting itself. Otherwise the unknown ones could bootstrap a second cluster from that file.
+    pub fn has_met_majority_of(&self, nodes: usize) -> bool {
+        let is_known = |node: &Id| *node == self.node || self.record.pins.contains_key(node);
+        2 * (0..nodes).map(Id::from).filter(is_known).count() >= nodes
+    }
+
+    fn heed_at_level_0(&mut self, (peer, told): (&Greeting, &Testimony), call: Call, view: &View) {
         // Addresses get reused, so only an older cluster can claim this one's.
         let was_first = told.created < self.record.created;
         let second = self.is_foreign(peer, view).then_some(Fence::SecondCluster { witness: peer.node });

@@ -8,13 +8,12 @@
 //!   the new disk is registered, and promoted when it has caught up. The floor is the slot of the
 //!   registration. A candidate that learns of these changes begins a new ballot, and so drops the
 //!   lost disk's promise.
-//! - **At level 0** a peer admits the new disk once it has applied a slot that was proposed after
-//!   the new disk appeared. A quorum without the lost disk has then promised the leader's ballot.
-//!   With more than three nodes, every other node must have restarted since the loss, because a
-//!   candidate may hold the lost disk's promise. The lost disk must never return.
 //! - **Without a quorum** the operator's word overrides the log. That is safe in a cluster of two,
 //!   whose other node is part of every quorum. Anywhere else it may lose answered writes.
+//!
+//! Level 0 has a third way: see `legacy.rs`.
 
+use super::legacy::Legacy;
 use super::{Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, StoreNumber, Testimony, View};
 use crate::machine::{StateMachine, Value};
 use crate::replica::ballot::Slot;
@@ -81,7 +80,7 @@ impl Record {
 }
 
 impl Pin {
-    fn pass_to(&mut self, holder: Holder, floor: Slot) {
+    pub(super) fn pass_to(&mut self, holder: Holder, floor: Slot) {
         // If the lost disk itself returns, keep its runs, so that its copies are still refused.
         if self.lost.and_then(Holder::store) != holder.store() {
             (self.runs, self.created) = Default::default();
@@ -94,29 +93,21 @@ impl Identity {
     /// Pins the disk of `peer` if it is known to succeed the pinned one.
     pub(super) fn take_successor(&mut self, peer: &Greeting, view: &View) {
         let told = peer.testimony.as_ref();
-        let is_replacement = told.is_some_and(|told| told.is_replacement);
         // The peer may have applied its registration before this node has. It enforces its floor
-        // itself. Without a cluster ID, a peer that refuses this disk may be of a second cluster,
-        // and the pin is this node's evidence against it.
+        // itself.
         if let Some(told) = told.filter(|told| told.registered > 0 && !told.is_excluded)
-            && (is_replacement && !self.is_refused_by(told) || self.record.cluster.is_some())
+            && (self.record.cluster.is_some() || self.trusts_without_id(told))
             && self.record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store))
         {
             self.follow_registration(peer.node, peer.store, told.registered);
         }
-        let Some(pin) = self.record.pins.get_mut(&peer.node) else { return };
-        let runs = told.map(|told| told.runs.clone()).unwrap_or_default();
-        let is_new = pin.lost.and_then(Holder::store) != Some(peer.store);
-        let (holder, floor) = match (pin.holder, told) {
-            (Holder::Any, _) => (Holder::Forced(peer.store, runs.latest()), view.stored),
-            (Holder::Expected, Some(told))
-                if is_replacement && is_new && told.registered == 0 && view.settings.is_none() =>
-            {
-                (Holder::Admitted(peer.store), told.floor)
-            }
-            _ => return,
-        };
-        *pin = Pin { holder, floor, lost: pin.lost, runs, created: 0 };
+        if let Some(pin) = self.record.pins.get_mut(&peer.node).filter(|pin| pin.holder == Holder::Any) {
+            let runs = told.map(|told| told.runs.clone()).unwrap_or_default();
+            let holder = Holder::Forced(peer.store, runs.latest());
+            *pin = Pin { holder, floor: view.stored, lost: pin.lost, runs, created: 0 };
+        } else if let Some(told) = told.filter(|_| view.settings.is_none()) {
+            self.heed_legacy(Legacy::Successor(peer, told), view);
+        }
     }
 
     /// A witness has pinned this node's own disk as `holder`. Lifts the fence if that admits the
@@ -170,11 +161,8 @@ impl Identity {
             return Step::Done;
         };
         let Some(settings) = &view.settings else {
-            if view.applied <= barrier {
-                return Step::Save;
-            }
-            pin.pass_to(Holder::Admitted(store), barrier);
-            return Step::Done;
+            self.heed_legacy(Legacy::Barrier(peer, store, barrier), view);
+            return if self.record.pins[&peer].holder == Holder::Expected { Step::Save } else { Step::Done };
         };
         if view.registered_store(peer) == Some(store) {
             // The operator was wrong about the loss, or another node has done the work.

@@ -81,7 +81,8 @@ fn abandon_addresses(book: &AddressBook, named: Addresses, pins: &Pins, stored: 
     let replica = (pins.apply(|_, view| view.history), stored.settings.as_deref());
     let saved = pins.save_with(|content| {
         let saved = (&mut content.addresses, &mut content.abandoned);
-        let (calling, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
+        let (mut calling, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
+        pins.roster.prepare(&mut calling, stored);
         if have_all_moved {
             tracing::warn!(
                 "all nodes have new addresses, so this node may be a copy and does not call the old ones. To move one node at a time, \
@@ -100,7 +101,7 @@ pub(crate) fn abandon_with_peer((node, address): (u64, &str), abandoned: &Abando
     if known.send_if_modified(|known| known.calling.follow(abandoned) | known.calling.met_at(node, address)) {
         warn_unless(pins.save_with(|content| content.abandoned.clone_from(known.borrow().calling.abandoned())));
     }
-    if pins.roster.needs_call() && known.send_if_modified(|known| known.calling.listened()) {
+    if known.send_if_modified(|known| known.calling.was_called()) {
         let (number, address) = (pins.roster.own_number(), pins.roster.own_address());
         warn_unless(pins.save_with(|content| drop(content.addresses.insert(number, address))));
     }
@@ -108,9 +109,8 @@ pub(crate) fn abandon_with_peer((node, address): (u64, &str), abandoned: &Abando
 
 fn stop_awaiting_call(pins: &Pins) {
     let known = &pins.roster.known;
-    if !pins.roster.needs_call() {
-        known.send_if_modified(|known| known.calling.listened());
-    } else if known.borrow().awaits_call() {
+    known.send_if_modified(|known| known.calling.listened());
+    if known.borrow().calling.awaits_call() {
         tracing::warn!(
             "this member has a new address, and may be a copy, so it waits for a peer to call. To move it, run \
              `etcdctl member update`. If there is no quorum for that, first restart it with the old names and the \

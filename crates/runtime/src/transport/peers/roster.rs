@@ -122,20 +122,11 @@ impl Roster {
         self.is_registered.store(true, Ordering::Relaxed);
     }
 
-    /// Whether this node, if it has a new address and knows no peer's, waits for a call without a
-    /// time limit. If the operator has moved it, its peers call. Otherwise it may be a copy.
-    pub(crate) fn needs_call(&self) -> bool {
-        let known = self.known.borrow();
-        let has_run = |node| {
-            let registration = known
-                .log
-                .settings
-                .as_ref()
-                .filter(|it| it.latest().members.contains_key(&id(node)))
-                .and_then(|it| it.registration(id(node)));
-            registration.is_some_and(|it| !it.store.is_empty())
-        };
-        self.own.keeps_address && known.peers().any(|node| node != self.own.number && has_run(node))
+    /// Tells `calling` who moves this node.
+    pub(crate) fn prepare(&self, calling: &mut Calling, stored: &Common) {
+        if let Some(log) = stored.settings.as_ref().filter(|_| self.own.keeps_address) {
+            calling.leave_moves_to_operator(id(self.own.number), log);
+        }
     }
 
     /// Whether this node leaves its address in the log to the operator. It does not if all nodes
@@ -145,7 +136,7 @@ impl Roster {
             return false;
         }
         self.started().await;
-        let _ = self.known.subscribe().wait_for(|known| !known.awaits_call()).await;
+        let _ = self.known.subscribe().wait_for(|known| !known.calling.awaits_call()).await;
         let (known, own) = (self.known.borrow(), self.own.number);
         known.registered(own).is_none_or(|address| known.calling.calls(own, &address))
     }
@@ -249,10 +240,6 @@ impl Roster {
 }
 
 impl Known {
-    pub(crate) fn awaits_call(&self) -> bool {
-        self.calling.clone().listened()
-    }
-
     /// The members, and the nodes that the latest change has removed. Once that is complete these
     /// are refused, but still called: the handshake tells them so.
     fn peers(&self) -> impl Iterator<Item = u64> {

@@ -87,6 +87,23 @@ fn peers(tables: &Tables<'_>) {
     t.case("it is new", |c| c.blank().files = &["x"], ([true, false], false, "c".into()));
     t.case("it has moved, and knows no peer", |c| c.files = &["a", "x"], ([true, false], true, "c".into()));
 
+    let t = tables.ask("under etcd's flags: whether time ends the wait, it lasts, a call ends it, it lasts", |c| {
+        let mut calling = started(c, c.files).0;
+        calling.leave_moves_to_operator(0.into(), c.clone().settings());
+        [calling.listened(), calling.awaits_call(), calling.was_called(), calling.awaits_call()]
+    });
+    let t = t.given(|c| c.files = &["a", "x"]);
+    let (by_time, by_call) = ([true, false, false, false], [false, true, true, false]);
+    let has_store = |c: &mut Case, node: usize, store: &str| {
+        c.settings().registered.push((node.into(), Registration { store: store.into(), ..Registration::default() }));
+    };
+    t.case("only the node itself has run", |c| has_store(c, 0, "a"), by_time);
+    t.case("a peer was added, and has not run", |c| has_store(c, 1, ""), by_time);
+    t.case("a removed peer has run", |c| has_store(c, 3, "d"), by_time);
+    let t = t.given(|c| has_store(c, 2, "c"));
+    t.is("a peer has run", by_call);
+    t.case("the node has not moved", |c| c.files = &["a", "a"], [false; 4]);
+
     let t = tables.ask("whether node 1 is met at an abandoned address; what is then called, and saved", |c| {
         let mut calling = started(c, &["abc", "xyz"]).0;
         (calling.met_at(1, c.files[0]), called(&calling), calling.abandoned().len())
