@@ -77,6 +77,48 @@ fn stopped_nodes_are_started_and_a_lost_majority_is_recovered() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn voters_that_run_and_do_not_hear_each_other_get_the_right_certificates() {
+    let mut fields = [("tls", tls("required", "optional"))];
+    fields[0].1.as_object_mut().unwrap().remove("client_ca");
+    let (mut hosts, other) = (Hosts::new(Node, 2, &fields), Hosts::new(Node, 2, &fields));
+    [&hosts, &other].into_iter().for_each(|it| certify(&it.cluster));
+    hosts.found("real");
+    hosts.stop([1]);
+    let other = other.cluster.directory.path().display();
+    hosts.run(&format!("cp -r {other}/tls wrong && sed 's|tls/|wrong/|g' config.json > wrong.json"));
+    let unit = std::mem::replace(&mut hosts.units[1], "node wrong.json 1".into());
+    hosts.start([1]);
+    assert!(remedy(&hosts.finding("no_quorum", 0, "Enough voters run")).contains("certificates"));
+    hosts.stop([1]);
+    hosts.units[1] = unit;
+    hosts.start([1]);
+    hosts.serve_the_data(0..2);
+}
+
+#[test]
+fn another_member_is_asked_if_only_a_fenced_node_answers() {
+    let mut hosts = Hosts::serving(Etcd, 3, &[]);
+    hosts.swap_disks([1], "lost");
+    hosts.start([1]);
+    hosts.finding("no_answer", 1, "Ask another member");
+    hosts.put(0, "probe", "1");
+    let found = hosts.finding("fenced", 0, "member");
+    hosts.follow(1, found["detail"].as_str().unwrap(), "If the cluster serves your data without this node");
+    hosts.serve_the_data(0..3);
+}
+
+#[test]
+fn a_client_gets_the_endpoints_of_one_cluster() {
+    let (mut hosts, other) = (Hosts::serving(Node, 1, &[]), Hosts::serving(Node, 1, &[]));
+    let own = hosts.cluster.stores[0].clone();
+    hosts.cluster.stores[0] += &format!(",http://{}", other.cluster.stores[0]);
+    hosts.finding("two_clusters", 0, "the endpoints of only one");
+    hosts.cluster.stores[0] = own;
+    hosts.serve_the_data([0]);
+}
+
+#[test]
 fn a_copy_that_leads_is_stopped() {
     let (mut hosts, mut copy) = (Hosts::serving(Node, 1, &[]), Hosts::new(Node, 1, &[]));
     hosts.stop([0]);

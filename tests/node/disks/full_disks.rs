@@ -192,6 +192,25 @@ fn two_full_followers_are_emptied_on_xfs() {
     two_followers_fill(Disk::Xfs, 2300 << 10);
 }
 
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn a_node_that_is_too_full_to_vote_gets_the_space_that_the_doctor_asks_for() {
+    let cluster = Cluster::new(3, &[]);
+    let Some(nodes) = Nodes::start(&cluster, Disk::Tmpfs(256)) else { return };
+    let leader = until("a leader", || cluster.status(0)?["leader"].as_u64()) as usize;
+    let ([small, other], value) = ([1, 2].map(|next| (leader + next) % 3), "v".repeat(1_000_000));
+    let write = |key: usize| until("a write", || done(cluster.put(leader, &key.to_string(), &value, None)));
+    let doctor = || paxos_harness::programs::kv(&cluster.stores, &["doctor", "--json"]).1;
+    nodes.fill(small, 6 << 20);
+    (0..50).for_each(|key| drop(write(key)));
+    until("the advice", || doctor().find("Free space on its file system, also for the newest keys"));
+    nodes.free(small);
+    until("no critical finding", || (!doctor().contains("critical")).then_some(()));
+    nodes.signal(other, "-KILL");
+    write(50);
+    assert_eq!(until("a read", || done(cluster.get(small, "49"))).body["val"], value.as_str());
+}
+
 /// One follower is full while the others take more values than it has space for. Clients delete
 /// most of them. With a short `tail`, that follower needs a snapshot.
 fn one_follower_misses_values(tail: u64, is_paused: bool) {
