@@ -338,3 +338,9 @@ pub fn repaired() -> Vec<(String, usize, bool)> {
     };
     SCOPES.iter().map(|(_, scope)| exhaust(*scope)).collect()
 }
+
+/// Runs stateright's UI for `scope`, until the process ends.
+#[doc(hidden)]
+pub fn serve(scope: Scope, address: std::net::SocketAddr) {
+    Bounded::new(scope, &[AGREEMENT]).checker().serve(address);
+}

@@ -18,6 +18,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod actor_model;
 pub mod bounds;
 pub mod display;
 mod messages;

@@ -12,7 +12,6 @@ use paxos_rules::scopes::standalone::Alone;
 use paxos_rules::scopes::{ScopeOf, for_machine, laws};
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
-use std::net::SocketAddr;
 use std::path::Path;
 
 /// The scopes of the machine `M`, for the command line.
@@ -70,10 +69,6 @@ impl<M: Checkable> Catalogue for ScopesOf<M> {
 
     fn begin(&self, name: &str) -> Result<(), String> {
         Self::find(name).begin(name)
-    }
-
-    fn explore(&self, name: &str, address: SocketAddr) -> Result<(), String> {
-        Self::find(name).explore(name, address)
     }
 
     fn source(&self, name: &str) -> Result<Box<dyn Source>, String> {

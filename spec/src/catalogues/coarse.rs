@@ -3,16 +3,16 @@
 use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::coarse::{Described, elaborate};
 use crate::explorer::source::Source;
+use crate::explorer::stateright_page::BesideStateright;
 use crate::explorer::stepwise::{self, Steps};
 use crate::report::Counterexample;
 use crate::report::progress::Progress;
 use paxos_rules::scopes::coarse::CoarseScope;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
 fn search<W: Described>(scope: &CoarseScope<W>, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
-    let mut run = scope.search(options, time);
+    let mut run = scope.run(&scope.model(), options, time);
     run.counterexamples.iter_mut().for_each(|example| elaborate(scope, example));
     run
 }
@@ -44,12 +44,13 @@ impl<W: Described> Catalogue for CoarseScope<W> {
         Ok(())
     }
 
-    fn explore(&self, _: &str, address: SocketAddr) -> Result<(), String> {
-        stepwise::serve(&Steps(self.clone()), address)
-    }
-
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
-        Ok(Box::new(Steps(self.clone())))
+        let (model, walk) = (self.model(), Box::new(Steps(self.clone())));
+        Ok(Box::new(BesideStateright {
+            walk: Some(walk),
+            ui: model.ui(),
+            unexercised: Box::new(move || model.unexercised()),
+        }))
     }
 
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {

@@ -12,7 +12,6 @@ use paxos_rules::scopes::run::compiled;
 use paxos_rules::scopes::{catalogue, identity, level_2, standalone};
 use paxos_rules::store::messages;
 use paxos_rules::verdict::coverage_points;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -56,7 +55,11 @@ impl Catalogue for Scopes {
         let of_identity = of_identity.chain(identity::replacement::scopes().into_iter().flat_map(|it| it.scopes()));
         let of_level_2 = level_2::scopes().into_iter().flat_map(|scope| scope.scopes());
         let of_store = of_level_2.chain(messages::scopes().into_iter().map(|scope| info(&scope)));
-        catalogue::scopes().iter().map(info).chain(of_identity).chain(of_store).chain(without_replicas).collect()
+        let mut all: Vec<_> =
+            catalogue::scopes().iter().map(info).chain(of_identity).chain(of_store).chain(without_replicas).collect();
+        // The core result comes first.
+        all.sort_by_key(|scope| !scope.name.starts_with("actor-model"));
+        all
     }
 
     fn run(&self, name: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
@@ -90,10 +93,6 @@ impl Catalogue for Scopes {
 
     fn begin(&self, name: &str) -> Result<(), String> {
         Self::find(name).begin(name)
-    }
-
-    fn explore(&self, name: &str, address: SocketAddr) -> Result<(), String> {
-        Self::find(name).explore(name, address)
     }
 
     fn source(&self, name: &str) -> Result<Box<dyn Source>, String> {

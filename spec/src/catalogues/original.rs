@@ -4,11 +4,11 @@ use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::engine;
 use crate::explorer::original::Original;
 use crate::explorer::source::Source;
+use crate::explorer::stateright_page::BesideStateright;
 use crate::explorer::stepwise::{self, Steps};
 use crate::report::progress::Progress;
 use crate::report::{Counterexample, PropertyReport, ScopeReport, Verdict, collision_odds};
 use paxos_original::AGREEMENT;
-use std::net::SocketAddr;
 use std::path::Path;
 
 impl Catalogue for Original {
@@ -55,12 +55,10 @@ impl Catalogue for Original {
         Ok(())
     }
 
-    fn explore(&self, _: &str, address: SocketAddr) -> Result<(), String> {
-        stepwise::serve(&Steps(*self), address)
-    }
-
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
-        Ok(Box::new(Steps(*self)))
+        let (_, scope) = self.scope;
+        let ui = std::sync::Arc::new(move |address| paxos_original::serve(scope, address));
+        Ok(Box::new(BesideStateright { walk: Some(Box::new(Steps(*self))), ui, unexercised: Box::new(Vec::new) }))
     }
 
     fn bounds(&self, _: &str) -> String {

@@ -1,7 +1,8 @@
 //! Catalogues of one scope.
 
 use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
-use crate::explorer::{self, Walk, source::Source};
+use crate::explorer::stateright_page::BesideStateright;
+use crate::explorer::{self, source::Source};
 use crate::report::exact_steps::Replay;
 use crate::report::progress::Progress;
 use crate::report::{Counterexample, OWN};
@@ -10,7 +11,6 @@ use paxos_rules::scopes::ScopeOf;
 use paxos_rules::scopes::prefix::BEGINNING;
 use paxos_rules::scopes::run::Search;
 use paxos_rules::scopes::standalone::Alone;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -59,12 +59,8 @@ impl<M: Specified> Catalogue for Single<M> {
         begun.map_err(|broken| format!("its beginning breaks {}", broken.why()))
     }
 
-    fn explore(&self, _: &str, address: SocketAddr) -> Result<(), String> {
-        explorer::serve(&self.scope, explorer::system(&self.scope)?.with_svg(explorer::svg), address)
-    }
-
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
-        Ok(Box::new(Walk::new(&self.scope, explorer::system(&self.scope)?)))
+        Ok(Box::new(explorer::both_pages(&self.scope, explorer::system(&self.scope)?.with_svg(explorer::svg))))
     }
 
     fn bounds(&self, _: &str) -> String {
@@ -81,21 +77,19 @@ impl<M: Specified> Catalogue for Single<M> {
     }
 }
 
-/// Lets a single scope without replicas act as a catalogue that lists just this scope. A run of
-/// such a scope always visits all its states, and ignores the options that it is given.
 impl Catalogue for Alone {
     fn scopes(&self) -> Vec<ScopeInfo> {
         let (name, description) = (self.name.into(), self.description.into());
         vec![ScopeInfo { name, description, default: self.default, small: false }]
     }
 
-    fn run(&self, _: &str, _: &RunOptions, _: &mut dyn FnMut(Progress)) -> ScopeRun {
-        let (report, counterexample) = Alone::run(self);
+    fn run(&self, _: &str, options: &RunOptions, _: &mut dyn FnMut(Progress)) -> ScopeRun {
+        let (report, counterexample) = self.run_with(options, options.seconds.map(Duration::from_secs));
         ScopeRun { report, counterexamples: counterexample.into_iter().collect() }
     }
 
-    fn run_for(&self, _: &str, _: &RunOptions, time: Duration, _: &mut dyn FnMut(Progress)) -> Option<ScopeRun> {
-        let (report, counterexample) = self.run_within(time);
+    fn run_for(&self, _: &str, options: &RunOptions, time: Duration, _: &mut dyn FnMut(Progress)) -> Option<ScopeRun> {
+        let (report, counterexample) = self.run_with(options, Some(time));
         Some(ScopeRun { report, counterexamples: counterexample.into_iter().collect() })
     }
 
@@ -107,13 +101,14 @@ impl Catalogue for Alone {
         vec![self.property.into()]
     }
 
-    fn begin(&self, _: &str) -> Result<(), String> {
-        let (property, what) = (self.property, self.description.trim_end_matches('.'));
-        Err(format!("it has no paths of a cluster, but checks `{property}` case by case (\"{what}\")"))
+    fn begin(&self, name: &str) -> Result<(), String> {
+        self.source(name).map(drop)
     }
 
-    fn explore(&self, name: &str, _: SocketAddr) -> Result<(), String> {
-        self.begin(name)
+    fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
+        let (property, what) = (self.property, self.description.trim_end_matches('.'));
+        let ui = self.ui().ok_or(format!("it is no search, but checks `{property}` case by case (\"{what}\")"))?;
+        Ok(Box::new(BesideStateright { walk: None, ui, unexercised: Box::new(Vec::new) }))
     }
 
     fn bounds(&self, _: &str) -> String {

@@ -109,7 +109,9 @@ pub trait Catalogue: Sync {
     fn begin(&self, name: &str) -> Result<(), String>;
 
     /// Serves the Explorer on scope `name` until the process ends. The error is one line.
-    fn explore(&self, name: &str, address: SocketAddr) -> Result<(), String>;
+    fn explore(&self, name: &str, address: SocketAddr) -> Result<(), String> {
+        crate::explorer::server::serve_source(&*self.source(name)?, address)
+    }
 
     /// What the Explorer's page walks through in scope `name`. The error is one line.
     #[doc(hidden)]

@@ -6,7 +6,7 @@ use super::check::find;
 use super::console::Console;
 use super::runs::{with_progress, write};
 use crate::explorer::server::connect_while;
-use crate::gallery::Gallery;
+use crate::gallery::{Gallery, has_walk, scope_path};
 use crate::report::{ScopeReport, Verdict, files, table, violations};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
@@ -18,6 +18,9 @@ pub(super) fn gallery(catalogue: &dyn Catalogue, address: &str, console: &mut Co
     let (listener, address) = listen(address)?;
     let gallery = Gallery::of(catalogue);
     console.say(&format!("Explorer of {}, listening on http://{address}/ (Ctrl-C ends it)", gallery.contents()));
+    if let Some(name) = gallery.first_scope() {
+        console.say(&format!("Stateright's UI, for the scope `{name}`: http://{address}/{}", scope_path(&name)));
+    }
     gallery.serve(listener).map_err(|error| format!("the Explorer on {address} failed: {error}"))?;
     Ok(0)
 }
@@ -58,7 +61,10 @@ pub(super) fn explore(
         let _ = writeln!(console.err, "check: `{name}` cannot be explored: {broken}; `check {name}` tells more");
         return Ok(1);
     }
-    let line = format!("Explorer of scope `{name}`, listening on http://{address}/walk (Ctrl-C ends it)");
+    let page = if has_walk(name) { "walk" } else { "" };
+    let line = format!(
+        "Explorer of scope `{name}`, listening on http://{address}/{page} (Ctrl-C ends it)\nStateright's UI: http://{address}/"
+    );
     let served = thread::scope(|threads| {
         let server = threads.spawn(|| catalogue.explore(name, address));
         let listens = connect_while(address, || !server.is_finished()).is_ok();

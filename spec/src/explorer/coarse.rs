@@ -1,20 +1,21 @@
 //! The scopes with coarse steps in the Explorer, and in the steps of their counterexamples.
 
 use super::stepwise::{self, BEYOND_THE_BOUNDS, Choice, NO_EFFECT, Stepwise};
-use crate::engine::NO_PANIC;
+use crate::engine::{NO_PANIC, now};
 use crate::report::{Counterexample, StoryStep};
-use paxos_rules::scopes::coarse::{Coarse, CoarseScope};
+use paxos_rules::scopes::coarse::{Coarse, CoarseScope, caught};
 use paxos_rules::scopes::identity::Findings;
+use paxos_rules::scopes::run::RunOptions;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::time::Duration;
 
-/// The most states that the search for a witness visits, so that the page gets an answer.
-const STATES_MAX: usize = 20_000;
+/// How long the search for a witness may take, so that the page gets an answer.
+const SEARCH_TIME: Duration = Duration::from_secs(30);
 
 /// A world that the page can show.
-pub(crate) trait Described: Coarse {
+pub(crate) trait Described: Coarse + Send + Sync {
     /// The host in whose lane an action stands, and what it does there.
     fn headline(action: &Self::Action) -> (usize, String);
 
@@ -51,18 +52,6 @@ pub(crate) struct Taken<W: Coarse> {
     /// The steps of the script and those of the search each count from 1.
     pub(super) number: usize,
     is_scripted: bool,
-}
-
-/// What `run` finds. A panic is a violation, as in the search.
-fn caught(run: impl FnOnce() -> Findings) -> Findings {
-    let mut findings = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-        let mut findings = Findings::default();
-        findings.violated.insert(NO_PANIC, text.or_else(|| panic.downcast_ref().cloned()).unwrap_or_default());
-        findings
-    });
-    findings.seen.insert(NO_PANIC);
-    findings
 }
 
 impl<W: Coarse> Reached<W> {
@@ -171,9 +160,7 @@ impl<W: Described> Stepwise for CoarseScope<W> {
             let (node, label) = W::headline(action);
             Choice { node, src: None, label, detail: Some(action.to_string()), next }
         };
-        let sets = self.moves.iter().enumerate();
-        let counted = sets.flat_map(|(set, (_, actions))| actions.iter().map(move |action| choice(Some(set), action)));
-        counted.chain(state.world.free_steps().iter().map(|action| choice(None, action))).collect()
+        self.actions(&state.world).iter().map(|(set, action)| choice(*set, action)).collect()
     }
 
     fn moment(&self, state: &Reached<W>) -> Value {
@@ -203,22 +190,14 @@ impl<W: Described> Stepwise for CoarseScope<W> {
         if name.ends_with("is fenced") && first.shows(name) {
             return Ok(Vec::new());
         }
-        let (mut visited, mut queue) = (BTreeSet::new(), VecDeque::from([(first, Vec::new())]));
-        while let Some((state, path)) = queue.pop_front() {
-            if visited.len() > STATES_MAX {
-                return Err(format!("It does not happen in the first {STATES_MAX} states of this scope."));
-            }
-            for (index, choice) in self.choices(&state).into_iter().enumerate() {
-                let Ok(next) = choice.next else { continue };
-                let path = [path.as_slice(), &[index]].concat();
-                if next.shows(name) {
-                    return Ok(path);
-                }
-                if visited.insert((next.world.fingerprint(), next.left.clone())) {
-                    queue.push_back((next, path));
-                }
+        let options = RunOptions { property: Some(name.into()), ..RunOptions::default() };
+        let outcome = self.model().check(&options, Some(now() + SEARCH_TIME));
+        match (outcome.discovered.is_empty(), outcome.is_exhausted) {
+            (false, _) => Ok(outcome.path),
+            (true, true) => Err("It happens in no run of this scope.".into()),
+            (true, false) => {
+                Err(format!("It does not happen in the first {} states of this scope.", outcome.found.unique))
             }
         }
-        Err("It happens in no run of this scope.".into())
     }
 }

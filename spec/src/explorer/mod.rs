@@ -29,7 +29,7 @@ pub(crate) mod properties;
 mod script;
 pub(crate) mod server;
 pub(crate) mod source;
-mod stateright_page;
+pub(crate) mod stateright_page;
 pub(crate) mod stepwise;
 #[cfg(test)]
 mod stepwise_tests;
@@ -52,7 +52,10 @@ use crate::scopes::prefix::BEGINNING;
 use crate::scopes::{ScopeOf, Variation};
 use paxos_rules::scopes::story;
 use serde_json::Value;
-use std::net::{SocketAddr, TcpListener};
+use stateright::Model;
+use stateright_page::BesideStateright;
+use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// The page. In the file of a counterexample, the steps replace `DATA`.
 pub(crate) const PAGE: &str = include!("page/parts.rs");
@@ -71,13 +74,19 @@ pub(crate) fn system<M: Specified>(scope: &ScopeOf<M>) -> Result<SystemOf<M>, St
 
 /// Serves the states of `scope` to a browser, until the process ends. The error is one line.
 pub fn serve<M: Specified>(scope: &ScopeOf<M>, system: SystemOf<M>, address: SocketAddr) -> Result<(), String> {
-    let listener = TcpListener::bind(address).map_err(|error| error.to_string())?;
-    let walk = stateright_page::BesideStateright::new(scope, system.clone());
-    let inner = move |inner| {
-        use stateright::Model;
-        let _ = system.checker().threads(2).serve(inner);
-    };
-    server::serve_source(listener, &walk, Some(Box::new(inner)))
+    server::serve_source(&both_pages(scope, system), address)
+}
+
+/// The clones of `system` share its referee, which knows what the search has exercised.
+pub(crate) fn both_pages<M: Specified>(scope: &ScopeOf<M>, system: SystemOf<M>) -> BesideStateright {
+    let searched = system.clone();
+    BesideStateright {
+        walk: Some(Box::new(Walk::new(scope, system.clone()))),
+        ui: Arc::new(move |address| drop(searched.clone().checker().threads(2).serve(address))),
+        unexercised: Box::new(move || {
+            system.violations_named().into_iter().filter(|name| !system.universe().ghost().was_asked(name)).collect()
+        }),
+    }
 }
 
 /// The page with the steps of a counterexample in it. `None` if they cannot be taken again.

@@ -13,7 +13,7 @@ pub(crate) struct Original {
     pub(crate) name: &'static str,
     /// What its violation shows.
     pub(crate) claim: &'static str,
-    scope: (Mechanism, Scope),
+    pub(crate) scope: (Mechanism, Scope),
 }
 
 /// The scopes that `check original` refutes.

@@ -3,47 +3,28 @@
 #![allow(clippy::disallowed_types, reason = "a browser has sockets")]
 
 use super::source::Source;
-use super::stateright_page::amended;
-use crate::engine::now;
+use super::stateright_page::{PATIENCE, StaterightServer};
+use paxos_rules::scopes::space::Ui;
 use serde_json::{Value, json};
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 use tiny_http::{Header, Method, Request, Response, Server};
 
 /// How many requests are answered at a time.
 pub(crate) const WORKERS: usize = 4;
-/// How long stateright's server may take. Some of its answers need much work.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// The pause between two attempts to connect.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Serves the Explorer on `listener` until the process ends. `data` maps the query string of a
-/// request for `/walk/data` to the JSON response. `inner` must run stateright's server at the
-/// address that it is given; requests for stateright's pages are passed on to it. Fails with a
-/// one-line message.
-pub(crate) fn serve(
-    listener: TcpListener,
-    data: &(dyn Fn(&str) -> String + Sync),
-    inner: impl FnOnce(SocketAddr) + Send,
-) -> Result<(), String> {
-    run(listener, &|path, query| (path == "/walk/data").then(|| data(query)), Some(inner))
-}
-
-/// Like [`serve`], for the paths and the witnesses of `source`. Without `inner`, every other
-/// address leads to our page.
-pub(crate) fn serve_source(
-    listener: TcpListener,
-    source: &dyn Source,
-    inner: Option<Box<dyn FnOnce(SocketAddr) + Send>>,
-) -> Result<(), String> {
+/// Serves both pages of `source` until the process ends. The error is one line.
+pub(crate) fn serve_source(source: &dyn Source, address: SocketAddr) -> Result<(), String> {
+    let listener = TcpListener::bind(address).map_err(|error| error.to_string())?;
     let data = |path: &str, query: &str| match path {
         "/walk/data" => Some(source.along(&parameter(query, "steps")).to_string()),
         "/walk/witness" => Some(witness(source, query).to_string()),
         _ => None,
     };
-    run(listener, &data, inner)
+    serve(listener, &data, source.ui().ok_or("it is no model of stateright")?)
 }
 
 /// The answer to a request for the path to a witness.
@@ -74,13 +55,11 @@ pub(crate) fn decode(value: &str) -> String {
 /// Maps the path and the query string of a request to the JSON response, if it has one.
 type Data<'a> = &'a (dyn Fn(&str, &str) -> Option<String> + Sync);
 
-fn run(listener: TcpListener, data: Data<'_>, inner: Option<impl FnOnce(SocketAddr) + Send>) -> Result<(), String> {
+/// Serves our page with its `data`, and stateright's `ui` at all other paths.
+pub(crate) fn serve(listener: TcpListener, data: Data<'_>, ui: Ui) -> Result<(), String> {
     let server = Server::from_listener(listener, None).map_err(|error| error.to_string())?;
-    // Stateright's server binds its own socket, so it needs a free port.
-    let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
-    let at = free.map_err(|error| error.to_string())?;
+    let at = StaterightServer::start(ui)?;
     thread::scope(|scope| {
-        let at = inner.map(|inner| scope.spawn(move || inner(at))).map(|_| at);
         let server = &server;
         for _ in 0..WORKERS {
             scope.spawn(move || {
@@ -94,26 +73,18 @@ fn run(listener: TcpListener, data: Data<'_>, inner: Option<impl FnOnce(SocketAd
     Ok(())
 }
 
-fn answer(request: Request, inner: Option<SocketAddr>, data: Data<'_>) -> std::io::Result<()> {
+fn answer(request: Request, inner: StaterightServer, data: Data<'_>) -> std::io::Result<()> {
     let url = request.url().to_owned();
     let (path, query) = url.split_once('?').unwrap_or((&url, ""));
     let of_type = |kind: &str| Header::from_bytes("Content-Type", kind).expect("it is plain text");
     if let Some(json) = (*request.method() == Method::Get).then(|| data(path, query)).flatten() {
         return request.respond(Response::from_string(json).with_header(of_type("application/json")));
     }
-    match (request.method(), path, inner) {
-        (Method::Get, "/walk", _) => {
-            request.respond(Response::from_string(super::PAGE).with_header(of_type("text/html; charset=utf-8")))
-        }
-        (_, _, None) => {
-            let page = Header::from_bytes("Location", "/walk").expect("it is plain text");
-            request.respond(Response::empty(302).with_header(page))
-        }
-        (method, _, Some(inner)) => match pass_on(method, &url, inner) {
-            Ok((status, body)) => request.respond(Response::from_data(amended(path, body)).with_status_code(status)),
-            Err(error) => request.respond(Response::from_string(error.to_string()).with_status_code(502)),
-        },
+    if (request.method(), path) == (&Method::Get, "/walk") {
+        return request.respond(Response::from_string(super::PAGE).with_header(of_type("text/html; charset=utf-8")));
     }
+    let (status, body) = inner.answer(request.method(), path);
+    request.respond(Response::from_data(body).with_status_code(status))
 }
 
 /// Connects to a server that is starting. Retries as long as `is_starting` returns true.
@@ -125,19 +96,4 @@ pub(crate) fn connect_while(to: SocketAddr, is_starting: impl Fn() -> bool) -> s
             stream => return stream,
         }
     }
-}
-
-/// The answer of stateright's server: its status and its body.
-fn pass_on(method: &Method, url: &str, to: SocketAddr) -> std::io::Result<(u16, Vec<u8>)> {
-    // Stateright's server begins to listen a moment after this one.
-    let begun = now();
-    let mut stream = connect_while(to, || begun.elapsed() < PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    write!(stream, "{method} {url} HTTP/1.0\r\nHost: {to}\r\nContent-Length: 0\r\n\r\n")?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer)?;
-    let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n").ok_or(std::io::ErrorKind::InvalidData)?;
-    let head = String::from_utf8_lossy(&answer[..end]).into_owned();
-    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(502);
-    Ok((status, answer[end + 4..].to_vec()))
 }

@@ -1,5 +1,6 @@
 //! What the Explorer's page can walk through.
 
+use paxos_rules::scopes::space::Ui;
 use serde_json::Value;
 
 /// The states of a model, as the page asks for them.
@@ -10,4 +11,9 @@ pub trait Source: Send + Sync {
     /// A shortest path to the witness `name`, as [`Self::along`] takes it. The error is one
     /// sentence for the reader.
     fn witness(&self, name: &str) -> Result<String, String>;
+
+    /// Stateright's UI for the same model.
+    fn ui(&self) -> Option<Ui> {
+        None
+    }
 }

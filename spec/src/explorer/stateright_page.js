@@ -45,7 +45,8 @@
   document.head.append(Object.assign(document.createElement('link'), {rel: 'icon', href: 'data:,'}));
   const link = Object.assign(document.createElement('a'), {id: 'walk', href: 'walk', textContent: 'Logs and messages'});
   document.querySelector('.header-links-container').prepend(link, ' ');
-  ours().then(({trace}) => {
+  ours().then(({trace, moments}) => {
+    if (!trace && !moments) link.remove();
     if (trace) return;
     link.textContent = 'This state with logs and messages';
     ko.computed(() => { link.href = `walk#/steps${app.selectedStep().path || '/0'}`; });

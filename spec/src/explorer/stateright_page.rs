@@ -1,48 +1,81 @@
-//! Links stateright's page with ours, and keeps it from claiming more than its search has shown.
+//! Serves stateright's page, links it with ours, and keeps it from claiming more than its search has shown.
 //!
 //! Stateright says "Safety holds" of each property for which it has no counterexample. Its page is
 //! compiled into its crate, so `stateright_page.js` is added to its script on the way to the
 //! browser. Its JSON passes unchanged.
 
-use super::Walk;
+#![allow(clippy::disallowed_types, reason = "a browser has sockets")]
+
+use super::server::connect_while;
 use super::source::Source;
-use crate::properties::specified::Specified;
-use crate::scopes::{ScopeOf, SystemOf};
-use serde_json::Value;
+use crate::engine::now;
+use paxos_rules::scopes::space::Ui;
+use serde_json::{Value, json};
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::time::Duration;
+use tiny_http::Method;
 
-/// The body of an answer of stateright's server to a request for `path`, as the browser gets it.
-pub(super) fn amended(path: &str, mut body: Vec<u8>) -> Vec<u8> {
-    if path == "/app.js" {
-        body.extend(include_bytes!("stateright_page.js"));
+/// How long stateright's server may take. Some of its answers need much work.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Stateright's server for one model. It binds its own socket, and runs until the process ends.
+#[derive(Clone, Copy)]
+pub(crate) struct StaterightServer(SocketAddr);
+
+impl StaterightServer {
+    pub(crate) fn start(ui: Ui) -> Result<StaterightServer, String> {
+        let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
+        let address = free.map_err(|error| error.to_string())?;
+        std::thread::spawn(move || ui(address));
+        Ok(StaterightServer(address))
     }
-    body
-}
 
-/// A walk through a system that stateright's server searches, too.
-pub(super) struct BesideStateright<M: Specified> {
-    walk: Walk<M>,
-    system: SystemOf<M>,
-}
+    /// The status and the body of its answer, as the browser gets them.
+    pub(crate) fn answer(self, method: &Method, path: &str) -> (u16, String) {
+        let (status, body) = self.ask(method, path).unwrap_or_else(|error| (502, error.to_string()));
+        if path != "/app.js" {
+            return (status, body);
+        }
+        // In the gallery, the page is not at the root.
+        (
+            status,
+            body.replace("fetch('/.", "fetch('.").replace("fetch(`/.", "fetch(`.") + include_str!("stateright_page.js"),
+        )
+    }
 
-impl<M: Specified> BesideStateright<M> {
-    /// Stateright's server must have a clone of `system`, which shares its referee.
-    pub(super) fn new(scope: &ScopeOf<M>, system: SystemOf<M>) -> Self {
-        BesideStateright { walk: Walk::new(scope, system.clone()), system }
+    fn ask(self, method: &Method, path: &str) -> io::Result<(u16, String)> {
+        let (begun, mut answer) = (now(), String::new());
+        let mut stream = connect_while(self.0, || begun.elapsed() < PATIENCE)?;
+        stream.set_read_timeout(Some(PATIENCE))?;
+        write!(stream, "{method} {path} HTTP/1.0\r\nHost: {}\r\nContent-Length: 0\r\n\r\n", self.0)?;
+        stream.read_to_string(&mut answer)?;
+        let (head, body) = answer.split_once("\r\n\r\n").ok_or(io::ErrorKind::InvalidData)?;
+        Ok((head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(502), body.into()))
     }
 }
 
-impl<M: Specified> Source for BesideStateright<M> {
-    /// Adds the address of stateright's page, and the rules that no step of the search has
-    /// exercised so far.
+/// A model that stateright's page shows, and perhaps ours.
+pub(crate) struct BesideStateright {
+    pub(crate) walk: Option<Box<dyn Source>>,
+    pub(crate) ui: Ui,
+    /// The properties that no step of stateright's search has exercised so far.
+    pub(crate) unexercised: Box<dyn Fn() -> Vec<&'static str> + Send + Sync>,
+}
+
+impl Source for BesideStateright {
     fn along(&self, steps: &str) -> Value {
-        let mut data = self.walk.along(steps);
-        let (names, referee) = (self.system.violations_named(), self.system.universe().ghost());
+        let mut data = self.walk.as_ref().map_or_else(|| json!({}), |walk| walk.along(steps));
         data["about"]["stateright"] = "./".into();
-        data["about"]["unexercised"] = names.into_iter().filter(|name| !referee.was_asked(name)).collect();
+        data["about"]["unexercised"] = (self.unexercised)().into();
         data
     }
 
     fn witness(&self, name: &str) -> Result<String, String> {
-        self.walk.witness(name)
+        self.walk.as_ref().ok_or("Only stateright's page shows this scope.")?.witness(name)
+    }
+
+    fn ui(&self) -> Option<Ui> {
+        Some(self.ui.clone())
     }
 }

@@ -5,7 +5,6 @@ use super::source::Source;
 use crate::properties::effect::digest;
 use crate::report::Counterexample;
 use serde_json::{Value, json};
-use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
 /// How the address of a counterexample begins. The links of its steps follow.
@@ -105,12 +104,6 @@ pub(crate) fn write(source: &dyn Source, directory: &Path, example: &Counterexam
         data
     });
     super::files::write(directory, example, None::<()>, data.as_ref())
-}
-
-/// Serves the page until the process ends. Stateright has no page for these models.
-pub(crate) fn serve(source: &dyn Source, address: SocketAddr) -> Result<(), String> {
-    let listener = TcpListener::bind(address).map_err(|error| error.to_string())?;
-    super::server::serve_source(listener, source, None)
 }
 
 /// A [`Stepwise`] model as a [`Source`].

@@ -18,10 +18,12 @@ mod stories;
 mod telling;
 
 use crate::cli::{Catalogue, ScopeInfo};
+use crate::explorer::stateright_page::StaterightServer;
 use crate::explorer::{embed, source::Source};
+use crate::report::method::Method;
 use paxos_rules::scopes::standalone;
 use serde_json::{Value, json};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use stories::{STORIES, Story};
 use telling::Telling;
@@ -37,6 +39,8 @@ pub(crate) struct Gallery<'a> {
     stories: Vec<(&'static Story, OnceLock<Result<Telling, String>>)>,
     /// The scopes that were asked for last, the latest at the back.
     open: Mutex<VecDeque<(String, Arc<dyn Source>)>>,
+    /// The scopes that stateright's UI has shown. Its server cannot be stopped, so they stay.
+    shown: Mutex<BTreeMap<String, (Arc<dyn Source>, StaterightServer)>>,
 }
 
 /// Where the pages are, as seen from each other.
@@ -70,7 +74,7 @@ impl<'a> Gallery<'a> {
     pub(crate) fn of(catalogue: &'a dyn Catalogue) -> Self {
         let stories = if catalogue.is_recorded() { STORIES } else { &[] };
         let stories = stories.iter().map(|story| (story, OnceLock::new())).collect();
-        Gallery { catalogue, stories, open: Mutex::default() }
+        Gallery { catalogue, stories, open: Mutex::default(), shown: Mutex::default() }
     }
 
     /// What the gallery has, in a few words.
@@ -107,6 +111,9 @@ impl<'a> Gallery<'a> {
 
     /// The scope `name`, which must be among [`Self::scopes`]. The error is one line.
     fn scope(&self, name: &str) -> Result<Arc<dyn Source>, String> {
+        if let Some((source, _)) = self.shown.lock().unwrap_or_else(PoisonError::into_inner).get(name) {
+            return Ok(Arc::clone(source));
+        }
         let open = || self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let known = open().iter().find(|(other, _)| other == name).map(|(_, source)| Arc::clone(source));
         let source = match known {
@@ -125,6 +132,20 @@ impl<'a> Gallery<'a> {
         Ok(source)
     }
 
+    /// Stateright's server for the scope `name`, which is started at the first request.
+    fn stateright(&self, name: &str, source: Arc<dyn Source>) -> Result<StaterightServer, String> {
+        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        if !shown.contains_key(name) {
+            let server = StaterightServer::start(source.ui().ok_or("it is no model of stateright")?)?;
+            shown.insert(name.into(), (source, server));
+        }
+        Ok(shown[name].1)
+    }
+
+    pub(crate) fn first_scope(&self) -> Option<String> {
+        self.scopes().into_iter().next().map(|scope| scope.name)
+    }
+
     /// The index page. Only a server can show a scope, so files list none.
     fn index(&self, layout: Layout) -> String {
         let stories = self.stories.iter().map(|(story, told)| {
@@ -134,21 +155,29 @@ impl<'a> Gallery<'a> {
             json!({"name": name, "title": title, "summary": summary, "steps": steps, "href": layout.story(name)})
         });
         let scopes = self.scopes().into_iter().filter(|_| layout == Layout::Served).map(|scope| {
-            // Asking any other scope would play its script.
-            let has_page = standalone::find(&scope.name).is_none() || self.catalogue.begin(&scope.name).is_ok();
-            let href = has_page.then(|| format!("scope/{}/walk", server::encode(&scope.name)));
-            json!({"name": scope.name, "description": scope.description, "href": href})
+            let is_search = standalone::find(&scope.name).is_none_or(|scope| Method::of(scope.bounds).is_search());
+            let ui = is_search.then(|| scope_path(&scope.name));
+            let href = has_walk(&scope.name).then(|| scope_path(&scope.name) + "walk").or(ui.clone());
+            json!({"name": scope.name, "description": scope.description, "href": href, "stateright": ui})
         });
         let (stories, scopes) = (Value::from_iter(stories), Value::from_iter(scopes));
         embed(INDEX, &json!({"stories": stories, "scopes": scopes, "static": layout == Layout::Files}))
     }
 }
 
-/// Makes `data` that of a page in the gallery. Stateright's server knows only one model, so it does
-/// not run there.
+/// The address of stateright's page for a scope, from the index.
+pub(crate) fn scope_path(name: &str) -> String {
+    format!("scope/{}/", server::encode(name))
+}
+
+/// Whether our page shows the scope, too. It needs hosts with logs.
+pub(crate) fn has_walk(name: &str) -> bool {
+    standalone::find(name).is_none() && name != "machine-laws"
+}
+
+/// Makes `data` that of a page in the gallery.
 fn within(mut data: Value, layout: Layout) -> Value {
     data["about"]["gallery"] = layout.beside(None).into();
-    data["about"]["stateright"] = Value::Null;
     data
 }
 

@@ -5,27 +5,27 @@ use crate::properties::participants::Participant;
 use crate::scopes::SystemOf;
 use crate::scopes::referee::Referee;
 use paxos_model::kv::Kv;
-use rustc_hash::FxHashSet;
-use stateright::Model;
-use std::collections::VecDeque;
+use stateright::{Checker, Model, Property};
+use std::sync::Arc;
 
-/// The most states that are visited on the way to one goal. A goal is a few steps from the one
+/// The most steps that are tried on the way to one goal. A goal is a few steps from the one
 /// before it, so a search that needs more has met a model in which the story does not happen.
-const STATES_MAX: usize = 20_000;
+const STEPS_MAX: usize = 200_000;
 
 /// A state, as a goal sees it.
 pub(super) type Seen<'a> = View<'a, Participant, Referee<Kv>>;
 
 /// A situation through which a story leads.
+#[derive(Clone)]
 pub(super) struct Goal {
-    pub(super) holds: Box<dyn Fn(&Seen<'_>) -> bool>,
+    pub(super) holds: Arc<dyn Fn(&Seen<'_>) -> bool + Send + Sync>,
     /// Takes the place of the narrator's sentence on the step that reaches the goal.
     pub(super) say: Option<&'static str>,
 }
 
 /// The goal that `holds` is true.
-pub(super) fn until(holds: impl Fn(&Seen<'_>) -> bool + 'static) -> Goal {
-    Goal { holds: Box::new(holds), say: None }
+pub(super) fn until(holds: impl Fn(&Seen<'_>) -> bool + Send + Sync + 'static) -> Goal {
+    Goal { holds: Arc::new(holds), say: None }
 }
 
 impl Goal {
@@ -52,26 +52,33 @@ pub(super) fn path(system: &SystemOf<Kv>, goals: &[Goal]) -> Result<(String, Vec
     Ok((steps.join("/"), sentences))
 }
 
-/// Searches breadth first for a state in which `goal` holds.
+/// A system from some state on, with a goal.
+struct Leg(SystemOf<Kv>, State, Goal);
+
+impl Model for Leg {
+    type State = State;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<State> {
+        vec![self.1.clone()]
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        self.0.actions(state, actions);
+    }
+
+    fn next_state(&self, state: &State, action: Action) -> Option<State> {
+        self.0.next_state(state, action)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![Property::sometimes("goal", |leg: &Leg, state| (leg.2.holds)(&leg.0.view(state)))]
+    }
+}
+
 fn nearest(system: &SystemOf<Kv>, start: State, goal: &Goal) -> Option<(Vec<usize>, State)> {
-    if (goal.holds)(&system.view(&start)) {
-        return Some((Vec::new(), start));
-    }
-    let mut seen = FxHashSet::from_iter([start.clone()]);
-    let mut queue = VecDeque::from([(Vec::new(), start)]);
-    while let Some((path, state)) = queue.pop_front().filter(|_| seen.len() < STATES_MAX) {
-        let mut actions: Vec<Action> = Vec::new();
-        system.actions(&state, &mut actions);
-        for (index, action) in actions.into_iter().enumerate() {
-            let Some(next) = system.next_state(&state, action).filter(|next| seen.insert(next.clone())) else {
-                continue;
-            };
-            let path = [path.as_slice(), &[index]].concat();
-            if (goal.holds)(&system.view(&next)) {
-                return Some((path, next));
-            }
-            queue.push_back((path, next));
-        }
-    }
-    None
+    let checker = Leg(system.clone(), start, goal.clone()).checker().target_state_count(STEPS_MAX).spawn_bfs().join();
+    let path = checker.discovery("goal")?;
+    let indexes = path.encode(checker.model()).split('/').skip(1).filter_map(|index| index.parse().ok()).collect();
+    Some((indexes, path.last_state().clone()))
 }

@@ -1,5 +1,5 @@
 //! Serves the gallery: the index at `/`, and the Explorer's page at `/story/NAME/walk` and
-//! `/scope/NAME/walk`.
+//! `/scope/NAME/walk`. Stateright's page is at `/scope/NAME/`.
 
 #![allow(clippy::disallowed_types, reason = "a browser has sockets")]
 
@@ -16,6 +16,8 @@ use tiny_http::{Header, Method, Response, Server};
 pub(super) enum Answer {
     Page(String),
     Data(Value),
+    /// A file or data of stateright's page, with its status and its type.
+    Passed(u16, &'static str, String),
     /// The status, and one line that says why.
     Failure(u16, String),
 }
@@ -40,6 +42,7 @@ impl Gallery<'_> {
                         let (status, kind, body) = match self.answer(request.method(), request.url()) {
                             Answer::Page(page) => (200, "text/html; charset=utf-8", page),
                             Answer::Data(data) => (200, "application/json", data.to_string()),
+                            Answer::Passed(status, kind, body) => (status, kind, body),
                             Answer::Failure(status, why) => (status, "text/plain; charset=utf-8", why + "\n"),
                         };
                         let kind = Header::from_bytes("Content-Type", kind).expect("it is plain text");
@@ -53,14 +56,14 @@ impl Gallery<'_> {
     }
 
     pub(super) fn answer(&self, method: &Method, url: &str) -> Answer {
-        if !matches!(method, Method::Get | Method::Head) {
+        if !matches!(method, Method::Get | Method::Head) && !url.ends_with("/.runtocompletion") {
             return Answer::Failure(405, "the gallery can only be read".into());
         }
         let (path, query) = url.split_once('?').unwrap_or((url, ""));
         let answer = match path.splitn(4, '/').collect::<Vec<_>>()[..] {
             ["", "" | "index.html"] => Ok(Some(Answer::Page(self.index(Layout::Served)))),
             ["", "story", name, rest] => self.in_story(name, rest, query),
-            ["", "scope", name, rest] => Ok(self.in_scope(&decode(name), rest, query)),
+            ["", "scope", name, rest] => Ok(self.in_scope(method, &decode(name), rest, query)),
             _ => Ok(None),
         };
         match answer {
@@ -83,7 +86,7 @@ impl Gallery<'_> {
         })
     }
 
-    fn in_scope(&self, name: &str, rest: &str, query: &str) -> Option<Answer> {
+    fn in_scope(&self, method: &Method, name: &str, rest: &str, query: &str) -> Option<Answer> {
         if !self.scopes().iter().any(|scope| scope.name == name) {
             return None;
         }
@@ -95,7 +98,21 @@ impl Gallery<'_> {
             "walk" => Some(Answer::Page(PAGE.into())),
             "walk/data" => Some(Answer::Data(within(scope.along(&parameter(query, "steps")), Layout::Served))),
             "walk/witness" => Some(Answer::Data(witness(&*scope, query))),
-            _ => None,
+            _ => {
+                let kind = match rest.rsplit('.').next() {
+                    Some("") => "text/html; charset=utf-8",
+                    Some("css") => "text/css",
+                    Some("js") => "text/javascript; charset=utf-8",
+                    _ => "application/json",
+                };
+                let answer = self.stateright(name, scope).map(|server| server.answer(method, &format!("/{rest}")));
+                Some(
+                    answer.map_or_else(
+                        |why| Answer::Failure(500, why),
+                        |(status, body)| Answer::Passed(status, kind, body),
+                    ),
+                )
+            }
         }
     }
 }

@@ -100,9 +100,8 @@ impl Playback {
     /// Serves the Explorer and stateright's page, until the process ends. The error is one line.
     pub fn serve_on(self, replayed: &Replayed, listener: TcpListener) -> Result<(), String> {
         let windows = Windows::new(replayed);
-        explorer::server::serve(listener, &|query| windows.answer(query).to_string(), |inner| {
-            let _ = self.clone().checker().serve(inner);
-        })
+        let data = |path: &str, query: &str| (path == "/walk/data").then(|| windows.answer(query).to_string());
+        explorer::server::serve(listener, &data, Arc::new(move |address| self.clone().serve(address)))
     }
 
     /// The latest steps as the page of the Explorer shows them.

@@ -23,6 +23,10 @@ impl Method {
         markers.into_iter().find(|(marker, _)| bounds.contains(marker)).map_or(Method::SingleSteps, |(_, it)| it)
     }
 
+    pub(crate) fn is_search(self) -> bool {
+        matches!(self, Method::SingleSteps | Method::CoarseSteps)
+    }
+
     /// How many of `scopes` use this method.
     pub(crate) fn count<'a>(self, scopes: impl IntoIterator<Item = &'a ScopeReport>) -> usize {
         scopes.into_iter().filter(|scope| Method::of(&scope.bounds) == self).count()
@@ -31,9 +35,7 @@ impl Method {
 
 /// Those of `scopes` whose method visits every state.
 pub(super) fn exhaustive<'a>(scopes: &[&'a ScopeReport]) -> Vec<&'a ScopeReport> {
-    let is_search =
-        |scope: &&ScopeReport| matches!(Method::of(&scope.bounds), Method::SingleSteps | Method::CoarseSteps);
-    scopes.iter().copied().filter(is_search).collect()
+    scopes.iter().copied().filter(|scope| Method::of(&scope.bounds).is_search()).collect()
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use super::founding;
 use super::participants::{MsgOf, Stored};
 use super::specified::Specified;
 use crate::engine::panic_text;
+use crate::scopes::cluster::{self, Network};
 use paxos_model::coverage;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Role as MemberRole};
@@ -24,9 +25,10 @@ use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Done, Message, Outcome, OutcomeOf, Request};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Replica, Role, State, Timer};
-use paxos_model::trace::{Input, step};
-use stateright::actor::{Actor, Command, Id, Out};
-use std::collections::{BTreeMap, VecDeque};
+use paxos_model::trace::Input;
+use stateright::actor::{Actor, Id, Out};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -35,8 +37,8 @@ pub(crate) const RECOVERY: &str = "recovery";
 
 /// The client of the new cluster. No node has its number.
 const CLIENT: usize = 1000;
-/// The steps within which each request must be done.
-const STEPS_MAX: usize = 20_000;
+/// The rounds of timers within which each request must be done.
+const ROUNDS_MAX: usize = 1000;
 /// A change is complete after twice the horizon. With a longer horizon, waiting for that would take
 /// most of the time of a search.
 const HORIZON_MAX: u64 = 4;
@@ -111,7 +113,7 @@ struct Cluster<M: Specified> {
     replica: Replica<AuditOf<M>>,
     survivor: Id,
     nodes: BTreeMap<Id, State<AuditOf<M>>>,
-    inputs: VecDeque<(Id, Input<MsgOf<M>, Timer>)>,
+    network: Network<MsgOf<M>>,
     /// The answers to the client's requests, in order.
     answers: Vec<OutcomeOf<AuditOf<M>>>,
     /// The first proposal in each slot.
@@ -126,7 +128,7 @@ impl<M: Specified> Cluster<M> {
             replica: Replica::new(Configuration::of_voters(0), old.options.clone()),
             survivor,
             nodes: BTreeMap::new(),
-            inputs: VecDeque::new(),
+            network: Network::default(),
             answers: Vec::new(),
             proposed: BTreeMap::new(),
             applied: BTreeMap::new(),
@@ -155,7 +157,7 @@ impl<M: Specified> Cluster<M> {
     fn serve(&mut self, node: Id, request: Request<Tagged<M::Command>, M::Query>, what: &str) -> Result<(), String> {
         let number = self.answers.len();
         let msg = Message::Request { number: number as u64, timeout_ms: 1000, request };
-        self.inputs.push_back((node, Input::Deliver { src: CLIENT.into(), msg }));
+        self.network.messages.push_back((CLIENT, node.into(), msg));
         self.run_until(what, |this| this.answers.len() > number)?;
         match self.answers[number] {
             Outcome::Done(Done::Set { allowed: false, .. }) | Outcome::Refused(_) | Outcome::Unknown(_) => {
@@ -167,45 +169,36 @@ impl<M: Specified> Cluster<M> {
 
     /// Handles the inputs in order. Timers other than the flush timer fire when none is left.
     fn run_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) -> Result<(), String> {
-        for _ in 0..STEPS_MAX {
-            if is_done(self) {
+        for _ in 0..ROUNDS_MAX {
+            if !cluster::try_settle(self, |it| &mut it.network, Self::step)? {
+                break;
+            } else if is_done(self) {
                 return Ok(());
-            }
-            if let Some((node, input)) = self.inputs.pop_front() {
-                self.step(node, &input)?;
             } else if matches!(self.nodes[&self.survivor].role, Role::Following) {
-                self.inputs.push_back((self.survivor, Input::Timeout(Timer::Election)));
+                self.step(self.survivor.into(), Input::Timeout(Timer::Election))?;
             } else {
-                self.inputs.extend(self.nodes.keys().map(|node| (*node, Input::Timeout(Timer::Resend))));
+                Vec::from_iter(self.nodes.keys().copied())
+                    .into_iter()
+                    .try_for_each(|node| self.step(node.into(), Input::Timeout(Timer::Resend)))?;
             }
         }
-        Err(format!("{what} is not done after {STEPS_MAX} steps"))
+        Err(format!("{what} is never done"))
     }
 
-    fn step(&mut self, node: Id, input: &Input<MsgOf<M>, Timer>) -> Result<(), String> {
-        let Some(state) = self.nodes.get_mut(&node) else { return Ok(()) };
-        let done = step(&self.replica, node, Some(state), &None, input);
-        if let Some(next) = done.state {
-            *state = next;
-        }
-        let executor = &state.executor;
+    fn step(&mut self, node: usize, input: Input<MsgOf<M>, Timer>) -> Result<(), String> {
+        let Some(state) = self.nodes.remove(&node.into()) else { return Ok(()) };
+        let mut stepped = cluster::step(&self.replica, node.into(), Cow::Owned(state), input);
+        let executor = &stepped.state.executor;
         if executor.applied > 0 && self.applied.entry(executor.applied).or_insert_with(|| executor.clone()) != executor
         {
             return Err(format!("two nodes have different states after {} slots", executor.applied));
         }
-        for output in done.outputs {
-            match output {
-                Command::Send(_, Message::Reply { outcome, .. }) => self.answers.push(outcome),
-                Command::Send(dst, msg) => {
-                    if let Message::Accept { slot, entry, .. } = &msg {
-                        self.proposed.entry(*slot).or_insert_with(|| entry.clone());
-                    }
-                    self.inputs.push_back((dst, Input::Deliver { src: node, msg }));
-                }
-                Command::SetTimer(Timer::Flush, _) => self.inputs.push_back((node, Input::Timeout(Timer::Flush))),
-                Command::SetTimer(..) | Command::CancelTimer(_) | Command::Save(_) | Command::ChooseRandom(..) => {}
-            }
+        for (_, message) in &stepped.sends {
+            let Message::Accept { slot, entry, .. } = message else { continue };
+            self.proposed.entry(*slot).or_insert_with(|| entry.clone());
         }
+        self.answers.extend(self.network.send(node, &mut stepped, |it| it).into_iter().map(|(_, outcome)| outcome));
+        self.nodes.insert(node.into(), stepped.state.into_owned());
         Ok(())
     }
 }

@@ -6,10 +6,12 @@ pub use crate::released_names::explore::Bounds;
 
 use super::invariant::clauses;
 use super::protocol::{Action, Domain, Protocol, majorities};
+use crate::scopes::sequences::Commands;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use stateright::actor::Id;
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
+use std::sync::{Arc, mpsc};
 
 /// Which actions take place: `SpecVotes`, `SpecCounted` or `Spec` of `spec/tla/`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -150,32 +152,24 @@ impl Instance {
 
     /// Every state that can be reached in at most this many steps.
     pub fn within(&self, steps: usize) -> HashSet<Protocol<u8>> {
-        let actions = self.actions();
-        let mut known = HashSet::from([Protocol::default()]);
-        let mut last: Vec<Protocol<u8>> = known.iter().cloned().collect();
-        for _ in 0..steps {
-            let mut reached = Vec::new();
-            for state in &last {
-                let domain = self.domain(state);
-                let mut next = state.clone();
-                for action in &actions {
-                    // Most actions are forbidden in most states, and then change nothing.
-                    if next.take(&domain, action).is_err() {
-                        continue;
-                    }
-                    if next != *state && !known.contains(&next) {
-                        known.insert(next.clone());
-                        reached.push(next);
-                    }
-                    next = state.clone();
-                }
+        let (states, reached) = mpsc::channel();
+        let (instance, actions) = (self.clone(), self.actions().into_iter().map(|action| (String::new(), action)));
+        let apply = move |(state, domain): &mut (Protocol<u8>, Arc<Domain>), (_, action): &(String, Action<u8>)| {
+            let is_possible = state.take(domain, action).is_ok();
+            if is_possible {
+                *domain = instance.domain(state).into();
             }
-            if reached.is_empty() {
-                break;
-            }
-            last = reached;
-        }
-        known
+            Ok(is_possible)
+        };
+        let start = (Vec::new(), Ok((Protocol::default(), self.domain(&Protocol::default()).into())));
+        let commands = Commands { steps: actions.collect(), depth: steps, last: Vec::new() };
+        let found = commands
+            .model(vec![start], apply, move |_, (state, _)| {
+                states.send(state.clone()).map_err(|error| error.to_string())
+            })
+            .found();
+        assert_eq!(found.broken, None);
+        reached.try_iter().collect()
     }
 
     /// The clauses that do not hold in a state.

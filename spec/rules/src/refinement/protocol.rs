@@ -13,7 +13,7 @@ pub type Vote<V> = (Ballot, V);
 pub type Quorums = BTreeMap<Slot, Vec<BTreeSet<Id>>>;
 
 /// The constants of the protocol, as far as a caller looks at them.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct Domain {
     /// The smallest quorums of slot 0, and of every slot before the first one in `later`.
     pub quorums: Vec<BTreeSet<Id>>,

@@ -1,16 +1,17 @@
-//! A scope whose steps are whole exchanges between hosts, and its breadth-first search.
+//! A scope whose steps are whole exchanges between hosts.
 
 use super::identity::Findings;
-use super::standalone::Found;
-use crate::engine::{NO_PANIC, resident_bytes};
-use crate::scopes::run::RunOptions;
+use super::run::RunOptions;
+use super::space::{Check, Next, Outcome, Space, SpaceModel, salted};
+use crate::engine::{NO_PANIC, now, panic_text, resident_bytes};
 use crate::verdict::{
     Counterexample, PropertyReport, ScopeReport, ScopeRun, StepKind, StoryStep, Verdict, collision_odds,
 };
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::any::Any;
+use std::borrow::Cow;
 use std::fmt::{Debug, Display};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A few hosts and their judge.
 pub trait Coarse: Clone + 'static {
@@ -32,6 +33,18 @@ pub trait Coarse: Clone + 'static {
 
     /// A hash of all that can change.
     fn fingerprint(&self) -> u64;
+
+    /// Another such hash for each `salt`.
+    #[doc(hidden)]
+    fn salted(&self, salt: u64) -> u64 {
+        salted(salt, &self.fingerprint())
+    }
+
+    /// The state, for stateright's UI.
+    #[doc(hidden)]
+    fn show(&self) -> String {
+        String::new()
+    }
 
     /// Judges what becomes of `hosts` if faults end in this state.
     fn judge_recovery(&self, _hosts: &[usize]) -> Findings {
@@ -73,42 +86,91 @@ pub struct CoarseScope<W: Coarse> {
     pub witnesses: Vec<&'static str>,
 }
 
-/// A state that is still to be visited.
+type Shared = Box<dyn Any + Send + Sync>;
+
 struct Visit<W: Coarse> {
-    world: W,
+    /// Without it, the script and the path are played again.
+    world: Option<Shared>,
     /// How many steps are left of each set of actions.
     left: Vec<u8>,
     path: Vec<W::Action>,
 }
 
-/// What a search has found so far.
-struct Search<W: Coarse> {
-    /// For each state, the steps that were left at each visit.
-    visited: BTreeMap<u64, Vec<Vec<u8>>>,
-    transitions: u64,
-    depth: usize,
-    seen: BTreeSet<&'static str>,
-    violated: BTreeMap<&'static str, (Vec<W::Action>, String)>,
+struct Worlds<W: Coarse> {
+    scope: CoarseScope<W>,
+    /// [`Coarse`] does not require that threads can share a world.
+    share: fn(W) -> Option<Shared>,
+    /// What the script has violated. Its witnesses do not count.
+    of_script: Findings,
 }
 
-impl<W: Coarse> Search<W> {
-    /// Notes what `step` finds at the end of `path`. Returns false if it panics.
-    fn judge(&mut self, path: &[W::Action], sought: Option<&str>, step: impl FnOnce() -> Findings) -> bool {
-        let ran = catch_unwind(AssertUnwindSafe(step));
-        let has_ended = ran.is_ok();
-        let findings = ran.unwrap_or_else(|panic| {
-            let text = panic.downcast_ref::<&str>().map(|text| text.to_string());
-            let why = text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default();
-            Findings { violated: BTreeMap::from([(NO_PANIC, why)]), ..Findings::default() }
-        });
-        self.seen.extend(findings.seen);
-        for (property, why) in findings.violated {
-            if sought.is_none_or(|sought| sought == property) {
-                self.violated.entry(property).or_insert_with(|| (path.to_vec(), why));
-            }
-        }
-        has_ended
+impl<W: Coarse> Worlds<W> {
+    fn world<'a>(&self, visit: &'a Visit<W>) -> Cow<'a, W> {
+        visit.world.as_deref().and_then(|world| world.downcast_ref()).map(Cow::Borrowed).unwrap_or_else(|| {
+            let mut world = W::new(&self.scope.seats);
+            self.scope.script.iter().chain(&visit.path).for_each(|action| drop(world.apply(action)));
+            Cow::Owned(world)
+        })
     }
+
+    fn has_begun(&self) -> bool {
+        !self.of_script.violated.contains_key(NO_PANIC)
+    }
+}
+
+impl<W: Coarse> Space for Worlds<W> {
+    type State = Visit<W>;
+    /// With the set against whose number it counts.
+    type Action = (Option<usize>, W::Action);
+
+    fn actions(&self, visit: &Visit<W>) -> Vec<Self::Action> {
+        if self.has_begun() { self.scope.actions(&self.world(visit)) } else { Vec::new() }
+    }
+
+    fn take(&self, visit: &Visit<W>, (set, action): &Self::Action, findings: &mut Findings) -> Check<Next<Visit<W>>> {
+        if set.is_some_and(|set| visit.left[set] == 0) {
+            return Ok(Next::Skipped);
+        }
+        let (mut world, mut left, mut path) = (self.world(visit).into_owned(), visit.left.clone(), visit.path.clone());
+        set.iter().for_each(|set| left[*set] -= 1);
+        path.push(action.clone());
+        *findings = world.apply(action);
+        Ok(Next::To(Visit { world: (self.share)(world), left, path }))
+    }
+
+    fn inspect(&self, _: &Visit<W>, visit: &Visit<W>, findings: &mut Findings) -> Check {
+        if self.has_begun() && !self.scope.recovering.is_empty() {
+            *findings = self.world(visit).judge_recovery(&self.scope.recovering);
+        }
+        findings.violated.extend(self.of_script.violated.clone());
+        Ok(())
+    }
+
+    fn fingerprint(&self, visit: &Visit<W>, salt: u64) -> u64 {
+        if self.has_begun() { self.world(visit).salted(salt) } else { 0 }
+    }
+
+    fn budget(&self, visit: &Visit<W>) -> Vec<u8> {
+        visit.left.clone()
+    }
+
+    fn tell(&self, (_, action): &Self::Action) -> String {
+        action.to_string()
+    }
+
+    fn show(&self, visit: &Visit<W>) -> String {
+        let world = if self.has_begun() { self.world(visit).show() } else { "the script panics".into() };
+        format!("steps left: {:?}\n{world}", visit.left)
+    }
+}
+
+/// What `run` finds. A panic is a violation.
+#[doc(hidden)]
+pub fn caught(run: impl FnOnce() -> Findings) -> Findings {
+    let mut findings = catch_unwind(AssertUnwindSafe(run))
+        .unwrap_or_else(|said| Findings { violated: [(NO_PANIC, panic_text(&*said))].into(), ..Findings::default() });
+    findings.seen.insert(NO_PANIC);
+    findings
 }
 
 impl<W: Coarse> CoarseScope<W> {
@@ -130,82 +192,56 @@ impl<W: Coarse> CoarseScope<W> {
     }
 
     /// Visits every state, for `time` at most. Stops at the first violation.
-    #[allow(clippy::disallowed_methods, reason = "the check is timed; what it checks is not")]
     pub fn search(&self, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
-        let (start, sought) = (Instant::now(), options.property.as_deref());
-        let (visited, transitions, depth, violated) = Default::default();
-        let mut search = Search::<W> { visited, transitions, depth, seen: BTreeSet::from([NO_PANIC]), violated };
-        let mut world = W::new(&self.seats);
-        let has_begun = self.script.iter().all(|action| search.judge(&[], sought, || world.apply(action)));
-        // A witness or a property counts only if the search exercises it, and not the script alone.
-        search.seen.retain(|name| *name == NO_PANIC);
-        let mut queue = VecDeque::new();
-        if has_begun {
-            let left = self.moves.iter().map(|(steps, _)| *steps).collect();
-            queue.extend(self.reach(&mut search, Visit { world, left, path: Vec::new() }, sought));
-        }
-        while search.violated.is_empty()
-            && time.is_none_or(|time| start.elapsed() < time)
-            && let Some(visit) = queue.pop_front()
-        {
-            let sets = self.moves.iter().enumerate().filter(|(set, _)| visit.left[*set] > 0);
-            let counted = sets.flat_map(|(set, (_, actions))| actions.iter().map(move |action| (Some(set), action)));
-            let free = visit.world.free_steps();
-            for (set, action) in counted.chain(free.iter().map(|action| (None, action))) {
-                let (mut world, mut left, mut path) = (visit.world.clone(), visit.left.clone(), visit.path.clone());
-                if let Some(set) = set {
-                    left[set] -= 1;
-                }
-                path.push(action.clone());
-                search.transitions += 1;
-                if search.judge(&path, sought, || world.apply(action)) {
-                    queue.extend(self.reach(&mut search, Visit { world, left, path }, sought));
-                }
+        self.run(&self.model_with(|_| None), options, time)
+    }
+
+    /// The scope as a model of stateright.
+    #[doc(hidden)]
+    pub fn model(&self) -> SpaceModel
+    where
+        W: Send + Sync,
+    {
+        self.model_with(|world| Some(Box::new(world)))
+    }
+
+    /// All actions in the order of both pages of the Explorer, each with the number of its set.
+    #[doc(hidden)]
+    pub fn actions(&self, world: &W) -> Vec<(Option<usize>, W::Action)> {
+        let counted =
+            self.moves.iter().enumerate().flat_map(|(set, (_, all))| all.iter().map(move |it| (Some(set), it.clone())));
+        counted.chain(world.free_steps().into_iter().map(|action| (None, action))).collect()
+    }
+
+    fn model_with(&self, share: fn(W) -> Option<Shared>) -> SpaceModel {
+        let (mut world, mut worlds) =
+            (W::new(&self.seats), Worlds { scope: self.clone(), share, of_script: Findings::default() });
+        for action in &self.script {
+            if worlds.has_begun() {
+                caught(|| world.apply(action))
+                    .violated
+                    .into_iter()
+                    .for_each(|(name, why)| worlds.of_script.require(name, false, || why));
             }
         }
-        let why_incomplete = match (search.violated.is_empty(), queue.is_empty()) {
-            (false, _) => Some("stopped at a violation".into()),
-            (true, false) => Some("stopped at the time limit".into()),
-            (true, true) => None,
-        };
-        let counterexamples = search.violated.iter().map(|(property, found)| self.story(property, found)).collect();
-        ScopeRun { report: self.report(&search, why_incomplete, start.elapsed().as_secs_f64()), counterexamples }
+        let start =
+            Visit { world: share(world), left: self.moves.iter().map(|(steps, _)| *steps).collect(), path: Vec::new() };
+        let mut model =
+            SpaceModel::new(worlds, NO_PANIC, vec![(self.script.iter().map(ToString::to_string).collect(), Ok(start))]);
+        (model.properties, model.witnesses) = (self.properties(), self.witnesses.clone());
+        model
     }
 
-    /// Visits every state, for a scope that the Explorer does not show. It has one property, and a
-    /// missing witness counts against that.
-    pub(crate) fn found(&self) -> Found {
-        let ScopeRun { report, counterexamples } = self.search(&RunOptions::default(), None);
-        let violation =
-            counterexamples.into_iter().next().map(|Counterexample { beginning, steps, explanation, .. }| {
-                (beginning.into_iter().chain(steps.into_iter().map(|step| step.what)).collect(), explanation)
-            });
-        let missing = report.properties.iter().find(|property| property.verdict == Verdict::NotWitnessed);
-        let broken =
-            violation.or(missing.map(|witness| (vec!["every run".into()], format!("not so: {}", witness.name))));
-        let [unique, generated, depth] =
-            [report.unique_states, report.generated_states, report.depth].map(|it| it as usize);
-        Found { unique, generated, depth, broken }
-    }
-
-    /// Returns `visit` if it can lead to anything new.
-    fn reach(&self, search: &mut Search<W>, visit: Visit<W>, sought: Option<&str>) -> Option<Visit<W>> {
-        let earlier = search.visited.entry(visit.world.fingerprint()).or_default();
-        if earlier.iter().any(|left| left.iter().zip(&visit.left).all(|(then, now)| then >= now)) {
-            return None;
-        }
-        earlier.push(visit.left.clone());
-        search.depth = search.depth.max(visit.path.len());
-        if earlier.len() == 1 && !self.recovering.is_empty() {
-            search.judge(&visit.path, sought, || visit.world.judge_recovery(&self.recovering));
-        }
-        (visit.left.iter().any(|steps| *steps > 0) || W::free_bounds(&self.script).is_some()).then_some(visit)
-    }
-
-    fn report(&self, search: &Search<W>, why_incomplete: Option<String>, seconds: f64) -> ScopeReport {
-        let exhausted = why_incomplete.is_none();
-        let verdict = |name: &&str| match (self.witnesses.contains(name), search.seen.contains(name)) {
-            _ if search.violated.contains_key(name) => Verdict::Violated,
+    /// Like [`Self::search`], with the scope's `model`.
+    #[doc(hidden)]
+    pub fn run(&self, model: &SpaceModel, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
+        let start = now();
+        let Outcome { found, is_exhausted: exhausted, seen, discovered, .. } =
+            model.check(options, time.and_then(|time| start.checked_add(time)));
+        let seconds = start.elapsed().as_secs_f64();
+        let why_incomplete = if discovered.is_empty() { "stopped at the time limit" } else { "stopped at a violation" };
+        let verdict = |name: &&str| match (self.witnesses.contains(name), seen.contains(name) || *name == NO_PANIC) {
+            _ if discovered.contains_key(name) => Verdict::Violated,
             (true, true) => Verdict::Witnessed,
             _ if !exhausted => Verdict::Incomplete,
             (true, false) => Verdict::NotWitnessed,
@@ -213,31 +249,32 @@ impl<W: Coarse> CoarseScope<W> {
             (false, false) => Verdict::NotAsked,
         };
         let names = self.properties().into_iter().chain(self.witnesses.iter().copied());
-        ScopeReport {
+        let report = ScopeReport {
             name: self.name.into(),
             description: self.description.into(),
             bounds: self.bounds(),
             exhausted,
-            why_incomplete,
-            unique_states: search.visited.len() as u64,
-            generated_states: search.transitions,
-            depth: search.depth as u64,
+            why_incomplete: (!exhausted).then(|| why_incomplete.into()),
+            unique_states: found.unique as u64,
+            generated_states: found.generated as u64,
+            depth: found.depth as u64,
             seconds,
-            states_per_second: search.transitions as f64 / seconds.max(f64::MIN_POSITIVE),
+            states_per_second: found.generated as f64 / seconds.max(f64::MIN_POSITIVE),
             peak_memory_bytes: resident_bytes(),
-            collision_odds: collision_odds(search.visited.len() as u64),
+            collision_odds: collision_odds(found.unique as u64),
             properties: names.map(|name| PropertyReport { name: name.into(), verdict: verdict(&name) }).collect(),
-        }
-    }
-
-    fn story(&self, property: &str, (path, why): &(Vec<W::Action>, String)) -> Counterexample {
-        let beginning = self.script.iter().map(ToString::to_string).collect();
-        Counterexample { explanation: why.clone(), beginning, ..story(self.name, property, path) }
+        };
+        let (steps, _) = found.broken.unwrap_or_default();
+        let example = |(property, why): (&&str, &String)| {
+            let (script, path) = steps.split_at(self.script.len());
+            Counterexample { beginning: script.into(), ..story(self.name, property, path, why) }
+        };
+        ScopeRun { report, counterexamples: discovered.iter().map(example).collect() }
     }
 }
 
-/// The steps of `path`, whose last one violates `property`, without an explanation.
-pub(super) fn story<A: Display>(scope: &str, property: &str, path: &[A]) -> Counterexample {
+/// The steps of `path`, whose last one violates `property`.
+pub(super) fn story<A: Display>(scope: &str, property: &str, path: &[A], why: &str) -> Counterexample {
     let step = |(number, action): (usize, &A)| StoryStep {
         number,
         actor: scope.into(),
@@ -250,7 +287,7 @@ pub(super) fn story<A: Display>(scope: &str, property: &str, path: &[A]) -> Coun
     Counterexample {
         scope: scope.into(),
         property: property.into(),
-        explanation: String::new(),
+        explanation: why.into(),
         beginning: Vec::new(),
         steps: (1..).zip(path).map(step).collect(),
         explore: String::new(),

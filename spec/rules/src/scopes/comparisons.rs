@@ -8,12 +8,14 @@
 
 mod ranges;
 
+use super::cluster;
 use super::fields;
-use super::standalone::scope::{Alone, Found, time_is_up};
+use super::standalone::scope::{Alone, Found};
 use crate::display;
 use crate::properties::audit::Audit;
-use crate::properties::effect::digest;
 use crate::properties::participants::Msg;
+use crate::scopes::identity::Findings;
+use crate::scopes::space::{Check, Next, Space, SpaceModel, Start, salted};
 use paxos_model::kv::{StoreKey, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::configuration::Configuration;
@@ -23,8 +25,8 @@ use paxos_model::replica::message::Message;
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::{Input, step};
-use stateright::actor::{Command as Output, Id};
-use std::collections::BTreeSet;
+use stateright::actor::Id;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The scope.
@@ -39,7 +41,7 @@ pub const SCOPE: Alone = Alone {
 };
 
 /// The applied state of a replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Held {
     One,
     Another,
@@ -48,13 +50,13 @@ enum Held {
 }
 
 /// The replicas, and the messages of the comparison that are in flight.
-#[derive(Clone)]
+#[derive(Clone, Debug, Hash)]
 struct Now {
+    held: Vec<Held>,
     states: Vec<State<Audit>>,
     network: Vec<(Id, Id, Msg)>,
     /// Whether a message was lost on the way here.
     has_lost: bool,
-    path: Vec<String>,
 }
 
 fn stored(held: Held, settings: &Settings) -> Durable<Audit> {
@@ -80,21 +82,15 @@ fn compares(message: &Msg) -> bool {
 impl Now {
     /// Takes a step. Of its messages, those for which `is_sent` go into the network.
     fn take(&mut self, replica: &Replica<Audit>, node: usize, input: Input<Msg, Timer>, is_sent: fn(&Msg) -> bool) {
-        let taken = step(replica, node.into(), Some(&self.states[node]), &None, &input);
-        if let Some(state) = taken.state {
-            self.states[node] = state;
-        }
-        for output in taken.outputs {
-            if let Output::Send(dst, message) = output
-                && is_sent(&message)
-            {
-                self.network.push((node.into(), dst, message));
-            }
-        }
+        let stepped = cluster::step(replica, node.into(), Cow::Borrowed(&self.states[node]), input);
+        let sent = stepped.sends.into_iter().filter(|(_, message)| is_sent(message));
+        self.network.extend(sent.map(|(dst, message)| (node.into(), dst, message)));
+        self.states[node] = stepped.state.into_owned();
     }
 
     /// The replicas hold these states, and node 0 leads.
-    fn begin(replica: &Replica<Audit>, held: &[Held], settings: &Settings) -> Now {
+    fn begin(replica: &Replica<Audit>, held: &[Held]) -> Start<Now> {
+        let settings = &Settings::of_file(replica.configurations.at(0), &replica.options);
         let start = |(node, held): (usize, &Held)| {
             let stored = Some(Arc::new(stored(*held, settings)));
             step(replica, node.into(), None, &stored, &Input::Start).state.expect("a replica that started has a state")
@@ -105,13 +101,13 @@ impl Now {
             Held::Another => format!("node {node} holds k=b"),
             Held::Nothing => format!("node {node} has no snapshot"),
         });
-        let mut now = Now { states, network: Vec::new(), has_lost: false, path: vec![holdings] };
-        now.take(replica, 0, Input::Timeout(Timer::Election), elects);
-        while let Some((src, dst, msg)) = now.network.pop() {
-            now.take(replica, dst.into(), Input::Deliver { src, msg }, elects);
-        }
+        let mut now = Now { states, network: Vec::new(), has_lost: false, held: held.into() };
+        cluster::exchange((0, Input::Timeout(Timer::Election)), |network, node, input| {
+            now.take(replica, node, input, elects);
+            network.messages.extend(now.network.drain(..).map(|(src, dst, msg)| (src.into(), dst.into(), msg)));
+        });
         now.take(replica, 0, Input::Timeout(Timer::Resend), compares);
-        now
+        (vec![holdings], Ok(now))
     }
 
     /// Checks that the right replicas stop when the leader compares their states, and describes any
@@ -119,7 +115,8 @@ impl Now {
     /// state does differ must have stopped once all messages have arrived. The exception is a
     /// follower whose leader has itself stopped, and so can no longer tell it to stop. The next
     /// leader repeats the comparison.
-    fn broken(&self, held: &[Held]) -> Option<String> {
+    fn broken(&self) -> Option<String> {
+        let held = &self.held;
         let count = |state| held.iter().filter(|other| **other == state).count();
         let agreed = [Held::One, Held::Another].into_iter().find(|state| 2 * count(*state) > held.len());
         let all_arrived = self.network.is_empty() && !self.has_lost;
@@ -136,62 +133,65 @@ impl Now {
     }
 }
 
-/// Visits every state.
-fn explore() -> Found {
-    let mut found = ranges::explore();
-    if found.broken.is_some() {
-        return found;
+fn replica(nodes: usize) -> Replica<Audit> {
+    Replica::new(Configuration::of_voters(nodes), Options { pre_vote: false, snapshot_every: 1, ..Options::default() })
+}
+
+struct Comparisons;
+
+impl Space for Comparisons {
+    type State = Now;
+    /// A message in flight, and whether it is lost.
+    type Action = ((Id, Id, Msg), bool);
+
+    fn actions(&self, now: &Now) -> Vec<Self::Action> {
+        now.network.iter().flat_map(|sent| [(sent.clone(), false), (sent.clone(), true)]).collect()
     }
-    let options = Options { pre_vote: false, snapshot_every: 1, ..Options::default() };
+
+    fn take(&self, now: &Now, (sent, is_lost): &Self::Action, _: &mut Findings) -> Check<Next<Now>> {
+        let (mut next, (src, dst, msg)) = (Now { has_lost: now.has_lost || *is_lost, ..now.clone() }, sent.clone());
+        next.network.remove(now.network.iter().position(|other| other == sent).expect("it is in flight"));
+        if !is_lost {
+            fields::note("Message", || &msg);
+            next.take(&replica(now.held.len()), dst.into(), Input::Deliver { src, msg }, compares);
+        }
+        next.network.sort();
+        Ok(Next::To(next))
+    }
+
+    fn inspect(&self, _: &Now, now: &Now, _: &mut Findings) -> Check {
+        now.broken().map_or(Ok(()), Err)
+    }
+
+    fn fingerprint(&self, now: &Now, salt: u64) -> u64 {
+        salted(salt, now)
+    }
+
+    fn tell(&self, ((src, dst, msg), is_lost): &Self::Action) -> String {
+        let fate = if *is_lost { "is lost" } else { "arrives" };
+        format!("{} from {} to {} {fate}", display::message::<Audit>(msg), display::node(*src), display::node(*dst))
+    }
+
+    fn show(&self, now: &Now) -> String {
+        format!("{now:#?}")
+    }
+}
+
+fn explore() -> Found {
+    let mut starts = Vec::new();
     for nodes in [3, 5u32] {
-        let configuration = Configuration::of_voters(nodes as usize);
-        let settings = Settings::of_file(&configuration, &options);
-        let replica = Replica::<Audit>::new(configuration, options.clone());
         // The leader has a snapshot to compare.
         for number in 0..3usize.pow(nodes - 1) * 2 {
             let kind = |node: u32| [Held::One, Held::Another, Held::Nothing][number / 2 / 3usize.pow(node) % 3];
             let first = [Held::One, Held::Another][number % 2];
             let held: Vec<Held> = [first].into_iter().chain((0..nodes - 1).map(kind)).collect();
             // Followers are interchangeable, so of five replicas one order of them is enough.
-            if nodes == 5 && !held[1..].is_sorted() {
-                continue;
-            }
-            let mut known = BTreeSet::new();
-            let mut pending = vec![Now::begin(&replica, &held, &settings)];
-            while let Some(now) = pending.pop() {
-                if let Some(why) = now.broken(&held) {
-                    found.broken = Some((now.path, why));
-                    return found;
-                }
-                if time_is_up() {
-                    return found;
-                }
-                let sorted: BTreeSet<_> = now.network.iter().collect();
-                if !known.insert(digest(&(&now.states, &sorted, now.has_lost))) {
-                    continue;
-                }
-                found.unique += 1;
-                found.depth = found.depth.max(now.path.len());
-                for place in 0..now.network.len() {
-                    let mut next = now.clone();
-                    let (src, dst, msg) = next.network.remove(place);
-                    let told = format!(
-                        "{} from {} to {}",
-                        display::message::<Audit>(&msg),
-                        display::node(src),
-                        display::node(dst)
-                    );
-                    let mut lost = next.clone();
-                    lost.has_lost = true;
-                    lost.path.push(format!("{told} is lost"));
-                    next.path.push(format!("{told} arrives"));
-                    fields::note("Message", || &msg);
-                    next.take(&replica, dst.into(), Input::Deliver { src, msg }, compares);
-                    found.generated += 2;
-                    pending.extend([lost, next]);
-                }
+            if nodes == 3 || held[1..].is_sorted() {
+                starts.push(Now::begin(&replica(held.len()), &held));
             }
         }
     }
-    found
+    let (cases, found) = (ranges::explore(), SpaceModel::new(Comparisons, SCOPE.property, starts).found());
+    let (unique, generated) = (cases.unique + found.unique, cases.generated + found.generated);
+    Found { unique, generated, broken: cases.broken.or(found.broken), ..found }
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 
 #[derive(Default)]
 struct Recording {
@@ -17,21 +18,36 @@ struct Recording {
     values: Vec<(&'static str, Value)>,
 }
 
+/// Where a thread records, if it does.
+#[derive(Clone, Default)]
+pub(crate) struct Recorder(Option<Arc<Mutex<Recording>>>);
+
 thread_local! {
-    static RECORDING: RefCell<Option<Recording>> = const { RefCell::new(None) };
+    static RECORDER: RefCell<Recorder> = const { RefCell::new(Recorder(None)) };
 }
 
-/// The distinct values that `run` notes in this thread, each with the name of its kind.
+impl Recorder {
+    pub(crate) fn current() -> Recorder {
+        RECORDER.with_borrow(Recorder::clone)
+    }
+
+    /// Lets a thread of the checker record for the one that started it.
+    pub(crate) fn enter(&self) {
+        RECORDER.set(self.clone());
+    }
+}
+
+/// The distinct values that `run` notes, each with the name of its kind.
 pub fn record(run: impl FnOnce()) -> Vec<(&'static str, Value)> {
-    RECORDING.set(Some(Recording::default()));
+    Recorder(Some(Arc::default())).enter();
     run();
-    RECORDING.take().unwrap_or_default().values
+    RECORDER.take().0.and_then(|it| Some(std::mem::take(&mut it.lock().ok()?.values))).unwrap_or_default()
 }
 
 /// Does nothing outside of [`record`].
 pub fn note<T: Serialize>(name: &'static str, value: impl FnOnce() -> T) {
-    RECORDING.with_borrow_mut(|recording| {
-        let Some(recording) = recording else { return };
+    RECORDER.with_borrow(|recorder| {
+        let Some(Ok(mut recording)) = recorder.0.as_deref().map(Mutex::lock) else { return };
         let text = serde_json::to_string(&value()).expect("what is sent or stored has a form in JSON");
         if recording.known.insert(digest(&(name, &text))) {
             recording.values.push((name, serde_json::from_str(&text).expect("it is JSON")));

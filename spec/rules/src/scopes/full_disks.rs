@@ -5,6 +5,7 @@
 //! the values of one credit, and for all entries without values. Another program can take the rest
 //! at any time. This file does what a node's loop does with the rules, and decides nothing itself.
 
+use super::cluster::{self, InputOf, Network};
 use super::coarse::{Coarse, CoarseScope};
 use super::identity::Findings;
 use super::standalone::Alone;
@@ -19,9 +20,9 @@ use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, O
 use paxos_model::replica::retained::Retained;
 use paxos_model::replica::room::{Allowance, Grant, Report, Reports, Room};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
-use stateright::actor::{Actor, Command as Output, Id, Out};
+use paxos_model::trace::Input;
+use stateright::actor::{Actor, Id, Out};
 use std::borrow::Cow;
-use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
@@ -42,8 +43,6 @@ const RESERVE: u8 = 3;
 const AMPLE: u8 = 40;
 /// A group has come to rest after so many resend ticks.
 const TICKS: usize = 3;
-/// More flushes than any exchange of messages needs.
-const FLUSHES_MAX: usize = 100;
 
 pub(super) const SCOPES: [Alone; 3] = [
     Alone {
@@ -54,7 +53,7 @@ pub(super) const SCOPES: [Alone; 3] = [
         property: DELETE_IS_ANSWERED,
         explore: || {
             let moves = vec![(3, vec![Fill(0), Fill(1), Fill(2)]), (2, vec![Ask(0), Ask(1)]), (2, vec![Run("012")])];
-            scope(moves, &[HELD_SPACE_USED, VALUE_DROPPED, VALUE_REFUSED, RETAINED_READ]).found()
+            scope(moves, &[HELD_SPACE_USED, VALUE_DROPPED, VALUE_REFUSED, RETAINED_READ]).model().found()
         },
     },
     Alone {
@@ -66,7 +65,7 @@ pub(super) const SCOPES: [Alone; 3] = [
         explore: || {
             let mut scope = scope(vec![(2, vec![Ask(0)]), (3, faults())], &[HELD_SPACE_USED, VALUE_DROPPED]);
             scope.script.extend([Fill(1), Fill(2)]);
-            scope.found()
+            scope.model().found()
         },
     },
     Alone {
@@ -77,7 +76,7 @@ pub(super) const SCOPES: [Alone; 3] = [
         property: DELETE_IS_ANSWERED,
         explore: || {
             let moves = vec![(3, vec![Fill(0), Fill(1), Fill(2)]), (2, vec![Ask(0), Ask(1)]), (3, faults())];
-            scope(moves, &[HELD_SPACE_USED, VALUE_DROPPED]).found()
+            scope(moves, &[HELD_SPACE_USED, VALUE_DROPPED]).model().found()
         },
     },
 ];
@@ -167,18 +166,11 @@ impl Node {
 struct World {
     replica: Replica<Kv>,
     nodes: Vec<Node>,
-    /// The messages in flight, each with its sender, its receiver and its sender's report.
-    network: VecDeque<(usize, usize, MessageOf<Kv>, Report)>,
-    /// The nodes whose flush timer is set.
-    flushes: BTreeSet<usize>,
+    /// Each message has its sender's report.
+    network: Network<(MessageOf<Kv>, Report)>,
     /// The last answer to a client.
     answer: Option<OutcomeOf<Kv>>,
     found: Findings,
-}
-
-enum Input {
-    Message(usize, MessageOf<Kv>),
-    Timer(Timer),
 }
 
 fn write(val: &str) -> Request<Command, Query> {
@@ -194,32 +186,27 @@ impl World {
     fn start_replica(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         node.state = self.replica.on_start(at.into(), &Some(node.stored.clone()), &mut Out::new());
-        self.flushes.remove(&at);
+        self.network.flushes.remove(&at);
     }
 
-    fn step(&mut self, at: usize, input: Input) {
+    fn step(&mut self, at: usize, input: InputOf<Kv>) {
         let node = &mut self.nodes[at];
         node.reports.note(at.into(), node.grant.report);
         let mut allowance = Allowance::default();
         match input {
-            Input::Timer(Timer::Flush) => allowance.credit = node.reports.credit(&self.replica, &node.state),
-            Input::Timer(Timer::Resend) => {
+            Input::Timeout(Timer::Flush) => allowance.credit = node.reports.credit(&self.replica, &node.state),
+            Input::Timeout(Timer::Resend) => {
                 node.grant.report.free_at_quorum = node.reports.free(&self.replica, &node.state)
             }
-            Input::Timer(Timer::Election) => node.reports.age(),
+            Input::Timeout(Timer::Election) => node.reports.age(),
             _ => {}
         }
         self.replica.allow(allowance);
-        let (mut state, mut out) = (Cow::Borrowed(&node.state), Out::new());
-        match input {
-            Input::Message(src, message) => self.replica.on_msg(at.into(), &mut state, src.into(), message, &mut out),
-            Input::Timer(timer) => self.replica.on_timeout(at.into(), &mut state, &timer, &mut out),
-        }
-        let state = state.into_owned();
-        let is_saved = out.iter().any(|output| matches!(output, Output::Save(_)));
-        if is_saved && !node.commit(&state.durable, &mut self.found) {
+        let mut stepped = cluster::step(&self.replica, at.into(), Cow::Owned(node.state.clone()), input);
+        let state = &*stepped.state;
+        if stepped.saved.is_some() && !node.commit(&state.durable, &mut self.found) {
             if !std::mem::replace(&mut node.is_full, true) {
-                node.retained.keep(&state);
+                node.retained.keep(state);
                 self.start_replica(at);
             }
             return;
@@ -228,42 +215,34 @@ impl World {
             let is_dropped = after.known.len() < before.known.len() && after.next > before.next;
             self.found.seen.extend(is_dropped.then_some(VALUE_DROPPED));
         }
-        node.state = state;
+        let mut answers = self.network.send(at, &mut stepped, |message| (message, node.grant.report));
+        self.answer = answers.pop().map(|(_, outcome)| outcome).or(self.answer.take());
+        node.state = stepped.state.into_owned();
         node.retained.release(&node.state);
         if allowance.credit.is_some() {
             node.reports.note_proposals(&node.state);
         }
-        for output in out {
-            match output {
-                Output::Send(_, Message::Reply { outcome, .. }) => self.answer = Some(outcome),
-                Output::Send(to, message) => self.network.push_back((at, to.into(), message, node.grant.report)),
-                Output::SetTimer(Timer::Flush, _) => _ = self.flushes.insert(at),
-                _ => {}
-            }
-        }
     }
 
     fn deliver(&mut self, group: &[usize]) {
-        for _ in 0..FLUSHES_MAX {
-            while let Some((from, to, message, report)) = self.network.pop_front() {
-                if from == to || group.contains(&from) && group.contains(&to) {
-                    if Report::goes_with::<Kv>(&message) {
-                        self.nodes[to].reports.note(from.into(), report);
-                    }
-                    self.step(to, Input::Message(from, message));
+        let handle = |world: &mut World, to: usize, input| {
+            let Input::Deliver { src, msg: (msg, report) } = input else {
+                return world.step(to, Input::Timeout(Timer::Flush));
+            };
+            if src == to.into() || group.contains(&src.into()) && group.contains(&to) {
+                if Report::goes_with::<Kv>(&msg) {
+                    world.nodes[to].reports.note(src, report);
                 }
+                world.step(to, Input::Deliver { src, msg });
             }
-            let Some(at) = self.flushes.pop_first() else { return };
-            self.step(at, Input::Timer(Timer::Flush));
-        }
-        self.found.require(DELETE_IS_ANSWERED, false, || "the leader proposes one entry after another".into());
-        self.flushes.clear();
+        };
+        cluster::settle(self, |world| &mut world.network, handle);
     }
 
     fn run(&mut self, group: &[usize]) {
         self.deliver(group);
         for at in group.repeat(TICKS) {
-            self.step(at, Input::Timer(Timer::Resend));
+            self.step(at, Input::Timeout(Timer::Resend));
             self.deliver(group);
         }
     }
@@ -272,14 +251,17 @@ impl World {
         // A rival's ballot may be higher at first.
         for _ in 0..3 {
             if !matches!(self.nodes[group[0]].state.role, Role::Leading(_)) {
-                self.step(group[0], Input::Timer(Timer::Election));
+                self.step(group[0], Input::Timeout(Timer::Election));
                 self.run(group);
             }
         }
     }
 
     fn send(&mut self, at: usize, request: Request<Command, Query>) {
-        self.step(at, Input::Message(CLIENT, Message::Request { number: 0, timeout_ms: 1, request }));
+        self.step(
+            at,
+            Input::Deliver { src: CLIENT.into(), msg: Message::Request { number: 0, timeout_ms: 1, request } },
+        );
     }
 
     /// Whether `request` is answered while all nodes reach each other.
@@ -367,8 +349,8 @@ impl Coarse for World {
             node.grant = Grant::at_start(&node.stored, node.room());
             node
         };
-        let (nodes, (network, flushes, found)) = ((0..NODES).map(node).collect(), Default::default());
-        World { replica, nodes, network, flushes, answer: None, found }
+        let (nodes, (network, found)) = ((0..NODES).map(node).collect(), Default::default());
+        World { replica, nodes, network, answer: None, found }
     }
 
     fn apply(&mut self, step: &Step) -> Findings {
@@ -394,7 +376,15 @@ impl Coarse for World {
     }
 
     fn fingerprint(&self) -> u64 {
-        digest(&(&self.nodes, &self.network, &self.flushes))
+        self.salted(0)
+    }
+
+    fn salted(&self, salt: u64) -> u64 {
+        digest(&(salt, &self.nodes, &self.network))
+    }
+
+    fn show(&self) -> String {
+        format!("{:#?}", self.nodes)
     }
 
     /// The faults end, and nobody frees any space. The values that wait go on waiting.

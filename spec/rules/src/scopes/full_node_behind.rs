@@ -5,6 +5,7 @@
 //! arriving one. As in `paxos_model::storage`, a save that does not fit is stored without its
 //! decided entries.
 
+use super::cluster::{self, InputOf, Network};
 use super::coarse::{Coarse, CoarseScope};
 use super::identity::Findings;
 use super::standalone::Alone;
@@ -19,9 +20,9 @@ use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Message, MessageOf, Operation, Outcome, Request};
 use paxos_model::replica::room::Allowance;
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
-use stateright::actor::{Actor, Command as Output, Out};
+use paxos_model::trace::Input;
+use stateright::actor::{Actor, Out};
 use std::borrow::Cow;
-use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
@@ -56,6 +57,7 @@ pub(super) const SCOPES: [Alone; 1] = [Alone {
             recovering,
             witnesses,
         }
+        .model()
         .found()
     },
 }];
@@ -89,11 +91,6 @@ struct World {
     found: Findings,
 }
 
-enum Input {
-    Message(usize, MessageOf<Kv>),
-    Timer(Timer),
-}
-
 fn fits(value: &Durable<Kv>) -> bool {
     let keys =
         |state: &Executor<Kv>| KEYS.iter().filter(|key| !state.machine.get(&(**key).into()).val.is_empty()).count();
@@ -113,67 +110,58 @@ impl World {
         *state = self.replica.on_start(SMALL.into(), &Some(stored.clone()), &mut Out::new());
     }
 
-    /// The outputs of one step. There are none if its save does not fit.
-    fn step(&mut self, at: usize, input: Input) -> Out<Replica<Kv>> {
+    /// One step, which is dropped if its save does not fit. Returns whether a write is done.
+    fn step(&mut self, network: &mut Network<MessageOf<Kv>>, at: usize, input: InputOf<Kv>) -> bool {
         let is_full = at == SMALL && self.is_full;
         self.replica.allow(Allowance { is_full, ..Allowance::default() });
         let (before, stored) = &mut self.nodes[at];
-        let (mut state, mut out) = (Cow::Borrowed(&*before), Out::new());
-        let is_last_part = matches!(input, Input::Message(_, Message::Part { last: true, .. }));
-        match input {
-            Input::Message(src, message) => self.replica.on_msg(at.into(), &mut state, src.into(), message, &mut out),
-            Input::Timer(timer) => self.replica.on_timeout(at.into(), &mut state, &timer, &mut out),
-        }
-        let state = state.into_owned();
-        if !out.iter().any(|output| matches!(output, Output::Save(_))) {
+        let is_last_part = matches!(input, Input::Deliver { msg: Message::Part { last: true, .. }, .. });
+        let mut stepped = cluster::step(&self.replica, at.into(), Cow::Borrowed(before), input);
+        let state = &*stepped.state;
+        if stepped.saved.is_none() {
             self.found
                 .seen
                 .extend((is_last_part && state.durable.decided > before.durable.decided).then_some(IN_MEMORY));
         } else if is_full {
-            return Out::new();
+            return false;
         } else if at != SMALL || fits(&state.durable) {
             *stored = state.durable.clone();
-        } else if fits(&lean(&state)) {
+        } else if fits(&lean(state)) {
             self.found.seen.insert(LEAN);
-            *stored = lean(&state).into();
+            *stored = lean(state).into();
         } else {
             self.is_full = true;
             self.restart();
-            return Out::new();
+            return false;
         }
-        *before = state;
-        out
+        let answers = network.send(at, &mut stepped, |message| message);
+        *before = stepped.state.into_owned();
+        answers.iter().any(|(_, outcome)| matches!(outcome, Outcome::Done(_)))
     }
 
     /// Gives `first` its input, and lets `group` talk. Returns whether a write is done.
-    fn run(&mut self, group: &str, first: usize, input: Input) -> bool {
-        let (mut inputs, mut is_done) = (VecDeque::from([(first, input)]), false);
-        while let Some((at, input)) = inputs.pop_front() {
-            for output in self.step(at, input) {
-                match output {
-                    Output::Send(_, Message::Reply { outcome, .. }) => is_done |= matches!(outcome, Outcome::Done(_)),
-                    Output::Send(to, message) if group.contains(&usize::from(to).to_string()) => {
-                        inputs.push_back((to.into(), Input::Message(at, message)));
-                    }
-                    Output::SetTimer(Timer::Flush, _) => inputs.push_back((at, Input::Timer(Timer::Flush))),
-                    _ => {}
-                }
-            }
-        }
+    fn run(&mut self, group: &str, first: usize, input: InputOf<Kv>) -> bool {
+        let mut is_done = false;
+        cluster::exchange((first, input), |network, at, input| {
+            is_done |= group.contains(&at.to_string()) && self.step(network, at, input);
+        });
         is_done
     }
 
     fn ticks(&mut self, group: &str) -> bool {
         let nodes = group.repeat(3).into_bytes().into_iter().map(|digit| usize::from(digit - b'0'));
-        nodes.fold(false, |is_done, at| self.run(group, at, Input::Timer(Timer::Resend)) | is_done)
+        nodes.fold(false, |is_done, at| self.run(group, at, Input::Timeout(Timer::Resend)) | is_done)
     }
 
     /// Writes at node 0, which leads. Returns whether the write is done.
     fn write(&mut self, key: usize, val: &str, group: &str) -> bool {
         let puts = vec![Put { key: KEYS[key].into(), val: val.into(), ver: None }];
         let request = Request::Write { session: None, act: Act::Apply(Command::Write { puts, atomic: false }) };
-        self.run(group, 0, Input::Message(9, Message::Request { number: 0, timeout_ms: 1, request }))
-            || self.ticks(group)
+        self.run(
+            group,
+            0,
+            Input::Deliver { src: 9.into(), msg: Message::Request { number: 0, timeout_ms: 1, request } },
+        ) || self.ticks(group)
     }
 
     /// A node that is ahead of its store asks whether its applied state fits. Any other one merely
@@ -198,7 +186,7 @@ impl Coarse for World {
         let replica = Replica::<Kv>::new(Configuration::of_voters(3), options);
         let nodes = (0..3).map(|at| (replica.on_start(at.into(), &None, &mut Out::new()), Arc::default())).collect();
         let mut world = World { replica, nodes, is_full: false, found: Findings::default() };
-        world.run("012", 0, Input::Timer(Timer::Election));
+        world.run("012", 0, Input::Timeout(Timer::Election));
         assert!(matches!(world.nodes[0].0.role, Role::Leading(_)), "nobody competes");
         world
     }
@@ -217,7 +205,15 @@ impl Coarse for World {
     }
 
     fn fingerprint(&self) -> u64 {
-        digest(&(&self.nodes, self.is_full))
+        self.salted(0)
+    }
+
+    fn salted(&self, salt: u64) -> u64 {
+        digest(&(salt, &self.nodes, self.is_full))
+    }
+
+    fn show(&self) -> String {
+        format!("{:#?}", self.nodes)
     }
 
     /// Clients delete all keys. Then node 1 fails, so that the next delete needs the small node.

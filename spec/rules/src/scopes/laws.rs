@@ -5,14 +5,15 @@
 //! Replicas need these laws because each applies the same log, and one replica's snapshot can
 //! become another's state. A broken law may go unnoticed until a node crashes or falls behind.
 
+use super::sequences::Commands;
 use super::standalone::scope::{Alone, Found};
 use crate::display::Words;
 use crate::engine::panic_text;
 use crate::properties::effect::digest;
 use crate::properties::specified::{Checkable, SIZE_SLACK, written};
 use paxos_model::machine::{StateMachine, Value};
-use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Debug;
+use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The number of states that are visited. A machine may have no end of them.
@@ -42,53 +43,28 @@ pub fn broken_law<M: Checkable>() -> Option<String> {
     ))
 }
 
-/// A state that was visited.
-struct Visited<M> {
-    machine: M,
-    /// The place of the state before it, and that of the command between them.
-    from: Option<(usize, usize)>,
-    depth: usize,
+/// A machine that is known by its items, because its own `Hash` is tested here.
+#[derive(Clone, Debug)]
+struct ByItems<M>(M);
+
+impl<M: StateMachine> Hash for ByItems<M> {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        items_of(&self.0).hash(hasher);
+    }
 }
 
-/// Visits the states breadth first, so that the commands which lead to a broken law are few.
 fn explore<M: Checkable>() -> Found {
-    let commands = M::commands();
     let start = M::default();
-    let mut known = BTreeSet::from([items_of(&start)]);
-    let mut states = vec![Visited { machine: start, from: None, depth: 0 }];
-    let mut queue = VecDeque::from([0]);
-    let mut found = Found { unique: 1, generated: 0, depth: 0, broken: None };
-    let path_to = |states: &[Visited<M>], mut at: usize| {
-        let mut path = Vec::new();
-        while let Some((before, command)) = states[at].from {
-            path.insert(0, M::command(&commands[command]));
-            at = before;
-        }
-        path
+    let start =
+        guarded(|| misstated(&start).or_else(|| unequal(&start, &M::default()))).map_or(Ok(ByItems(start)), Err);
+    let apply = |ByItems(machine): &mut ByItems<M>, (_, command): &(String, M::Command)| {
+        carried_out(&machine.clone(), machine, command).map_or(Ok(true), Err)
     };
-    if let Some(why) = guarded(|| misstated(&states[0].machine).or_else(|| unequal(&states[0].machine, &M::default())))
-    {
-        return Found { broken: Some((Vec::new(), why)), ..found };
-    }
-    while let Some(here) = queue.pop_front() {
-        for (number, command) in commands.iter().enumerate() {
-            found.generated += 1;
-            let (before, depth) = (&states[here].machine, states[here].depth + 1);
-            let mut after = before.clone();
-            if let Some(why) = guarded(|| carried_out(before, &mut after, command)) {
-                let mut path = path_to(&states, here);
-                path.push(M::command(command));
-                return Found { broken: Some((path, why)), ..found };
-            }
-            if states.len() < STATES_MAX && known.insert(items_of(&after)) {
-                queue.push_back(states.len());
-                states.push(Visited { machine: after, from: Some((here, number)), depth });
-                found.unique += 1;
-                found.depth = depth;
-            }
-        }
-    }
-    found
+    let steps = M::commands().into_iter().map(|command| (M::command(&command), command)).collect();
+    let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
+    let mut model = commands.model(vec![(Vec::new(), start)], apply, |_, _| Ok(()));
+    model.states_max = STATES_MAX;
+    model.found()
 }
 
 /// Runs a law. A panic of the machine breaks it.

@@ -11,14 +11,14 @@
 //! - raising the floor, which is the version reported for absent keys.
 
 use super::fields;
-use super::standalone::scope::{Alone, Found, time_is_up};
+use super::sequences::Commands;
+use super::standalone::scope::{Alone, Found};
 use crate::display::{self, Words, listed};
 use crate::properties::sequential::{Op, Ret, Store};
 use paxos_model::kv::{Command, FLOOR_MAX, Kv, Put, Query, StoreKey, VERSION_MAX, Versioned};
 use paxos_model::machine::StateMachine;
-use rustc_hash::FxHashMap;
 use stateright::semantics::SequentialSpec;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The scope.
 pub const SCOPE: Alone = Alone {
@@ -166,51 +166,18 @@ fn within(machine: &Kv) -> bool {
     })
 }
 
-/// Visits every state.
 fn explore() -> Found {
-    let commands = commands();
-    let mut states = vec![(Kv::default(), Store::default(), None::<(usize, usize)>, 0)];
-    // States are compared by their debug text, because the machine's own `Hash` and `Eq` are tested
-    // here as well.
-    let mut known = BTreeMap::from([(format!("{:?}", (&states[0].0, &states[0].1)), 0)]);
-    // For each state of the reference store, a machine whose answers were compared with it.
-    let mut compared: FxHashMap<Store, Kv> = FxHashMap::default();
-    let mut queue = VecDeque::from([0]);
-    let mut found = Found { unique: 1, generated: 0, depth: 0, broken: None };
-    while let Some(here) = queue.pop_front()
-        && !time_is_up()
-    {
-        for (number, command) in commands.iter().enumerate() {
-            let (mut machine, mut store, _, depth) = states[here].clone();
-            found.generated += 1;
-            let differs = replies_otherwise(&mut machine, &mut store, command);
-            if differs.is_none() && compared.get(&store) == Some(&machine) {
-                continue;
-            }
-            compared.insert(store.clone(), machine.clone());
-            let differs = differs.or_else(|| answers_otherwise(&machine, &mut store));
-            let key = format!("{:?}", (&machine, &store));
-            let is_new = within(&machine) && !known.contains_key(&key);
-            let told = || falls_apart(&machine).or_else(|| changes_otherwise(&states[here].0, &machine));
-            if let Some(why) = differs.or_else(|| if is_new { told() } else { None }) {
-                let tell = |command: &Command| format!("the machine carries out {}", display::command(command));
-                let mut path = vec![tell(command)];
-                let mut at = states[here].2;
-                while let Some((before, number)) = at {
-                    path.insert(0, tell(&commands[number]));
-                    at = states[before].2;
-                }
-                found.broken = Some((path, why));
-                return found;
-            }
-            if is_new {
-                known.insert(key, states.len());
-                queue.push_back(states.len());
-                states.push((machine, store, Some((here, number)), depth + 1));
-                found.depth = depth + 1;
-                found.unique += 1;
-            }
-        }
-    }
-    found
+    let told = |command| (format!("the machine carries out {}", display::command(&command)), command);
+    let apply = |(machine, store): &mut (Kv, Store), (_, command): &(String, Command)| {
+        let differs = replies_otherwise(machine, store, command);
+        // A state within the bounds is inspected once.
+        let is_within = within(machine);
+        differs.or_else(|| if is_within { None } else { answers_otherwise(machine, store) }).map_or(Ok(is_within), Err)
+    };
+    let inspect = |(before, _): &(Kv, Store), (machine, store): &(Kv, Store)| {
+        let differs = answers_otherwise(machine, &mut store.clone()).or_else(|| falls_apart(machine));
+        differs.or_else(|| changes_otherwise(before, machine)).map_or(Ok(()), Err)
+    };
+    let commands = Commands { steps: commands().into_iter().map(told).collect(), depth: usize::MAX, last: Vec::new() };
+    commands.model(vec![(Vec::new(), Ok(Default::default()))], apply, inspect).found()
 }

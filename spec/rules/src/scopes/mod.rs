@@ -11,6 +11,7 @@
 
 pub mod anywhere;
 pub mod catalogue;
+pub(crate) mod cluster;
 pub mod coarse;
 #[doc(hidden)]
 pub mod combinations;
@@ -27,13 +28,17 @@ pub mod laws;
 pub mod machine;
 mod membership;
 mod network;
+mod plain;
 pub mod prefix;
 mod probe;
 pub mod referee;
 mod replica_cases;
 pub mod run;
+pub(crate) mod sequences;
 #[doc(hidden)]
 pub mod shortest;
+#[doc(hidden)]
+pub mod space;
 pub mod standalone;
 pub mod story;
 mod widths;

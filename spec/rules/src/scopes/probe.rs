@@ -104,7 +104,7 @@ impl<'a> Probe<'a> {
         Probe { tally, replica, node, situation, inputs, allowance, will_flush: false, timers, saved: None, state }
     }
 
-    fn take(&mut self, input: Input<Msg, Timer>) -> Sends {
+    pub(super) fn take(&mut self, input: Input<Msg, Timer>) -> Sends {
         self.tally.step(self.inputs.len() + 1);
         let mut replica = Cow::Borrowed(self.replica);
         if self.allowance != replica.allowance() {

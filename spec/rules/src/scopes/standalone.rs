@@ -1,5 +1,5 @@
-//! Scopes that the engine does not explore as a system of replicas. Each has its own search
-//! function, which visits all the scope's states. Random runs and the Explorer do not support them.
+//! Scopes with one property that the engine does not run. Stateright's checker searches each of
+//! them, unless it is a list of cases or of seeded runs.
 
 pub mod scope;
 
@@ -23,7 +23,9 @@ pub const ALL: [Alone; 7] = [
 /// All scopes of this kind.
 pub fn all() -> Vec<Alone> {
     let cases = [replica_cases::SCOPE, identity_cases::SCOPE, widths::SCOPE];
-    ALL.into_iter()
+    super::plain::SCOPES
+        .into_iter()
+        .chain(ALL)
         .chain(membership::SCOPES)
         .chain(full_disks::SCOPES)
         .chain(full_node_behind::SCOPES)

@@ -9,7 +9,7 @@
 //! | `disk.rs` | a page cache, a medium and a database, and every result of each action |
 //! | `saves.rs` | the values that a replica saves, and when two of them mean the same |
 //! | `world.rs` | the steps, and the property |
-//! | `search.rs` | visits every state |
+//! | `search.rs` | the model that stateright searches |
 //! | `catalogue.rs` | the scopes |
 //! | `cases.rs` | the exact actions for some commits, and damage other than one sector |
 

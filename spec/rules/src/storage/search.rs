@@ -1,16 +1,17 @@
-//! Visits every state of one process on one disk, breadth first.
+//! The states and steps of one process on one disk.
 
 use super::disk::{Action, Choices, Codec, Files, Run, SECTOR};
 use super::saves::{Save, chosen};
 use super::world::{Node, Step};
-use crate::properties::effect::digest;
-use crate::scopes::standalone::scope::{Found, time_is_up};
+use crate::engine::panic_text;
+use crate::scopes::identity::Findings;
+use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
+use crate::scopes::standalone::scope::Found;
 use paxos_model::kv::Kv;
 use paxos_model::replica::operation::entry_bytes;
 use paxos_model::storage::{Event, Format, Limits, Start};
-use rustc_hash::FxHashSet;
-use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Mutex, PoisonError};
 
 /// What must happen in some run of a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +43,7 @@ pub(super) struct Scope {
     pub(super) witnesses: &'static [Witness],
 }
 
-#[derive(Clone, Hash)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct State {
     pub(super) node: Node,
     pub(super) files: Files,
@@ -51,8 +52,18 @@ pub(super) struct State {
     damages: u8,
 }
 
-/// How a state was reached: from which one, by which step, and whether a crash cut that short.
-struct Edge(usize, Step, Vec<Action>, bool);
+/// One outcome of a step. Only by taking the step does the search learn which there are.
+struct Outcome {
+    step: Step,
+    actions: Vec<Action>,
+    /// Whether a crash cuts the step short.
+    is_killed: bool,
+    is_refused: bool,
+    next: Check<State>,
+}
+
+/// A scope, with the names of its witnesses.
+struct Disks(Scope, Vec<&'static str>, Mutex<Codec>);
 
 impl Scope {
     pub(super) fn limits(&self) -> Limits {
@@ -100,60 +111,73 @@ impl Scope {
     }
 
     pub(super) fn search(&self) -> Found {
-        let (mut found, mut codec) = (Found::default(), Codec::default());
-        let first = match self.begin(&mut codec) {
-            Ok(first) => first,
-            Err(why) => return Found { broken: Some((vec![format!("the script {:?}", self.script)], why)), ..found },
-        };
-        let (mut known, mut unseen) = (FxHashSet::from_iter([digest(&first)]), self.witnesses.to_vec());
-        let (mut queue, mut edges) = (VecDeque::from([(0, 0, first)]), Vec::new());
-        while let Some((number, depth, state)) = queue.pop_front() {
-            (found.unique, found.depth) = (known.len(), depth);
-            if time_is_up() {
-                return found;
-            }
-            for step in self.steps(&state) {
-                let mut outcomes = Some(Choices::default());
-                while let Some(choices) = outcomes {
-                    let (mut node, mut run) = (state.node.clone(), Run::new(state.files.clone(), choices, &mut codec));
-                    run.moments = (state.crashes > 0).then(Vec::new);
-                    let result = take(&mut node, step, &mut run);
-                    let Run { files, choices, actions, moments, .. } = run;
-                    let is_refused = match result {
-                        Ok(is_refused) => is_refused,
-                        Err(why) => {
-                            edges.push(Edge(number, step, actions, false));
-                            return Found { broken: Some((story(&edges), why)), ..found };
-                        }
-                    };
-                    unseen.retain(|witness| !witness.is_in(&state, step, &actions, is_refused));
-                    let mut reach = |node, files, done: usize, is_killed: bool| {
-                        let steps = state.steps - u8::from(self.steps.contains(&step));
-                        let crashes = state.crashes.saturating_sub(u8::from(is_killed || step == Step::Kill));
-                        let damages = state.damages - u8::from(matches!(step, Step::FlipBit(_) | Step::Zero(_)));
-                        let next = State { node, files, steps, crashes, damages };
-                        found.generated += 1;
-                        if known.insert(digest(&next)) {
-                            edges.push(Edge(number, step, actions[..done].to_vec(), is_killed));
-                            queue.push_back((edges.len(), depth + 1, next));
-                        }
-                    };
-                    if let Some(moments) = moments.filter(|moments| !moments.is_empty()) {
-                        let killed = state.node.killed_in(step);
-                        moments.into_iter().for_each(|(done, files)| reach(killed.clone(), files, done, true));
-                    }
-                    reach(node, files, actions.len(), false);
-                    outcomes = choices.next();
+        let mut codec = Codec::default();
+        let start = (vec![format!("the script {:?}", self.script)], self.begin(&mut codec));
+        let names = Vec::from_iter(self.witnesses.iter().map(|witness| &*format!("sometimes {witness:?}").leak()));
+        let mut model = SpaceModel::new(Disks(*self, names.clone(), codec.into()), "commit-survives", vec![start]);
+        model.witnesses = names;
+        model.found()
+    }
+}
+
+impl Space for Disks {
+    type State = State;
+    type Action = Outcome;
+
+    fn actions(&self, state: &State) -> Vec<Outcome> {
+        let (mut all, mut codec) = (Vec::new(), self.2.lock().unwrap_or_else(PoisonError::into_inner));
+        for step in self.0.steps(state) {
+            let mut outcomes = Some(Choices::default());
+            while let Some(choices) = outcomes {
+                let (mut node, mut run) = (state.node.clone(), Run::new(state.files.clone(), choices, &mut codec));
+                run.moments = (state.crashes > 0).then(Vec::new);
+                let result = take(&mut node, step, &mut run);
+                let Run { files, choices, actions, moments, .. } = run;
+                let mut reach = |node, files, done: usize, is_killed: bool| {
+                    let steps = state.steps - u8::from(self.0.steps.contains(&step));
+                    let crashes = state.crashes.saturating_sub(u8::from(is_killed || step == Step::Kill));
+                    let damages = state.damages - u8::from(matches!(step, Step::FlipBit(_) | Step::Zero(_)));
+                    let next = result.clone().map(|_| State { node, files, steps, crashes, damages });
+                    all.push(Outcome {
+                        step,
+                        actions: actions[..done].into(),
+                        is_killed,
+                        is_refused: result == Ok(true),
+                        next,
+                    });
+                };
+                if let Some(moments) = moments.filter(|moments| result.is_ok() && !moments.is_empty()) {
+                    let killed = state.node.killed_in(step);
+                    moments.into_iter().for_each(|(done, files)| reach(killed.clone(), files, done, true));
                 }
+                reach(node, files, actions.len(), false);
+                outcomes = choices.next();
             }
         }
-        let why = |witness| (vec!["the search ends".into()], format!("no run reaches the witness {witness:?}"));
-        Found { broken: unseen.first().map(why), ..found }
+        all
+    }
+
+    fn take(&self, state: &State, outcome: &Outcome, findings: &mut Findings) -> Check<Next<State>> {
+        let seen = self.0.witnesses.iter().zip(&self.1).filter(|(witness, _)| witness.is_in(state, outcome));
+        findings.seen.extend(seen.map(|(_, name)| name));
+        outcome.next.clone().map(Next::To)
+    }
+
+    fn fingerprint(&self, state: &State, salt: u64) -> u64 {
+        salted(salt, state)
+    }
+
+    fn tell(&self, Outcome { step, actions, is_killed, .. }: &Outcome) -> String {
+        format!("{step:?}: {actions:?}{}", if *is_killed { ", and the process is killed" } else { "" })
+    }
+
+    fn show(&self, state: &State) -> String {
+        format!("{state:#?}")
     }
 }
 
 impl Witness {
-    fn is_in(self, before: &State, step: Step, actions: &[Action], is_refused: bool) -> bool {
+    fn is_in(self, before: &State, &Outcome { step, ref actions, is_refused, .. }: &Outcome) -> bool {
         match self {
             Witness::Noted(event) => actions.contains(&Action::Note(event)),
             Witness::Refused => is_refused,
@@ -167,17 +191,6 @@ impl Witness {
 
 /// A panic is a violation.
 pub(super) fn take(node: &mut Node, step: Step, run: &mut Run<'_>) -> Result<bool, String> {
-    catch_unwind(AssertUnwindSafe(|| node.take(step, run))).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        Err(format!("a panic: {}", text.unwrap_or_default()))
-    })
-}
-
-/// The steps that lead to the last edge. State `n` is the end of edge `n - 1`.
-fn story(edges: &[Edge]) -> Vec<String> {
-    let path = std::iter::successors(edges.last(), |Edge(from, ..)| edges.get(from.checked_sub(1)?));
-    let tell = |Edge(_, step, actions, is_killed): &Edge| {
-        format!("{step:?}: {actions:?}{}", if *is_killed { ", and the process is killed" } else { "" })
-    };
-    path.map(tell).collect::<Vec<_>>().into_iter().rev().collect()
+    catch_unwind(AssertUnwindSafe(|| node.take(step, run)))
+        .unwrap_or_else(|said| Err(format!("a panic: {}", panic_text(&*said))))
 }

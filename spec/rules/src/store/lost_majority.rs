@@ -5,6 +5,7 @@
 //! fencing token is the revision of a write, so the revisions stand for both.
 
 use crate::properties::effect::digest;
+use crate::scopes::cluster;
 use crate::scopes::coarse::{Coarse, CoarseScope};
 use crate::scopes::identity::Findings;
 use crate::scopes::standalone::Alone;
@@ -16,11 +17,12 @@ use paxos_model::identity::{Holder, Identity, Origin, Participation, Pin, Record
 use paxos_model::mvcc::{self, Call, Caller, LeaseId, Mvcc, Reply, Response, Revision, WithLease, Write};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Act, Done, Message, MessageOf, Outcome, Request};
+use paxos_model::replica::message::{Act, Done, Message, Outcome, Request};
 use paxos_model::replica::{Options, Replica, State, Timer};
-use stateright::actor::{Actor, Command as Output, Id, Out};
+use paxos_model::trace::Input;
+use stateright::actor::{Actor, Id, Out};
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -50,7 +52,9 @@ pub(crate) const SCOPES: [Alone; 3] = [
         explore: || {
             let ways = vec![Recover(0), Restore, Force];
             let before = vec![WriteOld("12"), WriteOld("01")];
-            scope(vec![(2, before), (2, ways), (1, vec![RecoverNew]), (2, vec![WriteNew])], &[LOST_WRITE]).found()
+            scope(vec![(2, before), (2, ways), (1, vec![RecoverNew]), (2, vec![WriteNew])], &[LOST_WRITE])
+                .model()
+                .found()
         },
     },
     Alone {
@@ -62,7 +66,7 @@ pub(crate) const SCOPES: [Alone; 3] = [
         explore: || {
             let returns = vec![Dial(1), Dial(2), StartOld(0), StartOld(1), WriteOld("12")];
             let moves = vec![(2, vec![Recover(0), Recover(ELSEWHERE)]), (1, vec![Grow]), (3, returns)];
-            scope(moves, &[OLD_FENCED, RETIRED, DRILL]).found()
+            scope(moves, &[OLD_FENCED, RETIRED, DRILL]).model().found()
         },
     },
     Alone {
@@ -73,7 +77,7 @@ pub(crate) const SCOPES: [Alone; 3] = [
         property: LEASE_IDS_DIFFER,
         explore: || {
             let ways = vec![Rebuild, Restore, Recover(0), RecoverWithoutClock];
-            scope(vec![(1, vec![WriteOld("12")]), (2, ways), (2, vec![WriteNew])], &[LOST_WRITE]).found()
+            scope(vec![(1, vec![WriteOld("12")]), (2, ways), (2, vec![WriteNew])], &[LOST_WRITE]).model().found()
         },
     },
 ];
@@ -135,11 +139,6 @@ fn replica(nodes: usize) -> Replica<Mvcc> {
     Replica::new(Configuration::of_voters(nodes), Options { pre_vote: false, ..Options::default() })
 }
 
-enum Input {
-    Message(Id, MessageOf<Mvcc>),
-    Timer(Timer),
-}
-
 impl Replicas {
     fn start(&mut self, replica: &Replica<Mvcc>, node: usize, stored: Durable<Mvcc>) {
         let stored = Arc::new(stored);
@@ -152,35 +151,21 @@ impl Replicas {
         let (first, mut answer) = (*group.first()?, None);
         let request = Request::Write { session: None, act: Act::Apply(Call::new(Caller::Anonymous, request).into()) };
         let message = Message::Request { number: 0, timeout_ms: 1, request };
-        let timers = [Timer::Election, Timer::Resend, Timer::Resend].into_iter().cycle().take(12).map(Input::Timer);
-        for input in [Input::Message(9.into(), message)].into_iter().chain(timers) {
-            let mut inputs = VecDeque::from([(first, input)]);
-            while let Some((at, input)) = inputs.pop_front() {
-                let Some((state, stored)) = self.0.get_mut(&at).filter(|_| group.contains(&at)) else { continue };
-                let (mut next, mut out) = (Cow::Borrowed(&*state), Out::new());
-                match input {
-                    Input::Message(src, message) => replica.on_msg(at.into(), &mut next, src, message, &mut out),
-                    Input::Timer(timer) => replica.on_timeout(at.into(), &mut next, &timer, &mut out),
+        let timers = [Timer::Election, Timer::Resend, Timer::Resend].into_iter().cycle().take(12).map(Input::Timeout);
+        for input in [Input::Deliver { src: 9.into(), msg: message }].into_iter().chain(timers) {
+            cluster::exchange((first, input), |network, at, input| {
+                let Some((state, stored)) = self.0.get_mut(&at).filter(|_| group.contains(&at)) else { return };
+                let mut stepped = cluster::step(replica, at.into(), Cow::Borrowed(state), input);
+                for (_, outcome) in network.send(at, &mut stepped, |message| message) {
+                    let Outcome::Done(Done::Applied(Reply::Returned(returned))) = outcome else { continue };
+                    answer = returned.result.as_ref().ok().map(|response| match response {
+                        Response::Written(record) => (returned.revision, record.lease),
+                        _ => (returned.revision, 0),
+                    });
                 }
-                *state = next.into_owned();
-                for output in out {
-                    match output {
-                        Output::Save(value) => *stored = value,
-                        Output::SetTimer(Timer::Flush, _) => inputs.push_back((at, Input::Timer(Timer::Flush))),
-                        Output::Send(
-                            _,
-                            Message::Reply { outcome: Outcome::Done(Done::Applied(Reply::Returned(returned))), .. },
-                        ) => {
-                            answer = returned.result.as_ref().ok().map(|response| match response {
-                                Response::Written(record) => (returned.revision, record.lease),
-                                _ => (returned.revision, 0),
-                            });
-                        }
-                        Output::Send(to, message) => inputs.push_back((to.into(), Input::Message(at.into(), message))),
-                        _ => {}
-                    }
-                }
-            }
+                *stored = stepped.saved.unwrap_or_else(|| stored.clone());
+                *state = stepped.state.into_owned();
+            });
             if answer.is_some() {
                 break;
             }
@@ -422,6 +407,14 @@ impl Coarse for World {
     }
 
     fn fingerprint(&self) -> u64 {
-        digest(self)
+        self.salted(0)
+    }
+
+    fn salted(&self, salt: u64) -> u64 {
+        digest(&(salt, self))
+    }
+
+    fn show(&self) -> String {
+        format!("{self:#?}")
     }
 }

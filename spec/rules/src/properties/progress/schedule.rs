@@ -20,18 +20,17 @@ use crate::display;
 use crate::properties::audit::{AuditOf, Tagged};
 use crate::properties::participants::MsgOf;
 use crate::properties::specified::Specified;
+use crate::scopes::cluster::{self, Network};
 use paxos_model::replica::message::{Act, Message, Outcome, Request};
 use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::trace::{Input, OutputOf};
 use stateright::actor::{Command, Id};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The shortest election timeout, in rounds.
 pub const ELECTION_ROUNDS: u64 = 4;
 /// The smallest difference between two election timeouts that are not equal, in rounds.
 const SPREAD: u64 = 3;
-/// If a round has more steps than this, it is taken to be endless.
-const STEPS_MAX: usize = 20_000;
 /// The numbers of the requests that each node is given, the *probes*: a write and a read.
 pub(super) const PROBES: [u64; 2] = [0, 1];
 
@@ -66,7 +65,7 @@ pub struct Schedule<'a, M: Specified> {
     pub round: u64,
     pub(super) timeouts: Timeouts,
     /// The messages under way: the destination, and the number of the delivery as an input.
-    pub network: VecDeque<(Id, u32)>,
+    pub(super) network: Network<u32>,
     pub(super) slow: Option<Box<SlowLinks>>,
     /// The unanswered requests that were already pending when faults ended. Each is given as the
     /// node, the client, and the client's number for the request.
@@ -149,7 +148,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
             due: BTreeMap::new(),
             round: 0,
             timeouts,
-            network: VecDeque::new(),
+            network: Network::default(),
             slow: links.is_slow.then(Box::default),
             earlier: BTreeSet::new(),
             unanswered: BTreeSet::new(),
@@ -199,7 +198,8 @@ impl<'a, M: Specified> Schedule<'a, M> {
     pub(super) fn round(&mut self) -> Result<(), String> {
         self.round += 1;
         if let Some(slow) = &mut self.slow {
-            self.network.extend(slow.arrivals());
+            // The number of a message also stands for its sender.
+            self.network.messages.extend(slow.arrivals().into_iter().map(|(dst, message)| (0, dst.into(), message)));
             self.nodes.iter().for_each(|(id, state)| slow.timer(*id).on_round(self.memo.state(*state).following));
         }
         for (id, number) in std::mem::take(&mut self.unsent) {
@@ -212,23 +212,17 @@ impl<'a, M: Specified> Schedule<'a, M> {
                 self.run_out(id, timer)?;
             }
         }
-        let mut steps = 0;
-        loop {
-            if let Some((dst, message)) = self.network.pop_front() {
-                self.step(dst, message)?;
-            } else if let Some((id, timer)) = self.due.keys().find(|(_, timer)| *timer == Timer::Flush).cloned() {
-                self.run_out(id, timer)?;
-            } else {
-                return Ok(());
-            }
-            steps += 1;
-            if steps > STEPS_MAX {
-                return Err(format!("messages without end in round {}", self.round));
-            }
-        }
+        let handle = |this: &mut Self, id: usize, input| match input {
+            Input::Deliver { msg, .. } => this.step(id.into(), msg),
+            _ if this.due.contains_key(&(id.into(), Timer::Flush)) => this.run_out(id.into(), Timer::Flush),
+            _ => Ok(()),
+        };
+        let is_at_rest = cluster::try_settle(self, |this| &mut this.network, handle)?;
+        is_at_rest.then_some(()).ok_or_else(|| format!("messages without end in round {}", self.round))
     }
 
     fn set(&mut self, id: Id, timer: Timer) {
+        self.network.flushes.extend((timer == Timer::Flush).then_some(usize::from(id)));
         let at = match timer {
             Timer::Flush => self.round,
             Timer::Resend => self.round + 1,
@@ -268,7 +262,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
                     if self.nodes.contains_key(dst) && self.links.up(id, *dst) {
                         match &mut self.slow {
                             Some(slow) if *dst != id => slow.send(*dst, *message),
-                            _ => self.network.push_back((*dst, *message)),
+                            _ => self.network.messages.push_back((id.into(), (*dst).into(), *message)),
                         }
                     }
                 }

@@ -29,20 +29,27 @@ use std::sync::Arc;
 const SLOTS: Slot = 1;
 
 /// The listed states and messages of one node, by what the abstract protocol asks about them.
-pub struct Closed<'a> {
-    bounds: &'a Bounds,
-    replica: &'a Replica<Audit>,
-    node: Id,
+pub struct Closed {
+    bounds: Bounds,
+    pub(super) replica: Replica<Audit>,
+    pub(super) node: Id,
     /// The state after a first start.
     begun: State<Audit>,
     states: BTreeSet<u64>,
     pub messages: BTreeSet<u64>,
 }
 
-impl<'a> Closed<'a> {
-    pub fn new(bounds: &'a Bounds, replica: &'a Replica<Audit>, node: Id, states: &[Local]) -> Self {
+impl Closed {
+    pub fn new(bounds: &Bounds, replica: &Replica<Audit>, node: Id, states: &[Local]) -> Self {
         let begun = replica.on_start(node, &None, &mut Out::new());
-        let empty = Closed { bounds, replica, node, begun, states: BTreeSet::new(), messages: BTreeSet::new() };
+        let empty = Closed {
+            bounds: bounds.clone(),
+            replica: replica.clone(),
+            node,
+            begun,
+            states: BTreeSet::new(),
+            messages: BTreeSet::new(),
+        };
         let states = states.iter().map(|(state, stored)| empty.state(state, stored)).collect();
         let messages = messages(bounds, node).iter().map(|message| digest(&plain(message))).collect();
         Closed { states, messages, ..empty }

@@ -31,13 +31,14 @@ mod work;
 use super::display;
 use super::standalone::scope::{Alone, Found};
 use crate::properties::audit::Audit;
-use crate::properties::effect::digest;
 use crate::properties::participants::{Msg, Stored};
 use crate::properties::refines::{self, Known};
 use crate::properties::step::{Extent, Seen, breaks_promises};
 use crate::properties::transition::stored_or_empty;
 use crate::refinement::invariant::clauses;
 use crate::refinement::protocol::Domain;
+use crate::scopes::identity::Findings;
+use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
 use closed::Closed;
 use messages::{CLIENT, messages, requests};
 use paxos_model::replica::configuration::Configuration;
@@ -46,11 +47,9 @@ use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::{self, Input};
 use stateright::actor::{Command as Output, Id};
 use states::{Ballots, Bounds, NODES, locals};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
-use std::thread;
+use std::sync::Arc;
 use work::at_work;
 
 /// The scope with one ballot for each replica.
@@ -179,97 +178,118 @@ fn allows(domain: &Domain, mut known: Known<Audit>, seen: &Seen<'_>) -> bool {
     holds && agree.into_iter().all(|(slot, value)| *values.entry(slot).or_insert(value) == value)
 }
 
-/// The states of one node, within some bounds and with one set of options.
-struct Part<'a> {
-    bounds: &'a Bounds,
-    node: Id,
-    way: &'a Way,
-}
-
 /// A bug tends to show in many states of a few parts, so a sample of all parts comes first.
 fn explore(all: &[Bounds], ways: &[Way]) -> Found {
     /// A prime, so that the sample does not follow the pattern in which the states are listed.
     const SAMPLE: usize = 53;
-    let sampled = explore_every(SAMPLE, all, ways);
-    if sampled.broken.is_some() { sampled } else { explore_every(1, all, ways) }
-}
-
-/// Takes every step from one state in `stride`.
-fn explore_every(stride: usize, all: &[Bounds], ways: &[Way]) -> Found {
-    let mut parts = Vec::new();
-    for (bounds, node) in all.iter().flat_map(|bounds| (0..NODES).map(move |node| (bounds, node.into()))) {
-        parts.extend(ways.iter().map(|way| Part { bounds, node, way }));
-    }
-    let (next, done) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
-    let first_broken = AtomicUsize::new(usize::MAX);
-    let work = || {
-        loop {
-            let number = next.fetch_add(1, Ordering::Relaxed);
-            let Some(part) = parts.get(number) else { break };
-            let (found, states) = part.explore(stride, || first_broken.load(Ordering::Relaxed) < number);
-            if found.broken.is_some() {
-                next.store(parts.len(), Ordering::Relaxed);
-                first_broken.fetch_min(number, Ordering::Relaxed);
-            }
-            done.lock().expect("no worker panics").insert(number, (found, states));
-        }
+    let of_nodes = all.iter().flat_map(|bounds| (0..NODES).map(move |node| (bounds, node.into())));
+    let parts: Arc<[Part]> =
+        of_nodes.flat_map(|(bounds, node)| ways.iter().map(move |way| Part::new(bounds, node, way))).collect();
+    let search = |stride| {
+        SpaceModel::new(Anywhere { parts: parts.clone(), stride }, SCOPE.property, vec![(Vec::new(), Ok(Place::Start))])
+            .found()
     };
-    thread::scope(|scope| {
-        (0..thread::available_parallelism().map_or(1, usize::from)).for_each(|_| drop(scope.spawn(work)));
-    });
-    // The worker threads explored the `parts` in parallel. Merge their results in order. A state
-    // may occur in several parts, so the states go into a set. Stop at the first part with a
-    // violation: timing decides which later parts were explored, and the counts must be the same in
-    // each run.
-    let (mut found, mut states) = (Found { depth: 1, ..Found::default() }, BTreeSet::new());
-    for (part, of_part) in done.into_inner().expect("no worker panics").into_values() {
-        states.extend(of_part);
-        found.generated += part.generated;
-        found.broken = part.broken;
-        if found.broken.is_some() {
-            break;
-        }
-    }
-    Found { unique: states.len(), ..found }
+    Some(search(SAMPLE)).filter(|sampled| sampled.broken.is_some()).unwrap_or_else(|| search(1))
 }
 
-impl Part<'_> {
-    /// Takes every step from one state in `stride`. Also returns the fingerprints of the states.
-    /// Stops once an earlier part has a violation (`is_moot`), since the result is dropped then.
-    fn explore(&self, stride: usize, is_moot: impl Fn() -> bool) -> (Found, BTreeSet<u64>) {
-        let Part { bounds, node, way: (options, is_at_work) } = self;
-        let configuration = Configuration::of_voters(NODES);
-        let (mut found, mut states) = (Found::default(), BTreeSet::new());
+/// The states and inputs of one node, within some bounds and with one set of options.
+struct Part {
+    closed: Closed,
+    states: Vec<(State<Audit>, Option<Stored>)>,
+    inputs: Vec<Input<Msg, Timer>>,
+}
+
+impl Part {
+    fn new(bounds: &Bounds, node: Id, (options, is_at_work): &Way) -> Part {
         let sent =
             (0..NODES).map(Id::from).flat_map(|src| messages(bounds, src).into_iter().map(move |msg| (src, msg)));
         let sent = sent.chain(requests().map(|msg| (CLIENT.into(), msg)));
         let timers = [Timer::Election, Timer::Resend, Timer::Flush, Timer::Deadline(1)].map(Input::Timeout);
-        let inputs = sent.map(|(src, msg)| Input::Deliver { src, msg }).chain(timers).chain([Input::Start]);
-        let inputs: Vec<Input<Msg, Timer>> = inputs.collect();
-        let replica = Replica::<Audit>::new(configuration.clone(), options.clone());
-        let locals = locals(&replica, bounds, *node);
-        let closed = Closed::new(bounds, &replica, *node, &locals);
-        let all = if *is_at_work { at_work(&replica, bounds, *node, &locals) } else { locals };
-        for (state, stored) in all.into_iter().step_by(stride).take_while(|_| !is_moot()) {
-            let stored = Some(Arc::new(stored));
-            if !is_allowed(&configuration, &resting(*node, (&state, &stored), &AT_REST)) {
-                continue;
-            }
-            // The same state with other options counts once.
-            states.insert(digest(&(node, &state, &stored)));
-            for input in &inputs {
-                match take(&replica, &closed, *node, (&state, &stored), input) {
-                    Ok(is_step) => found.generated += usize::from(is_step),
-                    Err(why) => {
-                        let before = display::memory_and_disk(&state, &stored_or_empty(&stored));
-                        let step = format!("{} has {before}; {}", display::node(*node), input_in_words(input));
-                        found.broken = Some((vec![step], why));
-                        return (found, states);
-                    }
-                }
-            }
+        let inputs = sent.map(|(src, msg)| Input::Deliver { src, msg }).chain(timers).chain([Input::Start]).collect();
+        let replica = Replica::<Audit>::new(Configuration::of_voters(NODES), options.clone());
+        let locals = locals(&replica, bounds, node);
+        let closed = Closed::new(bounds, &replica, node, &locals);
+        let all = if *is_at_work { at_work(&replica, bounds, node, &locals) } else { locals };
+        Part {
+            closed,
+            states: all.into_iter().map(|(state, stored)| (state, Some(Arc::new(stored)))).collect(),
+            inputs,
         }
-        (found, states)
+    }
+}
+
+/// A path picks a part, one in `stride` of its states, and an input.
+struct Anywhere {
+    parts: Arc<[Part]>,
+    stride: usize,
+}
+
+#[derive(Clone, Copy, Hash)]
+enum Place {
+    Start,
+    Part(usize),
+    State(usize, usize),
+    Input(usize, usize, usize),
+}
+
+impl Space for Anywhere {
+    type State = Place;
+    type Action = Place;
+
+    fn actions(&self, place: &Place) -> Vec<Place> {
+        match *place {
+            Place::Start => (0..self.parts.len()).map(Place::Part).collect(),
+            Place::Part(part) => {
+                (0..self.parts[part].states.len()).step_by(self.stride).map(|it| Place::State(part, it)).collect()
+            }
+            Place::State(part, state) => {
+                (0..self.parts[part].inputs.len()).map(|it| Place::Input(part, state, it)).collect()
+            }
+            Place::Input(..) => Vec::new(),
+        }
+    }
+
+    fn take(&self, _: &Place, to: &Place, _: &mut Findings) -> Check<Next<Place>> {
+        let (Place::State(part, state) | Place::Input(part, state, _)) = *to else { return Ok(Next::To(*to)) };
+        let Part { closed: closed @ Closed { replica, node, .. }, states, inputs } = &self.parts[part];
+        let local = (&states[state].0, &states[state].1);
+        Ok(match *to {
+            Place::Input(.., input) if take(replica, closed, *node, local, &inputs[input])? => Next::End,
+            Place::State(..) if is_allowed(replica.configurations.at(0), &resting(*node, local, &AT_REST)) => {
+                Next::To(*to)
+            }
+            _ => Next::Skipped,
+        })
+    }
+
+    fn fingerprint(&self, place: &Place, salt: u64) -> u64 {
+        let Place::State(part, state) = *place else { return salted(salt, place) };
+        salted(salt, &(self.parts[part].closed.node, &self.parts[part].states[state]))
+    }
+
+    /// A state counts once, and has one step in each part that lists it.
+    fn budget(&self, place: &Place) -> Vec<u8> {
+        let Place::State(own, _) = *place else { return Vec::new() };
+        (0..self.parts.len()).map(|part| u8::from(part == own)).collect()
+    }
+
+    fn tell(&self, place: &Place) -> String {
+        match *place {
+            Place::Start => "no node is picked yet".into(),
+            Place::Part(part) => {
+                let Closed { node, replica, .. } = &self.parts[part].closed;
+                format!("{} runs with a window of {}", display::node(*node), replica.options.window)
+            }
+            Place::State(part, state) => {
+                let (state, stored) = &self.parts[part].states[state];
+                format!("it has {}", display::memory_and_disk(state, &stored_or_empty(stored)))
+            }
+            Place::Input(part, _, input) => input_in_words(&self.parts[part].inputs[input]),
+        }
+    }
+
+    fn show(&self, place: &Place) -> String {
+        self.tell(place)
     }
 }
 
@@ -305,7 +325,7 @@ pub fn resting<'a>(
 #[doc(hidden)]
 pub fn take(
     replica: &Replica<Audit>,
-    closed: &Closed<'_>,
+    closed: &Closed,
     node: Id,
     (state, stored): (&State<Audit>, &Option<Stored>),
     input: &Input<Msg, Timer>,

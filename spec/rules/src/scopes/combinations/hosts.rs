@@ -4,7 +4,6 @@
 use super::{COMBINATIONS, Draw, Walked};
 use crate::engine::{NO_PANIC, Random, panic_text};
 use crate::scopes::identity::{Action, Founding, Seat, World, story};
-use crate::verdict::Counterexample;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -30,12 +29,8 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
         if let Some((property, why)) = violated {
             let mark = if is_marked { "with" } else { "without" };
             let explanation = format!("{why}\n{name}: {hosts} hosts, {file} in the file, {mark} the founder's mark.");
-            let story = story(COMBINATIONS, property, &actions[..=index]);
-            return Walked {
-                steps: index + 1,
-                witnessed,
-                counterexample: Some(Counterexample { explanation, ..story }),
-            };
+            let story = story(COMBINATIONS, property, &actions[..=index], &explanation);
+            return Walked { steps: index + 1, witnessed, counterexample: Some(story) };
         }
     }
     Walked { steps: actions.len(), witnessed, counterexample: None }

@@ -5,7 +5,8 @@
 
 use crate::properties::audit::{Audit, AuditKey, Item, Tagged};
 use crate::properties::participants::Msg;
-use crate::scopes::probe::{Broken, Probe, Sends, Tally, applied, configuration, operation};
+use crate::scopes::cluster;
+use crate::scopes::probe::{Broken, Probe, Tally, applied, configuration, operation};
 use crate::scopes::standalone::Found;
 use paxos_model::kv::{Command, Put, StoreKey};
 use paxos_model::replica::ballot::Slot;
@@ -14,7 +15,7 @@ use paxos_model::replica::message::{Act, Message};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotKey};
 use paxos_model::replica::{Options, Replica, Timer};
-use std::collections::VecDeque;
+use paxos_model::trace::Input;
 use std::sync::Arc;
 
 /// A value of this many bytes ends a range.
@@ -67,33 +68,32 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// Delivers what `src` has sent, and all that follows.
-    fn settle(&mut self, src: usize, sends: Sends) {
-        let mut network = VecDeque::from([(src, sends)]);
-        while let Some((src, sends)) = network.pop_front() {
-            for (dst, message) in sends {
-                let envelope = (src, dst, message.clone());
-                if super::compares(&message) && !self.compared.contains(&envelope) {
-                    self.compared.push(envelope);
+    /// Gives a node an input, and delivers all that follows.
+    fn settle(&mut self, node: usize, input: Input<Msg, Timer>) {
+        cluster::exchange((node, input), |network, src, input| {
+            let sent = self.nodes[src].take(input).into_iter().map(|(dst, message)| (src, dst, message));
+            for envelope in sent {
+                if super::compares(&envelope.2) && !self.compared.contains(&envelope) {
+                    self.compared.push(envelope.clone());
                 }
-                network.push_back((dst, self.nodes[dst].deliver(src, message)));
+                network.messages.push_back(envelope);
             }
-        }
+        });
     }
 
     fn fire(&mut self, timer: Timer) {
-        let sends = self.nodes[0].fire(timer);
-        self.settle(0, sends);
+        self.settle(0, Input::Timeout(timer));
     }
 
     /// A write, a snapshot, and its comparison.
     fn round(&mut self) {
         let (slot, late) = (self.nodes[0].state.durable.decided, self.compared.clone());
-        let sends = self.nodes[0].forward(&operation(slot, write(slot, [("w", 1)])));
-        self.settle(0, sends);
+        let msg = Message::Forward { operations: [operation(slot, write(slot, [("w", 1)]))].into(), relayed: true };
+        self.settle(0, Input::Deliver { src: 1.into(), msg });
+        self.fire(Timer::Flush);
         self.fire(Timer::Resend);
         for (src, dst, message) in late {
-            self.settle(src, vec![(dst, message)]);
+            self.settle(dst, Input::Deliver { src: src.into(), msg: message });
         }
     }
 

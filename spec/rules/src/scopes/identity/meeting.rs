@@ -6,6 +6,7 @@ use super::seen::Event;
 use super::world::{ActOf, Host, Process, World};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::{Msg, Stored};
+use crate::scopes::cluster::{self, Network, Stepped};
 use crate::scopes::fields;
 use paxos_model::identity::{Contact, Greeting, Participation, Record, Refusal, Standing, StoreNumber};
 use paxos_model::kv::{Command, Put, Query};
@@ -13,9 +14,9 @@ use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::{Act, Done, Message, Outcome, OutcomeOf, Request};
 use paxos_model::replica::{Role, State, Timer};
 use paxos_model::trace::Input;
-use stateright::actor::{Actor, Command as Output, Id, Out};
+use stateright::actor::Id;
 use std::borrow::Cow;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 /// The address of the clients.
 pub(super) const CLIENT: usize = 1 << 10;
@@ -25,8 +26,6 @@ const CALLS_MAX: usize = 4;
 const BALLOTS_MAX: usize = 16;
 /// A group has come to rest after this many resend ticks without a decision. A promotion takes two.
 const IDLE_TICKS: usize = 2;
-/// A group that exchanges more messages than this in one go never stops.
-const MESSAGES_MAX: usize = 100_000;
 
 /// A message that is held in its connection.
 #[derive(Clone, Debug, Hash)]
@@ -69,10 +68,7 @@ pub(super) struct Meeting<'a> {
     admitted: BTreeSet<(usize, usize)>,
     /// Each host with the number and the store of a peer that it has not admitted yet.
     pub(super) waiting: BTreeSet<(usize, Id, StoreNumber)>,
-    /// The messages in flight, with the hosts that send and receive them.
-    network: VecDeque<(usize, usize, Msg)>,
-    /// The hosts whose flush timer is set.
-    flushes: BTreeSet<usize>,
+    network: Network<Msg>,
     answer: Option<OutcomeOf<Audit>>,
     /// Whether the connections break with the answer.
     pub(super) breaks: bool,
@@ -82,8 +78,8 @@ impl<'a> Meeting<'a> {
     /// The hosts of `group` that run, without connections.
     pub(super) fn of(world: &'a mut World, group: &[usize]) -> Meeting<'a> {
         let group = group.iter().copied().filter(|host| world.is_up(*host)).collect();
-        let (links, admitted, waiting, network, flushes) = Default::default();
-        Meeting { world, group, links, admitted, waiting, network, flushes, answer: None, breaks: false }
+        let (links, admitted, waiting, network) = Default::default();
+        Meeting { world, group, links, admitted, waiting, network, answer: None, breaks: false }
     }
 
     pub(super) fn connected(world: &'a mut World, group: &[usize]) -> Meeting<'a> {
@@ -295,29 +291,16 @@ impl<'a> Meeting<'a> {
     fn handle(&mut self, host: usize, sender: Option<usize>, input: Input<Msg, Timer>) {
         let (node, before) = (self.world.node(host), self.world.view(host));
         let copy = |at: &Host| (at.state().clone(), Some(at.disk().durable.clone()));
-        let mut noted = self.world.handled.is_some().then(|| (input.clone(), copy(&self.world.hosts[host]), vec![]));
+        let noted = self.world.handled.is_some().then(|| (input.clone(), copy(&self.world.hosts[host])));
         let World { seats, hosts, .. } = &mut *self.world;
         let process = hosts[host].process_mut();
-        // A handler changes a state that it owns in place, which is faster than a copy.
-        let (mut state, mut out) = (Cow::Owned(process.state.take().expect("no handler runs")), Out::new());
-        match input {
-            Input::Deliver { src, msg } => seats[host].1.on_msg(node, &mut state, src, msg, &mut out),
-            Input::Timeout(timer) => seats[host].1.on_timeout(node, &mut state, &timer, &mut out),
-            Input::Start => unreachable!("the world starts its hosts"),
-        }
+        let state = Cow::Owned(process.state.take().expect("no handler runs"));
+        let Stepped { state, saved, sends, will_flush } = cluster::step(&seats[host].1, node, state, input);
         process.state = Some(state.into_owned());
-        for output in out {
-            if let (Some((.., sends)), Output::Send(dst, message)) = (&mut noted, &output) {
-                sends.push((*dst, message.clone()));
-            }
-            match output {
-                Output::Save(durable) => self.world.hosts[host].disk_mut().durable = durable,
-                Output::SetTimer(Timer::Flush, _) => _ = self.flushes.insert(host),
-                Output::Send(_, Message::Reply { outcome, .. }) => self.answer = Some(outcome),
-                Output::Send(dst, message) => self.send(host, dst, message),
-                Output::SetTimer(..) | Output::CancelTimer(_) | Output::ChooseRandom(..) => {}
-            }
-        }
+        let noted = noted.map(|(input, state)| (input, state, sends.clone()));
+        self.network.flushes.extend(will_flush.then_some(host));
+        sends.into_iter().for_each(|(dst, message)| self.send(host, dst, message));
+        saved.into_iter().for_each(|durable| self.world.hosts[host].disk_mut().durable = durable);
         if let (Some((input, state, sends)), Some(all)) = (noted, &mut self.world.handled) {
             all.push(Handled { host, sender, input, states: [state, copy(&self.world.hosts[host])], sends });
         }
@@ -330,35 +313,40 @@ impl<'a> Meeting<'a> {
     }
 
     fn send(&mut self, host: usize, dst: Id, message: Msg) {
+        if let Message::Reply { outcome, .. } = message {
+            self.answer = Some(outcome);
+            return;
+        }
         self.world.judge_sent(host, &message);
         let is_receiver = |peer: &usize| self.world.node(*peer) == dst;
         let to = self.peers(host).chain([host]).find(is_receiver);
-        self.network.extend(to.map(|to| (host, to, message)));
+        self.network.messages.extend(to.map(|to| (host, to, message)));
     }
 
-    /// Delivers messages in order, and fires flush timers, until none is left.
     fn deliver(&mut self) {
-        for _ in 0..MESSAGES_MAX {
-            if self.is_broken() {
-                self.links.clear();
-            }
-            let Some((from, to, message)) = self.network.pop_front() else {
-                let Some(host) = self.flushes.pop_first() else { return };
-                self.fire(host, &Timer::Flush);
-                continue;
-            };
-            if self.breaks && self.can_do_without(to, &message) {
-                continue;
-            }
-            if !self.group.contains(&to) {
-                self.hold_message(from, to, message);
-            } else if from == to || self.peers(to).any(|peer| peer == from) {
-                self.world.judge_delivery(from, to, &message);
-                self.world.findings.events.push(Event::Message([from, to]));
-                self.receive(to, (Some(from), self.world.node(from)), message);
-            }
+        cluster::settle(self, Meeting::open_network, Meeting::arrive);
+    }
+
+    fn open_network(&mut self) -> &mut Network<Msg> {
+        if self.is_broken() {
+            self.links.clear();
         }
-        panic!("the hosts never stop sending");
+        &mut self.network
+    }
+
+    fn arrive(&mut self, to: usize, input: Input<Msg, Timer>) {
+        let Input::Deliver { src, msg: message } = input else { return self.fire(to, &Timer::Flush) };
+        let from = usize::from(src);
+        if self.breaks && self.can_do_without(to, &message) {
+            return;
+        }
+        if !self.group.contains(&to) {
+            self.hold_message(from, to, message);
+        } else if from == to || self.peers(to).any(|peer| peer == from) {
+            self.world.judge_delivery(from, to, &message);
+            self.world.findings.events.push(Event::Message([from, to]));
+            self.receive(to, (Some(from), self.world.node(from)), message);
+        }
     }
 
     /// The first host tries to lead, and the group runs until it has come to rest.

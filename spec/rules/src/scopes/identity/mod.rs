@@ -69,7 +69,15 @@ impl Coarse for World {
     }
 
     fn fingerprint(&self) -> u64 {
-        World::fingerprint(self)
+        self.salted(0)
+    }
+
+    fn salted(&self, salt: u64) -> u64 {
+        World::salted(self, salt)
+    }
+
+    fn show(&self) -> String {
+        format!("{:#?}", self.hosts)
     }
 
     fn judge_recovery(&self, hosts: &[usize]) -> Findings {

@@ -169,7 +169,11 @@ impl World {
 
     /// A hash of all that can change.
     pub fn fingerprint(&self) -> u64 {
-        digest(&(&self.hosts, &self.held, self.writes, &self.judge))
+        self.salted(0)
+    }
+
+    pub(super) fn salted(&self, salt: u64) -> u64 {
+        digest(&(salt, &self.hosts, &self.held, self.writes, &self.judge))
     }
 
     /// Takes a step, and returns what the judge has found in it. Any action may be given: one that

@@ -10,8 +10,10 @@ use crate::properties::audit::{Audit, Tagged};
 use crate::properties::logged_settings::LoggedSettings;
 use crate::properties::sessions::{self, Twin};
 use crate::scopes::fields;
-use crate::scopes::probe::{Broken, Tally, configuration, naming, openings, operation, started, subsets};
-use crate::scopes::standalone::Alone;
+use crate::scopes::identity::Findings;
+use crate::scopes::probe::{configuration, naming, openings, operation, started, subsets};
+use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
+use crate::scopes::standalone::{Alone, Found};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};
 use paxos_model::replica::executor::{Executor, Verdict};
@@ -29,7 +31,7 @@ pub(super) const SCOPE: Alone = Alone {
              horizon 5, and after 1 with window 32 and horizon 64",
     default: true,
     property: "settings-as-specified",
-    explore: || Tally::run(explore),
+    explore,
 };
 
 /// The members of the configuration file.
@@ -138,90 +140,104 @@ fn followed(since: Slot) -> [Act<Tagged>; 7] {
 struct Pair {
     executor: Executor<Audit>,
     reference: Twin,
+    /// The slot after the last change, and how many more changes may follow.
+    first: Slot,
+    depth: u8,
 }
 
-struct Search<'a> {
-    tally: &'a Tally,
+impl Pair {
+    fn apply(&mut self, entry: &Entry<Tagged>) -> Option<Verdict<Audit>> {
+        let slot = self.executor.applied;
+        self.reference.apply(slot, entry, &file());
+        self.executor.apply(slot, entry, &file()).pop().map(|(_, verdict)| verdict)
+    }
+
+    fn broken(&self, why: &str) -> String {
+        format!("a replica that has applied {} slots {why}", self.executor.applied)
+    }
+}
+
+enum Step {
+    /// If the act is accepted, so many further changes follow it.
+    Act(Act<Tagged>, Option<u8>),
+    NoopsUntil(Slot),
+}
+
+struct Operations {
     replica: Replica<Audit>,
     /// The operations that are the same in every situation.
     unconditional: Vec<Act<Tagged>>,
-    /// The operations that led to the present situation, with their slots.
-    path: Vec<(Slot, Act<Tagged>)>,
 }
 
-impl Search<'_> {
-    fn broken(&self, pair: &Pair, why: &str) -> Broken {
-        let tell = |(slot, act): &(Slot, Act<Tagged>)| format!("slot {slot}: {} ({act:?})", display::act::<Audit>(act));
-        let path = ["slot 0 opens 3 sessions; slots that are not listed have no-ops".to_owned()];
-        let why = format!("a replica that has applied {} slots {why}", pair.executor.applied);
-        (path.into_iter().chain(self.path.iter().map(tell)).collect(), why)
-    }
+impl Space for Operations {
+    type State = Pair;
+    type Action = Step;
 
-    fn apply(&self, pair: &mut Pair, entry: &Entry<Tagged>) -> Option<Verdict<Audit>> {
-        self.tally.step(self.path.len());
-        let (slot, file) = (pair.executor.applied, self.replica.configurations.at(0));
-        pair.reference.apply(slot, entry, file);
-        pair.executor.apply(slot, entry, file).pop().map(|(_, verdict)| verdict)
-    }
-
-    /// Applies `act` in the next slot, and compares the outcome. If the act is accepted, goes on
-    /// with the situations up to `depth` further changes away.
-    fn try_act(&mut self, before: &Pair, act: Act<Tagged>, depth: Option<usize>) -> Result<(), Broken> {
-        let (slot, mut pair) = (before.executor.applied, before.clone());
-        self.path.push((slot, act.clone()));
-        fields::note("Act", || &act);
-        let allowed = LoggedSettings::after(before.reference.settings.as_ref(), slot, &act).is_some();
-        let verdict = self.apply(&mut pair, &Entry::Batch([operation(slot, act)].into()));
-        if let Some(why) = sessions::differ(&mut pair.reference, &pair.executor) {
-            return Err(self.broken(&pair, &why));
+    fn actions(&self, pair: &Pair) -> Vec<Step> {
+        let (slot, logged) = (pair.executor.applied, pair.reference.settings.as_ref());
+        let (since, ruling, complete) = logged.map_or((0, 0, 0), |it| (it.since(), it.latest().0, it.complete_at()));
+        // The slot matters to the unconditional ones only by whether a change is pending.
+        let is_edge = slot == pair.first || slot == complete;
+        let tried = based(since).into_iter().chain(self.unconditional.iter().filter(|_| is_edge).cloned());
+        let mut steps = Vec::from_iter(tried.map(|act| Step::Act(act, None)));
+        if logged.is_none() {
+            let raises = [(Settings { window: 32, horizon: 64, ..valid() }, 1), (valid(), 3)];
+            steps.extend(raises.map(|(settings, depth)| Step::Act(Act::RaiseLevel(settings.into()), Some(depth))));
+        } else if is_edge && pair.depth > 0 {
+            steps.extend(followed(since).map(|act| Step::Act(act, Some(pair.depth - 1))));
         }
-        if verdict != Some(Verdict::Done(Done::Set { allowed, settings: pair.executor.settings.clone() })) {
-            let outcome = if allowed { "accepted" } else { "refused" };
-            return Err(self.broken(&pair, &format!("does not answer that the act was {outcome}, with its settings")));
-        }
-        fields::note("Registrations", || {
-            pair.executor.settings.as_ref().map(|it| &it.registered[..]).unwrap_or_default()
-        });
-        if depth.is_some() {
-            fields::note("Done", || Done::<()>::Set { allowed, settings: pair.executor.settings.clone() });
-        }
-        if let Some(depth) = depth.filter(|_| allowed) {
-            self.visit(pair, depth)?;
-        }
-        self.path.pop();
-        Ok(())
-    }
-
-    /// Tries everything in this situation, and in those to which no-ops lead.
-    fn visit(&mut self, mut pair: Pair, depth: usize) -> Result<(), Broken> {
-        let (first, logged) = (pair.executor.applied, pair.reference.settings.clone());
-        let since = logged.as_ref().map_or(0, LoggedSettings::since);
-        let (ruling, complete) = logged.as_ref().map_or((0, 0), |logged| (logged.latest().0, logged.complete_at()));
         let later = [ruling, complete].into_iter().flat_map(|slot| [slot.saturating_sub(1), slot]);
-        let based = based(since);
-        for slot in [first].into_iter().chain(later.filter(|slot| *slot > first)) {
-            while pair.executor.applied < slot {
-                self.apply(&mut pair, &Entry::Noop);
-            }
-            self.tally.situation();
-            if let Some(why) = logged.as_ref().and_then(|logged| self.shows_otherwise(&pair.executor, logged)) {
-                return Err(self.broken(&pair, &why));
-            }
-            // The slot matters to these only by whether a change is pending.
-            let is_edge = slot == first || slot == complete;
-            let unconditional = if is_edge { self.unconditional.clone() } else { Vec::new() };
-            for act in based.iter().cloned().chain(unconditional) {
-                self.try_act(&pair, act, None)?;
-            }
-            if is_edge && depth > 0 {
-                for act in followed(since) {
-                    self.try_act(&pair, act, Some(depth - 1))?;
-                }
-            }
-        }
-        Ok(())
+        steps.extend(later.filter(|later| *later > slot).min().map(Step::NoopsUntil));
+        steps
     }
 
+    fn take(&self, before: &Pair, step: &Step, _: &mut Findings) -> Check<Next<Pair>> {
+        let (slot, mut pair) = (before.executor.applied, before.clone());
+        let (act, depth) = match step {
+            Step::Act(act, depth) => (act, depth),
+            Step::NoopsUntil(end) => {
+                (slot..*end).for_each(|_| drop(pair.apply(&Entry::Noop)));
+                return Ok(Next::To(pair));
+            }
+        };
+        fields::note("Act", || act);
+        let allowed = LoggedSettings::after(before.reference.settings.as_ref(), slot, act).is_some();
+        let verdict = pair.apply(&Entry::Batch([operation(slot, act.clone())].into()));
+        sessions::differ(&mut pair.reference, &pair.executor).map_or(Ok(()), |why| Err(pair.broken(&why)))?;
+        let settings = pair.executor.settings.clone();
+        if verdict != Some(Verdict::Done(Done::Set { allowed, settings: settings.clone() })) {
+            let outcome = if allowed { "accepted" } else { "refused" };
+            return Err(pair.broken(&format!("does not answer that the act was {outcome}, with its settings")));
+        }
+        fields::note("Registrations", || settings.as_ref().map(|it| &it.registered[..]).unwrap_or_default());
+        let Some(depth) = *depth else { return Ok(Next::End) };
+        fields::note("Done", || Done::<()>::Set { allowed, settings });
+        Ok(if allowed { Next::To(Pair { first: slot + 1, depth, ..pair }) } else { Next::End })
+    }
+
+    fn inspect(&self, _: &Pair, pair: &Pair, _: &mut Findings) -> Check {
+        let why = pair.reference.settings.as_ref().and_then(|logged| self.shows_otherwise(&pair.executor, logged));
+        why.map_or(Ok(()), |why| Err(pair.broken(&why)))
+    }
+
+    /// Each step has compared the reference with the executor.
+    fn fingerprint(&self, pair: &Pair, salt: u64) -> u64 {
+        salted(salt, &(&pair.executor, pair.first, pair.depth))
+    }
+
+    fn tell(&self, step: &Step) -> String {
+        match step {
+            Step::Act(act, _) => format!("{} ({act:?})", display::act::<Audit>(act)),
+            Step::NoopsUntil(end) => format!("no-ops up to slot {end}"),
+        }
+    }
+
+    fn show(&self, pair: &Pair) -> String {
+        format!("{} slots are applied\n{:#?}", pair.executor.applied, pair.executor.settings)
+    }
+}
+
+impl Operations {
     /// Checks what nodes and operators derive from the settings, and how the settings are sent.
     fn shows_otherwise(&self, executor: &Executor<Audit>, logged: &LoggedSettings) -> Option<String> {
         let (state, settings) = (started(&self.replica, 0, executor.clone()), executor.settings.as_ref()?);
@@ -246,12 +262,9 @@ impl Search<'_> {
     }
 }
 
-fn explore(tally: &Tally) -> Result<(), Broken> {
-    let replica = Replica::new(file(), Options::default());
-    let mut search = Search { tally, replica, unconditional: [raisings(), changes()].concat(), path: Vec::new() };
-    let mut pair = Pair::default();
-    search.apply(&mut pair, &Entry::Batch(openings(3).collect()));
-    search.visit(pair.clone(), 0)?;
-    search.try_act(&pair, Act::RaiseLevel(Settings { window: 32, horizon: 64, ..valid() }.into()), Some(1))?;
-    search.try_act(&pair, Act::RaiseLevel(valid().into()), Some(3))
+fn explore() -> Found {
+    let (replica, mut pair) = (Replica::new(file(), Options::default()), Pair { first: 1, ..Pair::default() });
+    pair.apply(&Entry::Batch(openings(3).collect()));
+    let operations = Operations { replica, unconditional: [raisings(), changes()].concat() };
+    SpaceModel::new(operations, SCOPE.property, vec![(vec!["slot 0 opens 3 sessions".into()], Ok(pair))]).found()
 }

@@ -8,16 +8,15 @@ use crate::properties::participants::{ClientOf, MsgOf, ParticipantOf, Stored};
 use crate::properties::record::RecordOf;
 use crate::properties::specified::Specified;
 use crate::scopes::arrives_once;
+use crate::scopes::cluster::{self, Network};
 use paxos_model::replica::Timer;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Message;
 use paxos_model::trace::{Input, OutputOf, step};
 use stateright::actor::{Command as Output, Id};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// A script that leads to more messages than this never ends.
-const STEPS_MAX: usize = 100_000;
 /// The number of steps that are reported of a script that never ends.
 const STEPS_TOLD: usize = 100;
 
@@ -201,29 +200,33 @@ impl<'a, M: Specified> Stage<'a, M> {
     /// lost. Requests from clients and operators are not delivered and stay in flight, as do the
     /// messages that a [`Client::Source`] put into the network at the start.
     fn settle(&mut self, play: &Play) -> Result<(), Box<Broken<M>>> {
-        let mut queue: VecDeque<_> = std::mem::take(&mut self.now.network).into();
         let mut waiting = Vec::new();
-        for _ in 0..STEPS_MAX {
-            queue.extend(std::mem::take(&mut self.now.network));
-            if let Some((src, dst, msg)) = queue.pop_front() {
-                let source = matches!(self.parties[usize::from(src)], ParticipantOf::Client(ClientOf::Source(_)));
-                if arrives_once(&msg) || source {
-                    waiting.push((src, dst, msg));
-                } else if self.unheard.contains(&usize::from(dst)) && src != dst {
-                    self.late.push((src, dst, msg));
-                } else if ![src, dst].iter().any(|node| self.cut.contains(&usize::from(*node))) {
-                    self.step(dst.into(), Input::Deliver { src, msg })?;
-                }
-            } else if let Some(node) = self.now.seats.iter().position(|seat| seat.timers.contains(&Timer::Flush)) {
-                self.step(node, Input::Timeout(Timer::Flush))?;
-            } else {
-                self.now.network = waiting;
-                return Ok(());
+        let handle = |(this, _): &mut (&mut Self, _), dst: usize, input| {
+            let Input::Deliver { src, msg } = input else { return this.step(dst, input) };
+            if arrives_once(&msg)
+                || matches!(this.parties[usize::from(src)], ParticipantOf::Client(ClientOf::Source(_)))
+            {
+                waiting.push((src, dst.into(), msg));
+            } else if this.unheard.contains(&dst) && src != dst.into() {
+                this.late.push((src, dst.into(), msg));
+            } else if ![src.into(), dst].iter().any(|node| this.cut.contains(node)) {
+                this.step(dst, Input::Deliver { src, msg })?;
             }
+            Ok(())
+        };
+        if cluster::try_settle(&mut (&mut *self, Network::default()), |(this, network)| this.feed(network), handle)? {
+            self.now.network = waiting;
+            return Ok(());
         }
         // Further steps would only repeat these.
         self.now.steps.truncate(STEPS_TOLD);
         Err(self.cannot(play, "it never settles"))
+    }
+
+    fn feed<'n>(&mut self, network: &'n mut Network<MsgOf<M>>) -> &'n mut Network<MsgOf<M>> {
+        network.messages.extend(self.now.network.drain(..).map(|(src, dst, msg)| (src.into(), dst.into(), msg)));
+        network.flushes.extend(self.now.seats.iter().position(|seat| seat.timers.contains(&Timer::Flush)));
+        network
     }
 
     fn step(&mut self, index: usize, input: Input<MsgOf<M>, Timer>) -> Result<(), Box<Broken<M>>> {

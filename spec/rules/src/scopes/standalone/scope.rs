@@ -1,26 +1,56 @@
 //! The form of a scope without replicas, and its report.
 
 use crate::engine::{now, resident_bytes};
-use crate::verdict::{Counterexample, PropertyReport, ScopeReport, StepKind, StoryStep, Verdict, collision_odds};
-use std::cell::Cell;
+use crate::scopes::coarse::story;
+use crate::scopes::run::RunOptions;
+use crate::scopes::space::Ui;
+use crate::verdict::{Counterexample, PropertyReport, ScopeReport, Verdict, collision_odds};
+use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
+/// What [`Alone::explore`] would take and return, if its type were not a released one.
+#[derive(Default)]
+struct Context {
+    property: Option<&'static str>,
+    options: RunOptions,
+    deadline: Option<Instant>,
+    /// Whether the scope has been told to end.
+    is_stopped: bool,
+    wants_ui: bool,
+    ui: Option<Ui>,
+}
+
 thread_local! {
-    /// When the search of this thread must end.
-    static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
-    /// Whether that search has been told to end.
-    static STOPPED: Cell<bool> = const { Cell::new(false) };
+    static CONTEXT: RefCell<Context> = RefCell::default();
 }
 
-/// Whether the search must return what it has found so far. The scope is then not exhausted. A
-/// search that never asks runs to its end.
+/// Whether the scope must return what it has found so far. It is then not exhausted. A scope that
+/// never asks runs to its end.
 pub(crate) fn time_is_up() -> bool {
-    let is_up = DEADLINE.get().is_some_and(|deadline| now() >= deadline);
-    STOPPED.set(is_up);
-    is_up
+    CONTEXT.with_borrow_mut(|context| {
+        context.is_stopped = context.deadline.is_some_and(|deadline| now() >= deadline);
+        context.is_stopped
+    })
 }
 
-/// A scope that visits its states itself.
+/// The options and the deadline of the scope that this thread runs.
+pub(crate) fn context() -> (RunOptions, Option<Instant>) {
+    CONTEXT.with_borrow(|context| (context.options.clone(), context.deadline))
+}
+
+pub(crate) fn property() -> Option<&'static str> {
+    CONTEXT.with_borrow(|context| context.property)
+}
+
+/// Hands over the `ui` of the scope. Returns true if the caller wants only that, and no search.
+pub(crate) fn is_only_shown(ui: Ui) -> bool {
+    CONTEXT.with_borrow_mut(|context| {
+        context.ui = Some(ui).filter(|_| context.wants_ui);
+        context.wants_ui
+    })
+}
+
+/// A scope with one property.
 #[derive(Clone, Copy, Debug)]
 pub struct Alone {
     /// Its name.
@@ -52,19 +82,33 @@ pub struct Found {
 
 impl Alone {
     /// Visits every state, and reports the result.
-    #[allow(clippy::disallowed_methods, reason = "the check is timed; what it checks is not")]
     pub fn run(&self) -> (ScopeReport, Option<Counterexample>) {
-        let start = Instant::now();
-        let found = (self.explore)();
-        self.report(&found, start.elapsed().as_secs_f64(), resident_bytes())
+        self.run_with(&RunOptions::default(), None)
     }
 
     /// Like [`Self::run`], for about `time` at most.
     pub fn run_within(&self, time: Duration) -> (ScopeReport, Option<Counterexample>) {
-        DEADLINE.set(now().checked_add(time));
-        let (mut report, counterexample) = self.run();
-        DEADLINE.set(None);
-        if STOPPED.take() && counterexample.is_none() {
+        self.run_with(&RunOptions::default(), Some(time))
+    }
+
+    /// Stateright's UI. A list of cases or of seeded runs has none.
+    #[doc(hidden)]
+    pub fn ui(&self) -> Option<Ui> {
+        self.explore_in(Context { wants_ui: true, deadline: Some(now()), ..Context::default() }).1.ui
+    }
+
+    fn explore_in(&self, context: Context) -> (Found, Context) {
+        CONTEXT.set(Context { property: Some(self.property), ..context });
+        ((self.explore)(), CONTEXT.take())
+    }
+
+    #[doc(hidden)]
+    pub fn run_with(&self, options: &RunOptions, time: Option<Duration>) -> (ScopeReport, Option<Counterexample>) {
+        let (start, options) = (now(), options.clone());
+        let deadline = time.and_then(|time| start.checked_add(time));
+        let (found, context) = self.explore_in(Context { options, deadline, ..Context::default() });
+        let (mut report, counterexample) = self.report(&found, start.elapsed().as_secs_f64(), resident_bytes());
+        if context.is_stopped && counterexample.is_none() {
             report.exhausted = false;
             report.why_incomplete = Some("the time was up".into());
             report.properties.iter_mut().for_each(|property| property.verdict = Verdict::Incomplete);
@@ -86,28 +130,9 @@ impl Alone {
             seconds,
             states_per_second: found.generated as f64 / seconds.max(f64::MIN_POSITIVE),
             peak_memory_bytes,
-            collision_odds: collision_odds(0),
+            collision_odds: collision_odds(found.unique as u64),
             properties: vec![PropertyReport { name: self.property.into(), verdict }],
         };
-        let counterexample = found.broken.as_ref().map(|(path, why)| Counterexample {
-            scope: self.name.into(),
-            property: self.property.into(),
-            explanation: why.clone(),
-            beginning: Vec::new(),
-            steps: (1..)
-                .zip(path)
-                .map(|(number, step)| StoryStep {
-                    number,
-                    actor: self.name.into(),
-                    what: step.clone(),
-                    kind: StepKind::Timeout { node: self.name.into(), label: step.clone() },
-                    changes: Vec::new(),
-                    sends: Vec::new(),
-                    broke: if number == path.len() { vec![self.property.into()] } else { Vec::new() },
-                })
-                .collect(),
-            explore: String::new(),
-        });
-        (report, counterexample)
+        (report, found.broken.as_ref().map(|(path, why)| story(self.name, self.property, path, why)))
     }
 }

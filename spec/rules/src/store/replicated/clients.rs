@@ -235,7 +235,7 @@ impl World {
     fn send_pending(&mut self, pending: Pending, request: Request<Command, Query>) {
         self.clients.requests += 1;
         let number = self.clients.requests;
-        self.network.push_back((CLIENT, pending.host, Message::Request { number, timeout_ms: 1, request }));
+        self.network.messages.push_back((CLIENT, pending.host, Message::Request { number, timeout_ms: 1, request }));
         self.clients.pending.insert(number, pending);
     }
 

@@ -6,6 +6,7 @@ use super::judge::{Judge, PROPERTIES, SET_BACK, SNAPSHOT_INSTALLED};
 use super::leases::Clock;
 use super::watches::Watcher;
 use crate::properties::effect::digest;
+use crate::scopes::cluster::{self, InputOf, Network};
 use crate::scopes::coarse::Coarse;
 use crate::scopes::identity::{Event, Findings};
 use paxos_model::mvcc::Mvcc;
@@ -15,9 +16,9 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Message, MessageOf};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
-use stateright::actor::{Actor, Command as Output, Out};
+use paxos_model::trace::Input;
+use stateright::actor::{Actor, Out};
 use std::borrow::Cow;
-use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// The address of the clients.
@@ -28,8 +29,6 @@ pub(super) const VOTERS: usize = 3;
 const BALLOTS_MAX: usize = 16;
 /// A group has come to rest after this many resend ticks without a decision. A raise takes two.
 const IDLE_TICKS: usize = 2;
-/// A group that exchanges more messages than this in one go never stops.
-const MESSAGES_MAX: usize = 100_000;
 
 /// How a host begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,10 +59,8 @@ pub struct World {
     pub(super) clients: Clients,
     pub(super) watchers: [Watcher; 2],
     pub(super) judge: Judge,
-    /// The messages in flight, with their senders and receivers. None outlasts an action.
-    pub(super) network: VecDeque<(usize, usize, MessageOf<Mvcc>)>,
-    /// The hosts whose flush timer is set.
-    flushes: BTreeSet<usize>,
+    /// No message outlasts an action.
+    pub(super) network: Network<MessageOf<Mvcc>>,
     /// Whether the hosts refuse read barriers. That outlasts no action.
     pub(super) is_busy: bool,
     /// What the judge has found in the present action.
@@ -107,8 +104,7 @@ impl Coarse for World {
             clients: Clients::default(),
             watchers: Watcher::both(),
             judge: Judge::new(),
-            network: VecDeque::new(),
-            flushes: BTreeSet::new(),
+            network: Network::default(),
             is_busy: false,
             findings: Findings::default(),
         };
@@ -145,7 +141,15 @@ impl Coarse for World {
     }
 
     fn fingerprint(&self) -> u64 {
-        digest(&(&self.hosts, &self.clients, &self.watchers, &self.judge))
+        self.salted(0)
+    }
+
+    fn salted(&self, salt: u64) -> u64 {
+        digest(&(salt, &self.hosts, &self.clients, &self.watchers, &self.judge))
+    }
+
+    fn show(&self) -> String {
+        format!("{:#?}", Vec::from_iter(self.hosts.iter().map(|host| &host.state)))
     }
 }
 
@@ -188,73 +192,58 @@ impl World {
         self.judge_applied(host);
     }
 
-    /// One step of a replica: it handles the message, or else the timer.
-    fn handle(&mut self, host: usize, message: Option<(usize, MessageOf<Mvcc>)>, timer: &Timer) {
-        let (before, is_snapshot) = (self.applied(host), matches!(message, Some((_, Message::Part { .. }))));
+    fn handle(&mut self, host: usize, input: InputOf<Mvcc>) {
+        let (before, is_snapshot) =
+            (self.applied(host), matches!(input, Input::Deliver { msg: Message::Part { .. }, .. }));
         let state = Arc::unwrap_or_clone(self.hosts[host].state.take().expect("no handler runs"));
-        let (replica, mut state, mut out) = (&self.replicas[host], Cow::Owned(state), Out::new());
-        match message {
-            Some((src, message)) => replica.on_msg(host.into(), &mut state, src.into(), message, &mut out),
-            None => replica.on_timeout(host.into(), &mut state, timer, &mut out),
-        }
-        self.hosts[host].state = Some(Arc::new(state.into_owned()));
+        let mut stepped = cluster::step(&self.replicas[host], host.into(), Cow::Owned(state), input);
+        let (sends, answers) = (stepped.sends.clone(), self.network.send(host, &mut stepped, |message| message));
+        self.hosts[host].state = Some(Arc::new(stepped.state.into_owned()));
         if self.applied(host) != before {
             self.witness(SNAPSHOT_INSTALLED, is_snapshot);
             self.judge_applied(host);
         }
-        for output in out {
-            match output {
-                Output::Save(durable) => self.hosts[host].saved = durable,
-                Output::SetTimer(Timer::Flush, _) => _ = self.flushes.insert(host),
-                Output::Send(_, Message::Reply { number, outcome }) => self.take_answer(number, outcome),
-                Output::Send(dst, message) => {
-                    if let Message::Accept { ballot, slot, entry } = &message {
-                        self.judge_proposal(*ballot, *slot, entry);
-                    }
-                    self.network.push_back((host, dst.into(), message));
-                }
-                Output::SetTimer(..) | Output::CancelTimer(_) | Output::ChooseRandom(..) => {}
-            }
+        answers.into_iter().for_each(|(number, outcome)| self.take_answer(number, outcome));
+        for (_, message) in &sends {
+            let Message::Accept { ballot, slot, entry } = message else { continue };
+            self.judge_proposal(*ballot, *slot, entry);
         }
+        stepped.saved.into_iter().for_each(|durable| self.hosts[host].saved = durable);
     }
 
-    /// Delivers messages in order, and fires flush timers, until none is left.
     pub(super) fn deliver(&mut self, group: Group, loss: Loss) {
         let is_in_group = |host: usize| hosts(group).any(|member| member == host);
-        for _ in 0..MESSAGES_MAX {
-            let Some((from, to, message)) = self.network.pop_front() else {
-                let Some(host) = self.flushes.pop_first() else { return };
-                self.handle(host, None, &Timer::Flush);
-                continue;
-            };
+        let handle = |world: &mut World, to: usize, input| {
+            let Input::Deliver { src, msg } = &input else { return world.handle(to, input) };
+            let from = usize::from(*src);
             let is_lost = matches!(
-                (loss, &message),
+                (loss, msg),
                 (Loss::Votes, Message::Accepted { .. }) | (Loss::Heartbeats, Message::Heartbeat { .. })
             );
             if from != CLIENT && from != to {
                 if is_lost || !is_in_group(from) || !is_in_group(to) {
-                    continue;
+                    return;
                 }
-                self.findings.events.push(Event::Message([from, to]));
+                world.findings.events.push(Event::Message([from, to]));
             }
-            if let Message::Promise { ballot, .. } = &message {
-                self.judge.note_promise(*ballot, from);
+            if let Message::Promise { ballot, .. } = msg {
+                world.judge.note_promise(*ballot, from);
             }
-            self.handle(to, Some((from, message)), &Timer::Flush);
-        }
-        panic!("the hosts never stop sending");
+            world.handle(to, input);
+        };
+        cluster::settle(self, |world| &mut world.network, handle);
     }
 
     /// The election timer of `host` fires until it has given up its leader, or its own leadership.
     pub(super) fn time_out(&mut self, host: usize) {
         // A leader steps down if it hears nobody between two timeouts.
         for _ in 0..if self.leads(host) { 3 } else { 1 } {
-            self.handle(host, None, &Timer::Election);
+            self.handle(host, Input::Timeout(Timer::Election));
         }
     }
 
     fn resend(&mut self, host: usize, group: Group, loss: Loss) {
-        self.handle(host, None, &Timer::Resend);
+        self.handle(host, Input::Timeout(Timer::Resend));
         self.deliver(group, loss);
     }
 

@@ -42,14 +42,14 @@ impl Step for Action {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Node {
     timers: LeaseTimers,
     unread_ms: u64,
     report: Option<Maintenance>,
 }
 
-#[derive(Clone, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct World {
     state: Executor<Mvcc>,
     nodes: [Node; 3],
@@ -134,7 +134,7 @@ pub(super) fn explore() -> Found {
     let mut steps = vec![Action::Pass(None), Action::Pass(Some(0)), Action::Pass(Some(1)), Action::Renew(0)];
     steps.extend([true, false].map(|fails| Action::Delay { fails }));
     steps.extend([Action::Restart(0, true), Action::Restart(1, false), Action::Restart(2, true)]);
-    let step = |world: &mut World, action: &Action| {
+    let step = move |world: &mut World, action: &Action| {
         match *action {
             Action::Pass(_) | Action::Delay { .. } => return world.pass(*action),
             Action::Restart(node, is_newest) => {

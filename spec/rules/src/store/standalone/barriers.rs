@@ -30,7 +30,7 @@ impl Step for Event {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Node {
     barriers: Barriers<u8>,
     writes: u8,

@@ -218,7 +218,7 @@ pub(crate) const SCOPES: &[Alone] = &[
         ..scope(
             "store-small-members",
             "Voters and a learner have any memory quotas, or have declared none.",
-            "no replicas; 1 to 5 voters and a learner, each with any of 5 quotas; a new and an upgraded store",
+            "no replicas; fixed cases of 1 to 5 voters and a learner, each with any of 5 quotas; a new and an upgraded store",
             || run_cases(&odd_member::QUOTAS),
         )
     },
@@ -227,7 +227,7 @@ pub(crate) const SCOPES: &[Alone] = &[
         ..scope(
             "store-login-ages",
             "A node checks a token while the wall clocks are right, or wrong in either direction.",
-            "no replicas; 1 login at any of 24 times; 3 paces of barriers, 5 offsets; with and without a restart",
+            "no replicas; fixed cases of 1 login at any of 24 times; 3 paces of barriers, 5 offsets; with and without a restart",
             || run_cases(&odd_member::CLOCKS),
         )
     },
@@ -315,8 +315,9 @@ pub(super) fn explore_at(level: u32, starts: &[Vec<Command>], commands: &Command
             return Found { unique: 1, broken: Some((vec![command.tell()], why)), ..Found::default() };
         }
     }
-    commands.search(starts.iter().map(start).collect(), Pair::apply_beside_restart, |before, pair| {
-        pair.inspect(before, questions)
+    let questions = questions.clone();
+    commands.clone().search(starts.iter().map(start).collect(), Pair::apply_beside_restart, move |before, pair| {
+        pair.inspect(before, &questions)
     })
 }
 

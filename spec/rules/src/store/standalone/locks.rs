@@ -40,7 +40,7 @@ impl Step for (usize, Action) {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Stage {
     New,
     /// It may look at any time, whether or not it was woken.
@@ -50,7 +50,7 @@ enum Stage {
     Failed,
 }
 
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct World {
     store: Mvcc,
     calls: [(LeaseId, Stage); 3],
@@ -163,7 +163,8 @@ fn explore(property: fn(&World) -> Check) -> Found {
     let by_each = |actions: &[Action]| actions.iter().flat_map(|it| [0, 1, 2].map(|number| (number, *it))).collect();
     let steps = by_each(&[Action::Enter, Action::Look, Action::GiveUp, Action::Resign, Action::Expire]);
     let commands = Commands { steps, depth: usize::MAX, last: by_each(&[Action::Proclaim]) };
-    commands.search([[1, 1, 1], [1, 1, 26], [1, -1, 26]].map(start).into(), World::apply, |_, world| property(world))
+    commands
+        .search([[1, 1, 1], [1, 1, 26], [1, -1, 26]].map(start).into(), World::apply, move |_, world| property(world))
 }
 
 pub(super) fn one_holder() -> Found {

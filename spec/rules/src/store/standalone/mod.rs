@@ -54,17 +54,14 @@ pub use pair::{Pair, Questions};
 pub use random::seeded_runs;
 pub(super) use reference::Reference;
 
+use crate::scopes::sequences::{self, Step};
+use crate::scopes::space::Check;
 use crate::scopes::standalone::scope::{Found, time_is_up};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Command, LEVEL, LEVEL_3, Mvcc};
-use rustc_hash::FxHashSet;
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt::Arguments;
-use std::hash::Hash;
-
-/// An error explains a violation.
-type Check = Result<(), String>;
 
 /// A value as JSON without quotes, and without the fields that have their defaults.
 pub(super) fn brief(value: &impl Serialize) -> String {
@@ -119,70 +116,10 @@ fn run_cases(cases: &[Case]) -> Found {
     found
 }
 
-/// A step of a search.
-trait Step {
-    /// The step in words.
-    fn tell(&self) -> String;
-}
-
 impl Step for Command {
     fn tell(&self) -> String {
         format!("the machine applies {}", brief(self))
     }
 }
 
-/// The commands of a scope.
-struct Commands<C = Command> {
-    /// Every sequence of up to `depth` of these is applied.
-    steps: Vec<C>,
-    depth: usize,
-    /// Each of these is applied in every state that the steps reach. The search ends after it.
-    last: Vec<C>,
-}
-
-impl<C: Step> Commands<C> {
-    /// Visits every state, breadth first. Each start comes with the story of how it came about.
-    /// `inspect` gets each new state after the one that it was reached from.
-    fn search<S: Clone + Eq + Hash>(
-        &self,
-        starts: Vec<(Vec<String>, Result<S, String>)>,
-        apply: impl Fn(&mut S, &C) -> Check,
-        inspect: impl Fn(&S, &S) -> Check,
-    ) -> Found {
-        let (mut found, mut known, mut level) = (Found::default(), FxHashSet::default(), Vec::new());
-        for (story, start) in &starts {
-            found.unique += 1;
-            match start.clone().and_then(|start| inspect(&start, &start).map(|()| start)) {
-                Ok(start) => {
-                    known.insert(start.clone());
-                    level.push((start, story, Vec::<&C>::new()));
-                }
-                Err(why) => return Found { broken: Some((story.clone(), why)), ..found },
-            }
-        }
-        while !level.is_empty() {
-            for (before, story, path) in std::mem::take(&mut level) {
-                if time_is_up() {
-                    return found;
-                }
-                let steps = self.steps.iter().filter(|_| path.len() < self.depth).map(|command| (command, true));
-                for (command, goes_on) in steps.chain(self.last.iter().map(|command| (command, false))) {
-                    let mut state = before.clone();
-                    found.generated += 1;
-                    let mut result = apply(&mut state, command);
-                    let path = || [&path[..], &[command]].concat();
-                    if result.is_ok() && goes_on && known.insert(state.clone()) {
-                        result = inspect(&before, &state);
-                        (found.unique, found.depth) = (found.unique + 1, path().len());
-                        level.push((state, story, path()));
-                    }
-                    if let Err(why) = result {
-                        let steps = story.iter().cloned().chain(path().into_iter().map(C::tell)).collect();
-                        return Found { broken: Some((steps, why)), ..found };
-                    }
-                }
-            }
-        }
-        found
-    }
-}
+type Commands<C = Command> = sequences::Commands<C>;

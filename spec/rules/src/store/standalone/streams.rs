@@ -52,7 +52,7 @@ impl Step for Action {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Watch {
     caller: Caller,
     cursor: Cursor,
@@ -73,7 +73,7 @@ impl Watch {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Stream {
     dispatcher: Dispatcher,
     /// `None` for a watch that has ended.
@@ -215,5 +215,5 @@ pub(super) fn explore() -> Found {
     let mut steps = Vec::from_iter((1..=COMPACTED).map(Action::Advance).chain((0..3).map(Action::Resume)));
     steps.extend([Action::Run, Action::Report(1), Action::Report(3)]);
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
-    commands.search(starts.map(start).into(), |stream, action| stream.apply(action, &states), |_, it| it.inspect())
+    commands.search(starts.map(start).into(), move |stream, action| stream.apply(action, &states), |_, it| it.inspect())
 }

@@ -34,7 +34,7 @@ impl Step for Ticks {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Node {
     timers: LeaseTimers,
     applied: usize,
@@ -134,7 +134,8 @@ pub(super) fn explore() -> Found {
     let mut steps = Vec::from_iter((1..stores.len()).map(Ticks::With));
     steps.extend([Ticks::Pass(3, 500, true), Ticks::Pass(1, 499, true), Ticks::Pass(1, 9000, true)]);
     steps.push(Ticks::Pass(1, 500, false));
-    let apply = |node: &mut Node, ticks: &Ticks| {
+    let inspected = stores.clone();
+    let apply = move |node: &mut Node, ticks: &Ticks| {
         match *ticks {
             Ticks::With(applied) => {
                 node.applied = applied;
@@ -147,5 +148,5 @@ pub(super) fn explore() -> Found {
         Ok(())
     };
     let start = (vec!["the node starts".into()], Ok(Node::default()));
-    Commands { steps, depth: 5, last: Vec::new() }.search(vec![start], apply, |_, node| node.inspect(&stores))
+    Commands { steps, depth: 5, last: Vec::new() }.search(vec![start], apply, move |_, node| node.inspect(&inspected))
 }

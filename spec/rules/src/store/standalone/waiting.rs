@@ -29,7 +29,7 @@ impl Step for Call {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Node {
     waiting: Waiting,
     revision: Revision,
@@ -119,5 +119,5 @@ pub(super) fn explore() -> Found {
     let (mut node, first) = (Node::default(), Call::Advance(1));
     let start = (vec![first.tell()], node.apply(&first, &stores).map(|()| node));
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
-    commands.search(vec![start], |node, call| node.apply(call, &stores), |_, _| Ok(()))
+    commands.search(vec![start], move |node, call| node.apply(call, &stores), |_, _| Ok(()))
 }

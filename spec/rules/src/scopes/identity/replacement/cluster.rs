@@ -6,6 +6,7 @@ use super::step::Step;
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::effect::digest;
 use crate::properties::participants::Msg;
+use crate::scopes::cluster::{self, Stepped};
 use crate::scopes::identity::chores::SAVE;
 use crate::scopes::identity::meeting::{CLIENT, Meeting};
 use crate::scopes::identity::world::{ActOf, change_of_members};
@@ -18,7 +19,8 @@ use paxos_model::replica::message::{Act, Message, Request};
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Role, State, Timer};
-use stateright::actor::{Actor, Command as Output, Id, Out};
+use paxos_model::trace::Input;
+use stateright::actor::Id;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -72,8 +74,8 @@ impl Cluster {
         }
     }
 
-    pub(super) fn fingerprint(&self) -> u64 {
-        digest(&(&self.digests, &self.network, &self.account))
+    pub(super) fn salted(&self, salt: u64) -> u64 {
+        digest(&(salt, &self.digests, &self.network, &self.account))
     }
 
     fn state(&self, host: usize) -> &State<Audit> {
@@ -246,17 +248,16 @@ impl Cluster {
     fn effect(&self, step: &Step) -> Effect {
         let (host, before) = (step.host(), self.state(step.host()));
         let (replica, node, takes) = (&self.world.seats[host].1, self.world.node(host), self.world.participation(host));
-        let (mut state, mut out, mut cause) = (Cow::Borrowed(before), Out::new(), None);
-        match (step, self.message(step)) {
+        let (cause, input) = match (step, self.message(step)) {
             (Step::Deliver(from, ..), Some(message)) if takes.takes_message(message) => {
-                cause = Some(*from);
-                replica.on_msg(node, &mut state, self.world.node(*from), message.clone(), &mut out);
+                (Some(*from), Input::Deliver { src: self.world.node(*from), msg: message.clone() })
             }
             (Step::Fire(_, timer), _) if takes.takes_timer(timer, before.executor.applied) => {
-                replica.on_timeout(node, &mut state, timer, &mut out);
+                (None, Input::Timeout(timer.clone()))
             }
-            _ => {}
-        }
+            _ => return Effect::Idle,
+        };
+        let Stepped { state, saved, sends, .. } = cluster::step(replica, node, Cow::Borrowed(before), input);
         let mut effect = Effect::Idle;
         if let Cow::Owned(after) = &state
             && after != before
@@ -270,24 +271,20 @@ impl Cluster {
             }
             effect = Effect::Sends;
         }
-        for output in out {
-            match output {
-                Output::Save(durable) if durable != self.world.hosts[host].disk().durable => return Effect::Changes,
-                Output::Send(dst, message) => {
-                    for key in
-                        self.keys((host, cause), dst, &message).into_iter().filter(|key| self.stays(*key, &message))
-                    {
-                        match self.network.get(&key) {
-                            None => effect = Effect::Sends,
-                            Some(earlier) if *earlier.0 != message => return Effect::Changes,
-                            Some(_) => {}
-                        }
-                    }
+        for (dst, message) in sends {
+            for key in self.keys((host, cause), dst, &message).into_iter().filter(|key| self.stays(*key, &message)) {
+                match self.network.get(&key) {
+                    None => effect = Effect::Sends,
+                    Some(earlier) if *earlier.0 != message => return Effect::Changes,
+                    Some(_) => {}
                 }
-                _ => {}
             }
         }
-        effect
+        if saved.is_some_and(|durable| durable != self.world.hosts[host].disk().durable) {
+            Effect::Changes
+        } else {
+            effect
+        }
     }
 
     /// The deliveries, resend and flush timers, handshakes and chores that would have an effect.

@@ -48,7 +48,15 @@ impl Coarse for Cluster {
     }
 
     fn fingerprint(&self) -> u64 {
-        Cluster::fingerprint(self)
+        self.salted(0)
+    }
+
+    fn salted(&self, salt: u64) -> u64 {
+        Cluster::salted(self, salt)
+    }
+
+    fn show(&self) -> String {
+        self.world().show()
     }
 
     fn free_steps(&self) -> Vec<Step> {

@@ -22,7 +22,7 @@ use std::sync::Arc;
 /// Each hash begins with this, which no trace may show.
 const HASH: &str = "$2a$";
 
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct State {
     machine: Mvcc,
     naive: Naive,

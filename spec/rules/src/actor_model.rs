@@ -1,0 +1,156 @@
+//! The core result: **at most one value is chosen in a slot.**
+//!
+//! This file puts the replica that nodes run into stateright's own [`ActorModel`]. It uses nothing
+//! else of `spec/`, so it can be audited alone. `check actor-model` runs
+//! `model(bounds).checker().spawn_bfs()`, and `check explore actor-model` opens stateright's UI.
+//!
+//! The network reorders messages, and does not duplicate them. A message that is never delivered is
+//! as good as lost, so the search covers every loss.
+
+use paxos_model::kv::{Command, Kv, Put};
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, OperationId, SessionId};
+use paxos_model::replica::{Options, Replica, Role, State, Timer};
+use stateright::Expectation::{Always, Sometimes};
+use stateright::actor::{Actor, ActorModel, Command as Output, Envelope, Id, Network, Out};
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+/// What makes the model finite.
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    /// For each replica, how many ballots it may begin.
+    pub elections: &'static [usize],
+    /// A leader proposes a value in each of so many slots.
+    pub slots: Slot,
+    /// How many replicas may be down at a time. They restart from what they have saved.
+    pub crashes: usize,
+}
+
+/// The model, with its properties.
+pub fn model(bounds: Bounds) -> ActorModel<Bounded, Bounds, History> {
+    let options = Options { pre_vote: false, pipeline: bounds.slots, ..Options::default() };
+    let replica = Replica::new(Configuration::of_voters(bounds.elections.len()), options);
+    ActorModel::new(bounds, History::default())
+        .actors(bounds.elections.iter().map(|_| Bounded { replica: replica.clone(), slots: bounds.slots }))
+        .init_network(Network::new_unordered_nonduplicating([]))
+        .max_crashes(bounds.crashes)
+        .record_msg_out(|_, history, sent| history.after(sent))
+        .within_boundary(|bounds, state| {
+            let begun = |node| state.history.ballots.iter().filter(|ballot| ballot.node == Id::from(node)).count();
+            bounds.elections.iter().enumerate().all(|(node, most)| begun(node) <= *most)
+        })
+        .property(Always, "agreement", |model, state| {
+            let chosen = state.history.chosen(model.actors.len());
+            chosen.iter().all(|one| chosen.iter().all(|other| one.slot != other.slot || one.value == other.value))
+        })
+        // Without these two, agreement might hold only because nothing happens.
+        .property(Sometimes, "rivals propose different values in a slot", |_, state| {
+            let all = &state.history.proposals;
+            all.iter().any(|one| all.iter().any(|other| one.slot == other.slot && one.value != other.value))
+        })
+        .property(Sometimes, "two ballots choose in a slot", |model, state| {
+            state.history.chosen(model.actors.len()).windows(2).any(|pair| pair[0].slot == pair[1].slot)
+        })
+}
+
+/// What an `Accept` message asks for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Proposal {
+    pub slot: Slot,
+    pub ballot: Ballot,
+    pub value: Entry<Command>,
+}
+
+/// What was ever sent. The properties read only this, and believe no replica's state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct History {
+    ballots: BTreeSet<Ballot>,
+    proposals: BTreeSet<Proposal>,
+    /// A leader's own vote is a message, too.
+    votes: BTreeSet<(Slot, Ballot, Id)>,
+}
+
+impl History {
+    fn after(&self, sent: Envelope<&MessageOf<Kv>>) -> Option<History> {
+        let mut next = self.clone();
+        match sent.msg.clone() {
+            Message::Prepare { ballot } => next.ballots.insert(ballot),
+            Message::Accept { ballot, slot, entry } => next.proposals.insert(Proposal { slot, ballot, value: entry }),
+            Message::Accepted { ballot, slot } => next.votes.insert((slot, ballot, sent.src)),
+            _ => return None,
+        };
+        Some(next)
+    }
+
+    /// The proposals for which a majority of the `replicas` has voted.
+    pub fn chosen(&self, replicas: usize) -> Vec<&Proposal> {
+        let votes = |it: &Proposal| self.votes.iter().filter(|vote| (vote.0, vote.1) == (it.slot, it.ballot)).count();
+        self.proposals.iter().filter(|proposal| 2 * votes(proposal) > replicas).collect()
+    }
+}
+
+/// The replica without resends and heartbeats, and with a client that always has a value.
+pub struct Bounded {
+    replica: Replica<Kv>,
+    slots: Slot,
+}
+
+impl Actor for Bounded {
+    type Msg = MessageOf<Kv>;
+    type Timer = Timer;
+    type State = State<Kv>;
+    type Storage = <Replica<Kv> as Actor>::Storage;
+    type Random = ();
+
+    fn on_start(&self, id: Id, saved: &Option<Self::Storage>, out: &mut Out<Self>) -> State<Kv> {
+        filtered(out, |out| self.replica.on_start(id, saved, out))
+    }
+
+    fn on_msg(&self, id: Id, state: &mut Cow<'_, State<Kv>>, src: Id, message: Self::Msg, out: &mut Out<Self>) {
+        filtered(out, |out| self.replica.on_msg(id, state, src, message, out));
+        self.offer_values(id, state, out);
+    }
+
+    fn on_timeout(&self, id: Id, state: &mut Cow<'_, State<Kv>>, timer: &Timer, out: &mut Out<Self>) {
+        filtered(out, |out| self.replica.on_timeout(id, state, timer, out));
+        self.offer_values(id, state, out);
+    }
+}
+
+impl Bounded {
+    /// Hands a leader a value for each slot that it takes for free: A at node 0, B at node 1, ...
+    fn offer_values(&self, id: Id, state: &mut Cow<'_, State<Kv>>, out: &mut Out<Self>) {
+        let Role::Leading(leader) = &state.role else { return };
+        for slot in leader.next..self.slots {
+            let index = slot * self.replica.configurations.at(0).members.len() as u64 + usize::from(id) as u64;
+            let put = Put { key: "k".into(), val: char::from(b'A' + index as u8).to_string().into(), ver: None };
+            let operation = Operation::InSession {
+                id: OperationId { session: SessionId { slot: 0, position: 0 }, sequence: index + 1 },
+                by_node: false,
+                acknowledged_below: 1,
+                act: Act::Apply(Command::Write { puts: vec![put], atomic: false }),
+            };
+            let request = Message::Forward { operations: [operation].into(), relayed: true };
+            filtered(out, |out| self.replica.on_msg(id, state, id, request, out));
+            filtered(out, |out| self.replica.on_timeout(id, state, &Timer::Flush, out));
+        }
+    }
+}
+
+/// Runs a handler. `ActorModel` fires every timer that is set, so only that of elections is kept.
+fn filtered<T>(out: &mut Out<Bounded>, handler: impl FnOnce(&mut Out<Replica<Kv>>) -> T) -> T {
+    let mut all = Out::new();
+    let result = handler(&mut all);
+    for output in all {
+        match output {
+            Output::Send(_, Message::Heartbeat { .. }) => {}
+            Output::Send(dst, message) => out.send(dst, message),
+            Output::Save(durable) => out.save(durable),
+            Output::SetTimer(Timer::Election, time) => out.set_timer(Timer::Election, time),
+            _ => {}
+        }
+    }
+    result
+}

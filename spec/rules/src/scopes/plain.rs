@@ -1,0 +1,77 @@
+//! Runs stateright's checker on [`crate::actor_model`].
+
+use super::standalone::scope::{Alone, Found, context, is_only_shown, time_is_up};
+use crate::actor_model::{Bounds, model};
+use crate::display;
+use crate::engine::now;
+use paxos_model::kv::Kv;
+use paxos_model::replica::message::Message;
+use stateright::actor::{ActorModelAction, Envelope, Network};
+use stateright::{Checker, HasDiscoveries, Model};
+use std::sync::Arc;
+
+const AGREEMENT: &str = "agreement";
+
+const PLAIN: Alone = Alone {
+    name: "actor-model",
+    description: "Rival leaders in stateright's own ActorModel, without our engine and its reductions.",
+    bounds: "3 replicas, 1 slot, 1+1+0 ballots, restarts at every point, no duplicates, heartbeats lost",
+    default: true,
+    property: AGREEMENT,
+    explore: || search(Bounds { elections: &[1, 1, 0], slots: 1, crashes: 1 }),
+};
+
+pub(super) const SCOPES: [Alone; 3] = [
+    PLAIN,
+    Alone {
+        name: "actor-model-two-slots",
+        bounds: "3 replicas, 2 slots, 1+1+0 ballots, no restarts, no duplicates, heartbeats lost",
+        default: false,
+        explore: || search(Bounds { elections: &[1, 1, 0], slots: 2, crashes: 0 }),
+        ..PLAIN
+    },
+    Alone {
+        name: "actor-model-three-ballots",
+        bounds: "3 replicas, 1 slot, 1+1+1 ballots, no restarts, no duplicates, heartbeats lost",
+        default: false,
+        explore: || search(Bounds { elections: &[1, 1, 1], slots: 1, crashes: 0 }),
+        ..PLAIN
+    },
+];
+
+fn search(bounds: Bounds) -> Found {
+    if is_only_shown(Arc::new(move |address| drop(model(bounds).checker().serve(address)))) {
+        return Found::default();
+    }
+    let (options, deadline) = context();
+    // A message to nobody changes every fingerprint, and nothing else.
+    let salt = Envelope { src: 9.into(), dst: 9.into(), msg: Message::Fetch { from: options.salt, arriving: None } };
+    let network = Network::new_unordered_nonduplicating((options.salt != 0).then_some(salt));
+    let builder = model(bounds).init_network(network).checker().finish_when(HasDiscoveries::AnyFailures);
+    let builder = match deadline {
+        // A single thread of stateright ignores the timeout.
+        Some(deadline) => builder.threads(options.threads.max(2)).timeout(deadline - now()),
+        None => builder,
+    };
+    let checker = builder.spawn_bfs().join();
+    let violation = checker.discovery(AGREEMENT).map(|path| {
+        let why = display::listed(path.last_state().history.chosen(bounds.elections.len()), |it| {
+            format!("in slot {} `{}` was chosen at ballot {}", it.slot, display::entry::<Kv>(&it.value), it.ballot)
+        });
+        let tell = |action| match action {
+            ActorModelAction::Deliver { src, dst, msg } => {
+                format!("{} receives {} from {}", display::node(dst), display::message::<Kv>(&msg), display::node(src))
+            }
+            ActorModelAction::Timeout(node, _) => format!("the election timer of {} runs out", display::node(node)),
+            ActorModelAction::Crash(node) => format!("{} crashes", display::node(node)),
+            ActorModelAction::Recover(node) => format!("{} starts again", display::node(node)),
+            other => format!("{other:?}"),
+        };
+        (path.into_actions().into_iter().map(tell).collect(), why)
+    });
+    let mut names = checker.model().properties().into_iter().map(|property| property.name);
+    let is_whole = !time_is_up();
+    let missing = names.find(|name| is_whole && *name != AGREEMENT && checker.discovery(name).is_none());
+    let broken = violation.or(missing.map(|witness| (vec!["every run".into()], format!("not so: {witness}"))));
+    Found { unique: checker.unique_state_count(), generated: checker.state_count(), depth: checker.max_depth(), broken }
+}
