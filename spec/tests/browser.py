@@ -537,7 +537,8 @@ def test(stack, pictures):
             leave_story(browser, f"{gallery}/story/duel/walk")
             look_at_trace(browser, trace)
             read_violation(browser, violation)
-            visit_stateright(browser, serve(stack, "explore", "step-down"))
+            # The first search of a scope ends for good, so each window has its own server.
+            visit_stateright(browser, serve(stack, "explore", "step-down") if dark else f"{gallery}/scope/step-down")
     print("the Explorer works in a browser")
 
 

@@ -13,7 +13,7 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, OperationId, SessionId};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use stateright::Expectation::{Always, Sometimes};
-use stateright::actor::{Actor, ActorModel, Command as Output, Envelope, Id, Network, Out};
+use stateright::actor::{Actor, ActorModel, Command as Output, Envelope, Id, Network, Out, model_timeout};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
@@ -26,6 +26,8 @@ pub struct Bounds {
     pub slots: Slot,
     /// How many replicas may be down at a time. They restart from what they have saved.
     pub crashes: usize,
+    /// Whether votes reach their leader, which then decides. A value is chosen in any case.
+    pub decides: bool,
 }
 
 /// The model, with its properties.
@@ -33,7 +35,7 @@ pub fn model(bounds: Bounds) -> ActorModel<Bounded, Bounds, History> {
     let options = Options { pre_vote: false, pipeline: bounds.slots, ..Options::default() };
     let replica = Replica::new(Configuration::of_voters(bounds.elections.len()), options);
     ActorModel::new(bounds, History::default())
-        .actors(bounds.elections.iter().map(|_| Bounded { replica: replica.clone(), slots: bounds.slots }))
+        .actors(bounds.elections.iter().map(|_| Bounded { replica: replica.clone(), bounds }))
         .init_network(Network::new_unordered_nonduplicating([]))
         .max_crashes(bounds.crashes)
         .record_msg_out(|_, history, sent| history.after(sent))
@@ -94,7 +96,7 @@ impl History {
 /// The replica without resends and heartbeats, and with a client that always has a value.
 pub struct Bounded {
     replica: Replica<Kv>,
-    slots: Slot,
+    bounds: Bounds,
 }
 
 impl Actor for Bounded {
@@ -109,11 +111,17 @@ impl Actor for Bounded {
     }
 
     fn on_msg(&self, id: Id, state: &mut Cow<'_, State<Kv>>, src: Id, message: Self::Msg, out: &mut Out<Self>) {
-        filtered(out, |out| self.replica.on_msg(id, state, src, message, out));
-        self.offer_values(id, state, out);
+        if self.bounds.decides || !matches!(message, Message::Accepted { .. }) {
+            filtered(out, |out| self.replica.on_msg(id, state, src, message, out));
+            self.offer_values(id, state, out);
+        }
     }
 
     fn on_timeout(&self, id: Id, state: &mut Cow<'_, State<Kv>>, timer: &Timer, out: &mut Out<Self>) {
+        // Without heartbeats a leader would step down, which is no more than a restart does.
+        if matches!(state.role, Role::Leading(_)) {
+            return out.set_timer(Timer::Election, model_timeout());
+        }
         filtered(out, |out| self.replica.on_timeout(id, state, timer, out));
         self.offer_values(id, state, out);
     }
@@ -123,8 +131,8 @@ impl Bounded {
     /// Hands a leader a value for each slot that it takes for free: A at node 0, B at node 1, ...
     fn offer_values(&self, id: Id, state: &mut Cow<'_, State<Kv>>, out: &mut Out<Self>) {
         let Role::Leading(leader) = &state.role else { return };
-        for slot in leader.next..self.slots {
-            let index = slot * self.replica.configurations.at(0).members.len() as u64 + usize::from(id) as u64;
+        for slot in leader.next..self.bounds.slots {
+            let index = slot * self.bounds.elections.len() as u64 + usize::from(id) as u64;
             let put = Put { key: "k".into(), val: char::from(b'A' + index as u8).to_string().into(), ver: None };
             let operation = Operation::InSession {
                 id: OperationId { session: SessionId { slot: 0, position: 0 }, sequence: index + 1 },

@@ -188,6 +188,18 @@ fn a_scope_without_a_page_is_listed_without_a_link() {
 }
 
 #[test]
+fn every_search_has_a_page_of_stateright() {
+    let index = GALLERY.index(Layout::Served);
+    for scope in paxos_rules::scopes::standalone::all() {
+        assert_eq!(index.contains(&format!("\"scope/{}/\"", scope.name)), scope.ui().is_some(), "{}", scope.name);
+    }
+    for name in ["actor-model", "step-down", "disk-copied", "store-barriers", "original-tie"] {
+        let answer = GALLERY.answer(&Method::Get, &format!("/scope/{name}/.states/0"));
+        assert!(matches!(&answer, Answer::Passed(200, _, steps) if steps.contains("outcome")), "{name}: {answer:?}");
+    }
+}
+
+#[test]
 fn the_scope_of_the_bug_makes_progress_without_it() {
     let story = Path::of("bug");
     let links: Vec<&str> =

@@ -46,6 +46,7 @@ pub(crate) fn summary(run: &RunReport, context: &Context<'_>) -> String {
     let mut text = Text::default();
     let ended: Vec<&ScopeReport> = run.scopes.iter().filter(|scope| scope.exhausted).collect();
     if run.exit_status != 1 && !ended.is_empty() {
+        agreement(&mut text, &ended, context);
         shown(&mut text, run, &ended, context);
         not_checked(&mut text, &ended, context);
     }
@@ -81,6 +82,17 @@ fn states(scopes: &[&ScopeReport]) -> u64 {
     scopes.iter().map(|scope| scope.unique_states).sum()
 }
 
+/// The core result, and the largest bounds for which no script has helped.
+fn agreement(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
+    if let Some(scope) =
+        ranges::largest_unscripted(&exercising(ended, "agreement", context)).filter(|_| ended.len() > 1)
+    {
+        let (name, states, bounds) = (&scope.name, counted(scope.unique_states, "state"), &scope.bounds);
+        let largest = format!("The largest scope without a script is `{name}` ({states}): {bounds}.");
+        text.say("", &format!("Agreement holds: at most one value is chosen in a slot. {largest}"));
+    }
+}
+
 /// The guarantees that the `ended` scopes have exercised, and their bounds.
 fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Context<'_>) {
     let (searched, coarse) = (exhaustive(ended), Method::CoarseSteps.count(ended.iter().copied()));
@@ -112,10 +124,8 @@ fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Con
     if !others.is_empty() {
         text.say(if rows.is_empty() { "Holds: " } else { "Also holds: " }, &others);
     }
-    match (ended, ranges::ranges(ended)) {
-        ([scope], _) => text.say("Bounds: ", &scope.bounds),
-        (_, Some(ranges)) => text.say("Bounds: ", &ranges),
-        (_, None) => text.say("Bounds: ", "each scope has its own kind; --table shows them"),
+    if let [scope] = ended {
+        text.say("Bounds: ", &scope.bounds);
     }
     if ended.len() > 1 && !context.is_other_machine {
         store_on_replicas(text, ended);
@@ -158,7 +168,6 @@ fn store_on_replicas(text: &mut Text, ended: &[&ScopeReport]) {
 }
 
 fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
-    text.gap();
     text.say("", "Not checked");
     if let Some(property) = context.property {
         text.say("- ", &format!("Any property other than `{property}`."));
@@ -174,10 +183,16 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         }
     }
     let left_out = match (context.default_left_out, context.larger_left_out) {
-        (0, 0) => "Anything beyond these bounds.".into(),
-        (0, larger) => format!("Anything beyond these bounds. --full adds {}.", counted(larger as u64, "larger scope")),
+        (0, 0) => "Anything beyond the bounds, which --table shows.".into(),
+        (0, larger) => format!(
+            "Anything beyond the bounds, which --table shows. --full adds {}.",
+            counted(larger as u64, "larger scope")
+        ),
         (default, larger) => {
-            format!("Anything beyond these bounds. --list shows {}.", counted((default + larger) as u64, "other scope"))
+            format!(
+                "Anything beyond the bounds, which --table shows. --list shows {}.",
+                counted((default + larger) as u64, "other scope")
+            )
         }
     };
     text.say("- ", &left_out);
@@ -228,7 +243,6 @@ fn next(text: &mut Text, run: &RunReport, context: &Context<'_>) {
             "edit model/consensus/src/replica/acceptor.rs; run `cargo first`",
         );
     }
-    text.say("      see each scope's numbers:    ", "the same command with --table");
 }
 
 /// Why the run has not passed, except for violations: their counterexamples are printed already.

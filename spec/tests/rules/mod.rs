@@ -12,5 +12,6 @@ mod referee;
 mod refinement;
 mod refines;
 mod replacement;
+mod space;
 mod store;
 mod without_reductions;

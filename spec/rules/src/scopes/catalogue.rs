@@ -149,7 +149,7 @@ pub(crate) fn elect() -> Play {
 
 /// The scopes that take the longest. The default run must end within a minute on two cores, so
 /// these are visited with `--full` only. So are those for which `short.rs` has a smaller version.
-const LONG: [&str; 30] = [
+const LONG: &[&str] = &[
     "batches",
     "deposed-read",
     "five-replicas",
@@ -179,7 +179,6 @@ const LONG: [&str; 30] = [
     "two-clients-all-at-once",
     "two-clients-new-leader",
     "two-slots-three-ballots",
-    "two-slots-two-ballots",
 ];
 
 /// Every scope, in the order in which `check` visits them.

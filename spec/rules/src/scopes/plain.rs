@@ -18,7 +18,7 @@ const PLAIN: Alone = Alone {
     bounds: "3 replicas, 1 slot, 1+1+0 ballots, restarts at every point, no duplicates, heartbeats lost",
     default: true,
     property: AGREEMENT,
-    explore: || search(Bounds { elections: &[1, 1, 0], slots: 1, crashes: 1 }),
+    explore: || search(Bounds { elections: &[1, 1, 0], slots: 1, crashes: 1, decides: true }),
 };
 
 pub(super) const SCOPES: [Alone; 3] = [
@@ -27,14 +27,14 @@ pub(super) const SCOPES: [Alone; 3] = [
         name: "actor-model-two-slots",
         bounds: "3 replicas, 2 slots, 1+1+0 ballots, no restarts, no duplicates, heartbeats lost",
         default: false,
-        explore: || search(Bounds { elections: &[1, 1, 0], slots: 2, crashes: 0 }),
+        explore: || search(Bounds { elections: &[1, 1, 0], slots: 2, crashes: 0, decides: true }),
         ..PLAIN
     },
     Alone {
         name: "actor-model-three-ballots",
         bounds: "3 replicas, 1 slot, 1+1+1 ballots, no restarts, no duplicates, heartbeats lost",
         default: false,
-        explore: || search(Bounds { elections: &[1, 1, 1], slots: 1, crashes: 0 }),
+        explore: || search(Bounds { elections: &[1, 1, 1], slots: 1, crashes: 0, decides: true }),
         ..PLAIN
     },
 ];

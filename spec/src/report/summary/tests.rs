@@ -45,7 +45,7 @@ fn a_pass_of_all_scopes_fits_into_45_lines_of_a_hundred_columns() {
     // `cargo run` prints two lines of its own.
     assert_fits(&text, 43);
     assert!(text.contains("Record: spec/record.json differs") && !text.contains("do not exercise"), "{text}");
-    assert!(text.lines().any(|line| line.starts_with("Bounds: ") && line.ends_with(" restarts")), "{text}");
+    assert!(text.starts_with("Agreement holds") && text.contains("The largest scope without a script"), "{text}");
     assert!(last(&text).starts_with("PASSED: "), "{text}");
     for scope in &run.scopes {
         let context = Context { default_left_out: 100, explore: Some(&scope.name), ..Context::default() };
