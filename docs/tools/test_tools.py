@@ -108,6 +108,11 @@ class Commands(unittest.TestCase):
         for quoted in "one\n", "one\nthree\n", "one...three\n", "...\nthree\n...\none\n...\n":
             self.assertFalse(is_quoted(quoted, output), quoted)
 
+    def test_a_counterexample_has_at_most_40_lines(self) -> None:
+        line = "echo '`p` does not hold in scope `s`.'; seq {}; echo Written to s.txt"
+        self.follow("bash", line.format(38))
+        self.assertRaisesRegex(Wrong, "more than 40 lines", self.follow, "bash", line.format(39))
+
     def test_a_page_is_wrong_if_a_command_fails_or_prints_something_else(self) -> None:
         self.follow("console", "$ word=one\n$ echo $word  # a comment\none")
         self.assertRaisesRegex(Wrong, "does not print", self.follow, "console", "$ echo one\ntwo")

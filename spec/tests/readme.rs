@@ -15,6 +15,7 @@ fn the_readme_quotes_a_counterexample_line_by_line() {
         .output()
         .unwrap();
     let printed = String::from_utf8(output.stdout).unwrap();
+    assert!(printed.lines().count() <= 40, "{printed}");
     let mut rest = printed.as_str();
     for part in quoted.split("...\n") {
         rest = rest.split_once(part).unwrap_or_else(|| panic!("{part}is not in\n{printed}")).1;

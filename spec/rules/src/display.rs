@@ -86,6 +86,40 @@ pub fn listed<T>(items: impl IntoIterator<Item = T>, show: impl Fn(T) -> String)
     if all.is_empty() { NOTHING.into() } else { all.join(", ") }
 }
 
+/// Two unequal values in the words of `brief`. If these are the same, each is followed by the part
+/// of its full form in which the two first differ.
+#[doc(hidden)]
+pub fn contrast<T: Debug>(values: [&T; 2], brief: impl Fn(&T) -> String) -> [String; 2] {
+    const CONTEXT: usize = 40;
+    let [one, other] = values.map(brief);
+    if one != other {
+        return [one, other];
+    }
+    let full = values.map(|value| format!("{value:?}"));
+    let from = full[0].chars().zip(full[1].chars()).take_while(|(a, b)| a == b).count().saturating_sub(CONTEXT);
+    full.map(|full| format!("{one} (with …{}…)", String::from_iter(full.chars().skip(from).take(2 * CONTEXT))))
+}
+
+/// The pieces of `text`, each with the id that follows it: ` as s3.0#1` or ` in incarnation 2`. The
+/// last id is empty.
+#[doc(hidden)]
+pub fn split_at_ids(text: &str) -> Vec<(&str, &str)> {
+    let (mut pieces, mut done) = (Vec::new(), 0);
+    for (at, _) in text.match_indices(' ') {
+        let Some(rest) = [" as s", " in incarnation "].iter().find_map(|it| text[at..].strip_prefix(it)) else {
+            continue;
+        };
+        let id = rest.split(|c| !matches!(c, '0'..='9' | '.' | '#')).next().unwrap_or_default().trim_end_matches('.');
+        if !id.is_empty() {
+            let end = text.len() - rest.len() + id.len();
+            pieces.push((&text[done..at], &text[at..end]));
+            done = end;
+        }
+    }
+    pieces.push((&text[done..], ""));
+    pieces
+}
+
 /// A node: `node 1`.
 pub fn node(id: Id) -> String {
     format!("node {}", usize::from(id))
@@ -102,7 +136,7 @@ pub fn nodes<'a>(ids: impl IntoIterator<Item = &'a Id>) -> String {
 }
 
 /// The name of an enum's variant in lower-case words: `SessionExpired` is `session expired`.
-fn lower(value: &impl Debug) -> String {
+pub(crate) fn lower(value: &impl Debug) -> String {
     let mut text = String::new();
     for c in format!("{value:?}").chars() {
         if c.is_uppercase() && !text.is_empty() {

@@ -6,8 +6,7 @@ use super::single::{Single, info};
 use crate::cli::{Bounds, Catalogue, Events, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::source::Source;
 use crate::properties::specified::Checkable;
-use crate::report::Counterexample;
-use crate::report::progress::Progress;
+use crate::report::{Counterexample, progress::Progress, violations::Violation};
 use paxos_rules::scopes::standalone::Alone;
 use paxos_rules::scopes::{ScopeOf, for_machine, laws};
 use std::collections::BTreeSet;
@@ -61,6 +60,10 @@ impl<M: Checkable> Catalogue for ScopesOf<M> {
 
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
         Self::find(&example.scope).write(directory, example)
+    }
+
+    fn violation(&self, directory: &Path, example: &Counterexample) -> Result<Violation, String> {
+        Self::find(&example.scope).violation(directory, example)
     }
 
     fn properties(&self, name: &str, reductions: bool) -> Vec<String> {

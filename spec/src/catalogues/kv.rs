@@ -5,8 +5,7 @@ use super::single::{Single, info};
 use crate::cli::{Bounds, Catalogue, Events, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::original::{ORIGINALS, Original};
 use crate::explorer::source::Source;
-use crate::report::progress::Progress;
-use crate::report::{Counterexample, files};
+use crate::report::{Counterexample, files, progress::Progress, violations::Violation};
 use paxos_original as original;
 use paxos_rules::scopes::run::compiled;
 use paxos_rules::scopes::{catalogue, identity, level_2, standalone};
@@ -85,6 +84,10 @@ impl Catalogue for Scopes {
             Some(scope) => scope.write(directory, example),
             None => files::write_with_replay(directory, example, None::<()>),
         }
+    }
+
+    fn violation(&self, directory: &Path, example: &Counterexample) -> Result<Violation, String> {
+        Self::find(&example.scope).violation(directory, example)
     }
 
     fn properties(&self, name: &str, reductions: bool) -> Vec<String> {

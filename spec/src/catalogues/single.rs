@@ -3,8 +3,8 @@
 use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::stateright_page::BesideStateright;
 use crate::explorer::{self, source::Source};
-use crate::report::exact_steps::Replay;
 use crate::report::progress::Progress;
+use crate::report::violations::Violation;
 use crate::report::{Counterexample, OWN};
 use paxos_rules::properties::specified::Specified;
 use paxos_rules::scopes::ScopeOf;
@@ -46,8 +46,11 @@ impl<M: Specified> Catalogue for Single<M> {
     }
 
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
-        let data = explorer::data_of(&self.scope, example);
-        explorer::files::write(directory, example, Replay::of_scope(&self.scope, example), data.as_ref())
+        Ok(self.violation(directory, example)?.files)
+    }
+
+    fn violation(&self, directory: &Path, example: &Counterexample) -> Result<Violation, String> {
+        explorer::files::write_folded(directory, &self.scope, example)
     }
 
     fn properties(&self, _: &str, reductions: bool) -> Vec<String> {

@@ -4,7 +4,7 @@
 
 use super::Events;
 use super::nearest::unknown;
-use crate::report::{Counterexample, files, progress::Progress};
+use crate::report::{Counterexample, files, progress::Progress, violations::Violation};
 use paxos_rules::bounds::Bounds;
 pub use paxos_rules::scopes::run::{RunOptions, SimulateOptions};
 pub use paxos_rules::verdict::ScopeRun;
@@ -73,6 +73,12 @@ pub trait Catalogue: Sync {
     /// one-line message.
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
         files::write_with_replay(directory, example, None::<()>)
+    }
+
+    /// Like [`Self::write`], and also returns the counterexample as its text file tells it.
+    #[doc(hidden)]
+    fn violation(&self, directory: &Path, example: &Counterexample) -> Result<Violation, String> {
+        Ok(Violation { files: self.write(directory, example)?, example: example.clone() })
     }
 
     /// The names of the properties that scope `name` checks and that can be violated there.

@@ -114,10 +114,7 @@ pub(super) fn run_all(
 /// for rules that the scope no longer breaks.
 pub(super) fn write(catalogue: &dyn Catalogue, console: &Console<'_>, run: ScopeRun) -> Result<Ended, String> {
     files::remove_stale(console.directory, &run.report);
-    let written = run.counterexamples.into_iter().map(|example| {
-        let files = catalogue.write(console.directory, &example)?;
-        Ok(Violation { example, files })
-    });
+    let written = run.counterexamples.iter().map(|example| catalogue.violation(console.directory, example));
     Ok((run.report, written.collect::<Result<_, String>>()?))
 }
 

@@ -1,9 +1,42 @@
-//! Saves a counterexample with its page, and with a diagram that has the page's words.
+//! Saves a counterexample with its page, and with a text and a diagram that have the page's words.
 
-use crate::report::{Counterexample, StepKind, StoryStep, files, svg};
+use super::vocabulary::Vocabulary;
+use crate::properties::specified::Specified;
+use crate::report::folding::{Cause, fold};
+use crate::report::{
+    Counterexample, StepKind, StoryStep, exact_steps::Replay, files, story, svg, violations::Violation,
+};
+use crate::scopes::ScopeOf;
 use serde::Serialize;
 use serde_json::Value;
 use std::path::Path;
+
+/// Saves a counterexample with replicas. The JSON has it as it is, so that it can be repeated.
+pub(crate) fn write_folded<M: Specified>(
+    directory: &Path,
+    scope: &ScopeOf<M>,
+    exact: &Counterexample,
+) -> Result<Violation, String> {
+    let data = super::data_of(scope, exact);
+    let files = write(directory, exact, Replay::of_scope(scope, exact), data.as_ref())?;
+    let (words, cause, mut example) = (Vocabulary::new(scope), Cause::of(exact), exact.clone());
+    example.explanation = words.explain(&exact.explanation);
+    let is_exact = cause.needs_exact_messages() || words.needs_ids(&exact.explanation);
+    // The page has the steps of the script before these.
+    let mut moments = data.iter().filter(|_| !is_exact).filter_map(|data| data["moments"].as_array()).flatten();
+    for step in example.steps.iter_mut().rev() {
+        let labels = step.sends.iter_mut().map(|(_, label)| label);
+        let texts = labels.chain([&mut step.what]).chain(&mut step.changes).chain(&mut step.broke);
+        texts.for_each(|text| *text = words.with_letters(text, true));
+        if let Some(Ok(short)) = moments.next_back().map(|moment| serde_json::from_value(moment["step"].clone())) {
+            *step = short;
+        }
+    }
+    example.explanation = example.explanation.trim_end().to_owned() + &words.legend_of(&story::story(&example));
+    let example = fold(example, &cause);
+    files::write(&directory.join(&files[0]), &story::story(&example))?;
+    Ok(Violation { example, files })
+}
 
 /// Like [`files::write_with_replay`], with the page of `data` if there is any.
 pub(crate) fn write(

@@ -42,11 +42,7 @@ impl<M: Specified> Script<M> {
         let (parties, judge) = (scope.parties(), scope.judge());
         let mut now = prefix::play(&parties, &judge, Some(BEGINNING), &[]).ok()?;
         let mut words = Vocabulary::new(scope);
-        for step in &played.steps {
-            words.note_state(&step.after.state);
-            step.sends.iter().for_each(|(_, message)| words.note_message(message));
-        }
-        now.network.iter().for_each(|(.., message)| words.note_message(message));
+        played.steps.iter().for_each(|step| words.note_state(&step.after.state));
         let moment = |now: &Beginning<M>, asked: u32, violated: &[(&str, String)]| {
             let seats = now.seats.iter().map(|seat| (&seat.state, &seat.stored, seat.timers.iter().collect()));
             let mut moment = moment::state(scope, &words, &seats.collect::<Vec<Party<'_, M>>>(), &now.record);

@@ -4,6 +4,7 @@
 use super::source::Source;
 use crate::properties::effect::digest;
 use crate::report::Counterexample;
+pub(super) use crate::scopes::display::changes;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -72,11 +73,15 @@ impl<S> Choice<S> {
 }
 
 /// The index of the choice that `link` names.
-fn named<S>(choices: &[Choice<S>], link: &str) -> Option<usize> {
+pub(super) fn named<C>(choices: &[C], link: &str, check_of: impl Fn(&C) -> String) -> Option<usize> {
     let (index, check) = link.split_once('.').map_or((link, None), |(index, check)| (index, Some(check)));
-    let is_wanted = |choice: &Choice<S>| check.is_none_or(|check| choice.check() == check);
+    let is_wanted = |choice: &C| check.is_none_or(|check| check_of(choice) == check);
     let in_place = index.parse().ok().filter(|index: &usize| choices.get(*index).is_some_and(is_wanted));
     in_place.or_else(|| check.and_then(|_| choices.iter().position(is_wanted)))
+}
+
+pub(super) fn lost_at(step: usize) -> String {
+    format!("step {step} of this link is not possible any more: the sources or the scope have changed")
 }
 
 /// The links of `path`, as far as it can be taken.
@@ -124,14 +129,9 @@ impl<M: Stepwise> Source for Steps<M> {
             }
             moments.push(moment);
             let Some(step) = steps.next() else { break None };
-            let taken =
-                named(&choices, step).map(|index| (choices[index].link(index), choices.swap_remove(index).next));
-            let Some((taken, Ok(next))) = taken else {
-                let number = moments.len() - script.len();
-                break Some(format!(
-                    "step {number} of this link is not possible any more: the sources or the scope have changed"
-                ));
-            };
+            let taken = named(&choices, step, Choice::check)
+                .map(|index| (choices[index].link(index), choices.swap_remove(index).next));
+            let Some((taken, Ok(next))) = taken else { break Some(lost_at(moments.len() - script.len())) };
             (link, state) = (Some(taken), next);
         };
         if !script.is_empty() {
@@ -145,10 +145,4 @@ impl<M: Stepwise> Source for Steps<M> {
     fn witness(&self, name: &str) -> Result<String, String> {
         Ok(links(&self.0, &self.0.path_to(name)?))
     }
-}
-
-/// The fields that differ, each as `name: before → after`.
-pub(super) fn changes(before: &[(String, String)], after: &[(String, String)]) -> Vec<String> {
-    let changed = crate::engine::changes(before, after).into_iter();
-    changed.map(|(name, before, after)| format!("{name}: {before} → {after}")).collect()
 }

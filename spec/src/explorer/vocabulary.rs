@@ -1,21 +1,21 @@
-//! The short words of the Explorer's page: values are A and B, and a change of members is
-//! "add node 3".
+//! The short words of counterexamples and of the Explorer's page: values are A and B, and a change
+//! of members is "add node 3".
 //!
-//! Reports, files and the checksums of links have the exact words of [`crate::display`].
+//! JSON files and the checksums of links have the exact words of [`crate::display`].
 
 use crate::display::{self, Words};
 use crate::properties::audit::{AuditOf, EntryOf, Tagged};
 use crate::properties::participants::{ClientOf, ItemOf, MsgOf, ParticipantStateOf, WantOf, item_of};
 use crate::properties::specified::Specified;
+use crate::report::folding::unquoted;
 use crate::scopes::ScopeOf;
 use paxos_model::machine::StateMachine;
-use paxos_model::replica::Role as Stage;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::message::{Act, Done, Entry, Message, Operation, OperationId, Outcome, Request, Vote};
 use serde_json::{Value, json};
 use stateright::actor::Id;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 type Command<M> = Tagged<<M as StateMachine>::Command>;
 type Members = BTreeMap<Id, Role>;
@@ -24,6 +24,7 @@ type Members = BTreeMap<Id, Role>;
 #[derive(Clone)]
 struct Lettered<M: Specified> {
     command: Command<M>,
+    words: String,
     /// The id, if the scope fixes it. A client's command has one letter under any id that it gets.
     id: Option<OperationId>,
 }
@@ -37,8 +38,6 @@ pub(crate) struct Vocabulary<M: Specified> {
     scripts: BTreeMap<usize, Vec<ItemOf<M>>>,
     /// The members that a change may be based on, by the slot at which their settings took effect.
     members: BTreeMap<Slot, Members>,
-    /// The operations that were noted, by their exact words.
-    noted: BTreeMap<String, (Act<Command<M>>, OperationId)>,
 }
 
 /// The name of the value at `index`: A to Z, then A2 to Z2, and so on.
@@ -84,27 +83,6 @@ fn difference(before: &Members, after: &Members) -> Vec<String> {
     changed.chain(removed).map(|(verb, node)| format!("{verb} {}", display::node(*node))).collect()
 }
 
-/// `text` with the keys of `words` replaced. The longest key wins, and no word is cut.
-fn replaced(text: &str, words: &[(&str, String)]) -> String {
-    let is_whole = |at: usize, exact: &str| {
-        !text[..at].ends_with(char::is_alphanumeric) && !text[at + exact.len()..].starts_with(char::is_alphanumeric)
-    };
-    let mut found = Vec::new();
-    for (exact, short) in words {
-        let places = text.match_indices(exact).filter(|(at, _)| is_whole(*at, exact));
-        found.extend(places.map(|(at, _)| (at, at + exact.len(), short)));
-    }
-    found.sort_by_key(|(from, to, _)| (*from, std::cmp::Reverse(*to)));
-    let (mut result, mut done) = (String::new(), 0);
-    for (from, to, short) in found {
-        if from >= done {
-            result.extend([&text[done..from], short]);
-            done = to;
-        }
-    }
-    result + &text[done..]
-}
-
 impl<M: Specified> Vocabulary<M> {
     /// Gives a letter to each command of `scope`, in the order of its clients.
     pub(crate) fn new(scope: &ScopeOf<M>) -> Self {
@@ -130,77 +108,78 @@ impl<M: Specified> Vocabulary<M> {
         let mut values = Vec::<Lettered<M>>::new();
         for (command, id) in all {
             if !values.iter().any(|known| known.command == *command && known.id == id) {
-                values.push(Lettered { command: command.clone(), id });
+                values.push(Lettered { command: command.clone(), words: M::command(&command.command), id });
             }
         }
-        Vocabulary { values, scripts, members: BTreeMap::new(), noted: BTreeMap::new() }
+        Vocabulary { values, scripts, members: BTreeMap::new() }
     }
 
     /// The page's `about.values`: each letter with its command.
     pub(super) fn legend(&self) -> Value {
         let value = |(index, value): (usize, &Lettered<M>)| {
-            let command = M::command(&value.command.command);
             let twin = self.values[..index].iter().position(|other| other.command.command == value.command.command);
             let note = twin.map(|twin| format!(" (like {}, but another request)", letter(twin)));
-            json!({"letter": letter(index), "meaning": command + &note.unwrap_or_default()})
+            json!({"letter": letter(index), "meaning": value.words.clone() + &note.unwrap_or_default()})
         };
         self.values.iter().enumerate().map(value).collect()
     }
 
-    /// Notes the members and the operations that a state has, so that they can be named.
+    /// A line that explains the letters in `text`, after a line break. Empty if there are none.
+    pub(super) fn legend_of(&self, text: &str) -> String {
+        let tokens: BTreeSet<&str> = text.split(|c: char| !c.is_alphanumeric()).collect();
+        let all = self.values.iter().enumerate().map(|(index, value)| (letter(index), &value.words));
+        let used: Vec<_> = all.filter(|(letter, _)| tokens.contains(letter.as_str())).collect();
+        let meanings = display::listed(&used, |(letter, words)| format!("{letter} = {words}"));
+        if used.is_empty() { String::new() } else { format!("\nEach letter is a request of its own: {meanings}.") }
+    }
+
+    /// Notes the members that a state has, so that a change of them can be named.
     pub(super) fn note_state(&mut self, state: &ParticipantStateOf<M>) {
-        let Some(state) = state.replica() else { return };
-        if let Some(settings) = &state.executor.settings {
-            let members = || settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect();
-            self.members.entry(settings.since).or_insert_with(members);
-        }
-        let mut operations: Vec<_> = state.durable.log.values().flat_map(Entry::operations).collect();
-        match &state.role {
-            Stage::Leading(leader) => {
-                operations.extend(&leader.queue);
-                operations.extend(leader.proposals.values().flat_map(|proposal| proposal.entry.operations()));
+        let Some(settings) = state.replica().and_then(|state| state.executor.settings.as_ref()) else { return };
+        let members = || settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect();
+        self.members.entry(settings.since).or_insert_with(members);
+    }
+
+    /// A text of [`crate::display`] with letters. The rules write their reasons as text, so this
+    /// goes by the words of each operation. One whose words fit several letters stays as it is.
+    pub(super) fn with_letters(&self, text: &str, keeps_ids: bool) -> String {
+        let mut result = String::new();
+        for (before, id) in display::split_at_ids(text) {
+            let has_id = |value: &Lettered<M>| value.id.map_or(id.contains('#'), |own| id == format!(" as {own:?}"));
+            let fits = |(_, value): &(usize, &Lettered<M>)| before.ends_with(&value.words) && has_id(value);
+            let rank = |(_, value): &(usize, &Lettered<M>)| (value.words.len(), value.id.is_some());
+            let fitting = self.values.iter().enumerate().filter(fits);
+            let best = fitting.clone().map(|it| rank(&it)).max();
+            let kept = if keeps_ids { id } else { "" };
+            match Vec::from_iter(fitting.filter(|it| Some(rank(it)) == best))[..] {
+                [] => result.extend([before, kept]),
+                [(index, value)] => result.extend([&before[..before.len() - value.words.len()], &letter(index), kept]),
+                _ => result.extend([before, id]),
             }
-            Stage::Preparing(proposer) => {
-                operations.extend(proposer.votes.values().flat_map(|(_, entry)| entry.operations()));
-            }
-            Stage::Following | Stage::Polling { .. } => {}
         }
-        let waiting = state.gateway.writes.values().map(|write| (&write.act, write.id.map(|(id, _)| id)));
-        operations.into_iter().filter_map(in_session::<M>).chain(waiting).for_each(|(act, id)| self.note(act, id));
+        result
     }
 
-    /// Notes the operations that a message carries.
-    pub(super) fn note_message(&mut self, message: &MsgOf<M>) {
-        acts::<M>(message).into_iter().for_each(|(act, id)| self.note(act, id));
+    /// The reason for a violation, with letters.
+    pub(super) fn explain(&self, reason: &str) -> String {
+        self.with_letters(reason, self.needs_ids(reason))
     }
 
-    fn note(&mut self, act: &Act<Command<M>>, id: Option<OperationId>) {
-        let Some(id) = id else { return };
-        let exact = format!("{} as {id:?}", display::act::<AuditOf<M>>(act));
-        self.noted.entry(exact).or_insert_with(|| (act.clone(), id));
+    /// Whether `reason` is about sessions, or only their ids tell the values in it apart.
+    pub(super) fn needs_ids(&self, reason: &str) -> bool {
+        let values = |text: &str| text.split('`').skip(1).step_by(2).collect::<BTreeSet<_>>().len();
+        let short = self.with_letters(reason, false);
+        ["session", "incarnation"].iter().any(|word| unquoted(reason).contains(word))
+            || values(&short) < values(reason)
+            || display::split_at_ids(&short).len() > 1
     }
 
-    /// A text of [`crate::display`], with the short words for the operations that were noted.
-    ///
-    /// The rules write their reasons as text, so this goes by the exact words of each operation.
+    /// A field of a state, or its change, with letters. The id stays if it is all that changes.
     pub(super) fn shorten(&self, text: &str) -> String {
-        if text.contains(" as ") { replaced(text, &self.short_words(text)) } else { text.into() }
-    }
-
-    /// The reason for a violation. A command without an id gets its letter and keeps its words,
-    /// since the reader compares them with the answers.
-    pub(super) fn explain(&self, text: &str) -> String {
-        let commands: Vec<String> = self.values.iter().map(|value| M::command(&value.command.command)).collect();
-        let is_unique = |command: &String| commands.iter().filter(|other| *other == command).count() == 1;
-        let unique = commands.iter().enumerate().filter(|(_, command)| is_unique(command));
-        let mut words = self.short_words(text);
-        words.extend(unique.map(|(index, command)| (command.as_str(), format!("{} ({command})", letter(index)))));
-        replaced(text, &words)
-    }
-
-    fn short_words(&self, text: &str) -> Vec<(&str, String)> {
-        let present = self.noted.iter().filter(|(exact, _)| text.contains(*exact));
-        present.map(|(exact, (act, id))| (exact.as_str(), self.act(act, Some(*id)))).collect()
+        let short = self.with_letters(text, false);
+        let hides_change =
+            short.split_once(" → ").is_some_and(|(before, after)| before.ends_with(&format!(": {after}")));
+        if hides_change { self.with_letters(text, true) } else { short }
     }
 
     /// An entry of the log: `A`, `A+B` for a batch, `no-op`, `add node 3`.
@@ -316,20 +295,10 @@ impl<M: Specified> Vocabulary<M> {
 
 #[cfg(test)]
 mod tests {
-    use super::{letter, replaced};
+    use super::letter;
 
     #[test]
     fn letters_never_run_out() {
         assert_eq!([0, 25, 26, 53].map(letter), ["A", "Z", "A2", "B3"]);
-    }
-
-    #[test]
-    fn only_whole_operations_are_replaced_and_the_longest_wins() {
-        let words = [("put k=v", "short".into()), ("put k=v as s1.0#1", "A".into())];
-        assert_eq!(
-            replaced("put k=v as s1.0#1 → put k=v, put k=v2, input k=v", &words),
-            "A → short, put k=v2, input k=v"
-        );
-        assert_eq!(replaced("put k=v as s1.0#12", &words[1..]), "put k=v as s1.0#12");
     }
 }

@@ -4,10 +4,11 @@ use super::moment::{self, Party};
 use super::properties::meanings;
 use super::script::{Script, is_among};
 use super::source::Source;
+use super::stepwise::{lost_at, named};
 use super::vocabulary::Vocabulary;
 use super::witnesses::Witnesses;
 use crate::display;
-use crate::engine::{self, Action, Cost, DEAD_STAYS_DEAD, Ghost, State, StepRecord, StepView};
+use crate::engine::{self, Action, Cost, Ghost, State, StepRecord, StepView};
 use crate::gallery::narrator;
 use crate::properties::audit::AuditOf;
 use crate::properties::effect::{Effect, digest};
@@ -73,7 +74,7 @@ impl<M: Specified> Walk<M> {
     /// The steps of the scope's script come first in the data. They are no part of `steps`.
     pub fn along(&self, steps: &str) -> Value {
         let (path, lost) = self.follow(steps);
-        self.data(&path, lost.as_deref()).0
+        self.data(&path, lost.as_deref())
     }
 
     /// The page's data for the steps of a counterexample. Returns `None` if following the
@@ -85,33 +86,25 @@ impl<M: Specified> Walk<M> {
         if whats(&story::steps(&self.system, &path)) != whats(&example.steps) {
             return None;
         }
-        let (mut data, words) = self.data(&path, lost.as_deref());
-        data["broken"] = moment::violation(&words, example);
+        let mut data = self.data(&path, lost.as_deref());
+        data["broken"] = moment::violation(&self.script.words, example);
         Some(data)
     }
 
     /// The actions that `steps` names, and a sentence if one of them is not possible.
     fn follow(&self, steps: &str) -> (Vec<Action>, Option<String>) {
         let mut state = self.system.start().clone();
-        let (mut path, mut lost) = (Vec::new(), None);
+        let mut path = Vec::new();
         for (number, step) in (1..).zip(steps.split('/').filter(|step| !step.is_empty()).take(STEPS_MAX)) {
-            let (place, wanted) = step.split_once('.').map_or((step, None), |(place, wanted)| (place, Some(wanted)));
             let possible = self.possible(&state);
-            let is_wanted = |action: &&Action| wanted.is_none_or(|wanted| check(&self.system.name(action)) == wanted);
-            let named = place.parse().ok().and_then(|place: usize| possible.get(place)).filter(is_wanted);
-            let moved = || wanted.and_then(|_| possible.iter().find(is_wanted));
-            let next =
-                named.or_else(moved).and_then(|action| Some((*action, self.system.next_state(&state, *action)?)));
-            let Some((action, next)) = next else {
-                lost = Some(format!(
-                    "step {number} of this link is not possible any more: the sources or the scope have changed"
-                ));
-                break;
+            let action = named(&possible, step, |action| check(&self.system.name(action))).map(|place| possible[place]);
+            let Some((action, next)) = action.and_then(|it| Some((it, self.system.next_state(&state, it)?))) else {
+                return (path, Some(lost_at(number)));
             };
             path.push(action);
             state = next;
         }
-        (path, lost)
+        (path, None)
     }
 
     fn possible(&self, state: &State) -> Vec<Action> {
@@ -126,16 +119,12 @@ impl<M: Specified> Walk<M> {
         format!("{}.{}", place.unwrap_or_default(), check(&self.system.name(action)))
     }
 
-    /// The data of a path, and the words in which it is told.
-    fn data(&self, path: &[Action], lost: Option<&str>) -> (Value, Vocabulary<M>) {
+    /// The data of a path.
+    fn data(&self, path: &[Action], lost: Option<&str>) -> Value {
         let states = engine::walk(&self.system, path);
         let records = engine::replay(&self.system, path);
         let mut words = self.script.words.clone();
-        self.system.view(self.system.start()).messages().for_each(|message| words.note_message(&message.msg));
-        for record in &records {
-            words.note_state(&record.after.state);
-            record.sends.iter().for_each(|(_, message, _)| words.note_message(message));
-        }
+        records.iter().for_each(|record| words.note_state(&record.after.state));
 
         let (mut moments, mut asked) = (self.script.moments.clone(), self.script.asked);
         let mut first = self.moment(&states[0], &[], asked, &words);
@@ -170,7 +159,7 @@ impl<M: Specified> Walk<M> {
         }
         let mut data = json!({"about": self.about, "lost": lost});
         data["moments"] = moments.into();
-        (data, words)
+        data
     }
 
     /// One state: the nodes, the messages in flight, what can happen, and the rules. `asked` has a
@@ -209,10 +198,7 @@ impl<M: Specified> Walk<M> {
         });
         let violated = self.system.violated(state);
         let rules = self.system.violations_named().into_iter().map(|name| {
-            let why = violated.contains(&name).then(|| match name {
-                DEAD_STAYS_DEAD => self.system.universe().revived().into_iter().next().unwrap_or_default(),
-                _ => story::why(&self.system, path, name),
-            });
+            let why = violated.contains(&name).then(|| story::why(&self.system, path, name));
             // The properties that are no rules are judged in every state.
             let asked = why.is_some() || is_among(name, asked).unwrap_or(true);
             json!({"name": name, "broken": why.map(|why| words.explain(&why)), "asked": asked})

@@ -4,7 +4,7 @@ use super::Walk;
 use super::source::Source;
 use crate::cli::Bounds;
 use crate::engine::encode;
-use crate::report::{Counterexample, samples};
+use crate::report::{Counterexample, files, samples};
 use crate::scopes::{Scope, Variation, catalogue, story};
 use serde_json::{Value, json};
 use stateright::Model;
@@ -88,10 +88,9 @@ fn a_script_comes_first_as_steps_without_links_and_changes_the_members() {
     assert_eq!(last(&data)["chosen"][3]["values"], json!(["demote node 0"]));
 }
 
-#[test]
-fn a_counterexample_keeps_its_exact_words_and_its_page_has_the_script_and_the_letters() {
-    let scope = catalogue::find("hole").unwrap();
-    let (walk, system) = (walk_of(&scope), scope.system(Variation::default()).unwrap());
+/// A shortest path to a chosen value, as if it broke a property. It is explained by its last step.
+fn example(scope: &Scope) -> Counterexample {
+    let (walk, system) = (walk_of(scope), scope.system(Variation::default()).unwrap());
     let (mut state, mut path) = (system.start().clone(), Vec::new());
     for link in walk.witness("sometimes a value is chosen").unwrap().split('/') {
         let mut possible = Vec::new();
@@ -103,10 +102,37 @@ fn a_counterexample_keeps_its_exact_words_and_its_page_has_the_script_and_the_le
     let explanation = steps.last().unwrap().what.clone();
     assert!(explanation.contains("put k=v as s"), "{explanation}");
     let explore = format!("#/steps/{}", encode(&system, &path));
-    let data = walk.of_example(&Counterexample { steps, explanation, explore, ..samples::counterexample() }).unwrap();
+    Counterexample { steps, explanation, explore, ..samples::counterexample() }
+}
+
+#[test]
+fn sessions_and_timers_are_told_only_if_they_bear_on_the_violation() {
+    let (scope, root) = (catalogue::find("one-slot-two-ballots").unwrap(), tempfile::tempdir().unwrap());
+    files::prepare(root.path()).unwrap();
+    let example = example(&scope);
+    for (why, has_ids, has_timers) in [
+        ("It decides `session of node 1 in incarnation 1`.", false, false),
+        ("`open a session as s0.0#1` and `open a session as s0.0#2` are chosen.", true, false),
+        ("It has lost a session.", true, false),
+        ("It has no timer.", false, true),
+    ] {
+        let example = Counterexample { explanation: why.into(), ..example.clone() };
+        let written = super::files::write_folded(root.path(), &scope, &example).unwrap();
+        let text = std::fs::read_to_string(root.path().join(&written.files[0])).unwrap();
+        assert_eq!((text.contains("A as s1000.0#1"), text.contains("| timers")), (has_ids, has_timers), "{text}");
+        assert!(text.contains("A = put k=v") && text.contains("node 0, node 1 and node 2"), "{text}");
+        assert!(!text.contains("incarnation") && written.summary().steps == 7, "{text}");
+    }
+}
+
+#[test]
+fn a_counterexample_keeps_its_exact_words_and_its_page_has_the_script_and_the_letters() {
+    let scope = catalogue::find("hole").unwrap();
+    let example = example(&scope);
+    let (data, steps) = (walk_of(&scope).of_example(&example).unwrap(), example.steps.len());
     assert_eq!(data["broken"]["why"], last(&data)["step"]["what"]);
     assert!(!data["broken"]["why"].to_string().contains("put"), "{}", data["broken"]);
-    assert_eq!((&data["moments"][1]["scripted"], &last(&data)["step"]["number"]), (&true.into(), &path.len().into()));
+    assert_eq!((&data["moments"][1]["scripted"], &last(&data)["step"]["number"]), (&true.into(), &steps.into()));
 }
 
 #[test]

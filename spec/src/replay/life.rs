@@ -134,7 +134,7 @@ impl<M: Traced> Life<M> {
                 }
             }
             (None, Some(durable)) => {
-                let (is, was) = (told(stored), told(durable));
+                let [is, was] = crate::display::contrast([stored, durable], told);
                 let later = self.saves.len();
                 broken.add(
                     AT_BORDER[1],

@@ -8,9 +8,9 @@ use crate::engine::{self, Action};
 use crate::properties::audit::{AuditOf, EntryOf};
 use crate::properties::participants::{MsgOf, ParticipantOf, ParticipantStateOf, Stored};
 use crate::properties::specified::Specified;
-use crate::report::{Counterexample, StepKind, StoryStep};
-use crate::scopes::prefix::{self, Play, Played};
-use crate::scopes::{ScopeOf, SystemOf, Variation, catalogue, display};
+use crate::report::{Counterexample, StoryStep};
+use crate::scopes::prefix::{Play, Played};
+use crate::scopes::{ScopeOf, SystemOf, Variation, catalogue, story};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
@@ -158,32 +158,24 @@ impl<M: Specified> Replay<M> {
         match scope.system(Variation { sought, ..Variation::default() }) {
             Err(broken) => steps.extend(broken.steps.into_iter().map(played)),
             Ok(system) => {
-                steps.extend(scripted(scope, sought));
+                steps.extend(scope.begin(sought).ok()?.steps.into_iter().map(played));
                 beginning = steps.len();
-                let walked = walked(&system, &actions(&system, &example.explore)?);
-                // `walked` is the run that the counterexample's Explorer URL describes in `system`.
+                let path = actions(&system, &example.explore)?;
+                // `path` is the run that the counterexample's Explorer URL describes in `system`.
                 // It may be the wrong run: the URL identifies each action by its index among the
                 // possible actions, and state-space reductions change these indexes. `system` uses
                 // reductions, but the counterexample may come from a search without reductions.
-                if !tell_the_same(&system, &walked, &example.steps) {
+                let event = |step: &StoryStep| (step.actor.clone(), step.kind.clone());
+                if story::steps(&system, &path).iter().map(event).ne(example.steps.iter().map(event)) {
                     return None;
                 }
-                steps.extend(walked);
+                steps.extend(walked(&system, &path));
             }
         }
         let Replica { options, .. } = scope.nodes().into_iter().next()?;
         let configuration = scope.judge().configuration;
         Some(Replay { replicas: scope.replicas, configuration, options, beginning, steps })
     }
-}
-
-/// The steps of a scope's scripted beginning.
-fn scripted<M: Specified>(scope: &ScopeOf<M>, sought: Option<&str>) -> Vec<Step<M>> {
-    // `prefix::play` returns the steps only if the script fails. To make it fail, append an event
-    // that admits a request of a client that does not exist.
-    let script: Vec<Play> = scope.prefix.iter().cloned().chain([Play::Admit(usize::MAX)]).collect();
-    let broken = prefix::play(&scope.parties(), &scope.judge(), sought, &script);
-    broken.map_or_else(|broken| broken.steps.into_iter().map(played).collect(), |_| Vec::new())
 }
 
 fn played<M: Specified>(step: Played<M>) -> Step<M> {
@@ -222,26 +214,6 @@ fn actions<M: Specified>(system: &SystemOf<M>, address: &str) -> Option<Vec<Acti
         actions.push(action);
     }
     Some(actions)
-}
-
-/// Whether `steps` are those of `story`: as many, and each with the same event at the same node.
-fn tell_the_same<M: Specified>(system: &SystemOf<M>, steps: &[Step<M>], story: &[StoryStep]) -> bool {
-    let same = |(step, told): (&Step<M>, &StoryStep)| {
-        let happens = match &step.input {
-            Input::Start => matches!(told.kind, StepKind::Restart { .. }),
-            Input::Timeout(timer) => {
-                matches!(&told.kind, StepKind::Timeout { label, .. } if display::timer(timer) == *label)
-            }
-            Input::Deliver { src, msg } => {
-                let is_same = |from: &str, label: &str| {
-                    system.who(usize::from(*src)) == from && display::message::<AuditOf<M>>(msg) == label
-                };
-                matches!(&told.kind, StepKind::Deliver { src, label, .. } if is_same(src, label))
-            }
-        };
-        happens && system.who(step.node) == told.actor
-    };
-    steps.len() == story.len() && steps.iter().zip(story).all(same)
 }
 
 #[cfg(test)]

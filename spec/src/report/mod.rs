@@ -7,6 +7,7 @@
 pub(crate) mod bar;
 pub(crate) mod exact_steps;
 pub mod files;
+pub(crate) mod folding;
 mod guarantees;
 pub(crate) mod method;
 pub mod progress;

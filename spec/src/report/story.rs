@@ -1,12 +1,15 @@
 //! A counterexample as text.
 //!
 //! First comes the property with the reason why it does not hold, then the numbered steps. Below a
-//! step, `|` marks what changed in the node, `>` what the node sends, and `!` the rule that the
-//! step breaks.
+//! step, `|` marks what changed in the node, and `!` the rule that the step breaks. What the node
+//! sends is marked `>` if it does not fit in the line of the step.
 
 use super::{Counterexample, OWN, StoryStep};
 use crate::explorer::ADDRESS;
 use std::fmt::Write;
+
+/// Texts are joined in one line up to this length.
+pub(super) const COLUMNS: usize = 120;
 
 /// The counterexample as it is printed, and written to a file. Ends with a line break.
 pub fn story(example: &Counterexample) -> String {
@@ -22,9 +25,19 @@ pub fn story(example: &Counterexample) -> String {
         }
         text.push('\n');
     }
-    let width = example.steps.len().to_string().len().max(2);
-    for step in &example.steps {
-        tell(&mut text, step, width);
+    // A step that stands for several has all their numbers.
+    let number = |(index, step): (usize, &StoryStep)| match example.steps.get(index + 1) {
+        Some(next) if next.number > step.number + 1 => format!("{}-{}", step.number, next.number - 1),
+        _ => step.number.to_string(),
+    };
+    let numbers: Vec<String> = example.steps.iter().enumerate().map(number).collect();
+    let width = numbers.iter().map(String::len).fold(2, usize::max);
+    for (number, step) in numbers.iter().zip(&example.steps) {
+        let (line, sends) = headline(step).map_or_else(|| (step.what.clone(), sends(step)), |line| (line, Vec::new()));
+        let _ = writeln!(text, "{number:>width$}. {line}");
+        for (mark, lines) in [("|", &step.changes), ("> sends", &sends), ("! BROKEN:", &step.broke)] {
+            text.extend(lines.iter().map(|line| format!("{:width$}  {mark} {line}\n", "")));
+        }
     }
     if example.steps.is_empty() {
         text.push_str("It is violated before the first step.\n");
@@ -41,44 +54,28 @@ pub fn story(example: &Counterexample) -> String {
     text
 }
 
-fn tell(text: &mut String, step: &StoryStep, width: usize) {
-    let _ = writeln!(text, "{:>width$}. {}", step.number, step.what);
-    let margin = " ".repeat(width + 2);
-    for change in &step.changes {
-        let _ = writeln!(text, "{margin}| {change}");
-    }
-    for (label, receivers) in by_message(&step.sends) {
-        let _ = writeln!(text, "{margin}> {} sends {label} to {}", step.actor, listed(&receivers));
-    }
-    for rule in &step.broke {
-        let _ = writeln!(text, "{margin}! BROKEN: {rule}");
-    }
+/// What happens in a step and what is sent, if that fits in one line.
+pub(super) fn headline(step: &StoryStep) -> Option<String> {
+    let line = sends(step).iter().fold(step.what.clone(), |line, sent| line + "; sends " + sent);
+    (line.chars().count() <= COLUMNS).then_some(line)
 }
 
 /// The messages of one step, in the order in which they were sent. A message to several receivers
 /// is listed once, with all of them.
-fn by_message(sends: &[(String, String)]) -> Vec<(&str, Vec<&str>)> {
-    let mut messages: Vec<(&str, Vec<&str>)> = Vec::new();
-    for (receiver, label) in sends {
+fn sends(step: &StoryStep) -> Vec<String> {
+    let mut messages: Vec<(&str, String)> = Vec::new();
+    for (receiver, label) in &step.sends {
         match messages.iter_mut().find(|(known, _)| known == label) {
-            Some((_, receivers)) => receivers.push(receiver),
-            None => messages.push((label, vec![receiver])),
+            Some((_, receivers)) => *receivers = format!("{} and {receiver}", receivers.replace(" and ", ", ")),
+            None => messages.push((label, receiver.clone())),
         }
     }
-    messages
-}
-
-fn listed(names: &[&str]) -> String {
-    match names {
-        [] => String::new(),
-        [only] => (*only).to_string(),
-        [first @ .., last] => format!("{} and {last}", first.join(", ")),
-    }
+    messages.iter().map(|(label, receivers)| format!("{label} to {receivers}")).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{listed, story};
+    use super::story;
     use crate::report::samples;
 
     #[test]
@@ -87,19 +84,15 @@ mod tests {
 `promises-kept` does not hold in scope `one-slot`.
 Node 1 promised ballot 1.2 to node 2, and voted in ballot 0.0 afterwards.
 
- 1. node 0: its Election timer fires
+ 1. node 0: its Election timer fires; sends Prepare{0.0} to node 1 and node 2
     | role: follower → candidate
-    > node 0 sends Prepare{0.0} to node 1 and node 2
- 2. node 1 receives Prepare{0.0} from node 0
-    > node 1 sends Promise{0.0, nothing} to node 0
- 3. node 0 receives Promise{0.0, nothing} from node 1
-    > node 0 sends Accept{0.0, slot 0, a} to node 1 and node 2
+ 2. node 1 receives Prepare{0.0} from node 0; sends Promise{0.0, nothing} to node 0
+ 3. node 0 receives Promise{0.0, nothing} from node 1; sends Accept{0.0, slot 0, a} to node 1 and node 2
  4. node 1 receives Prepare{1.2} from node 2
     | promised: 0.0 → 1.2
  5. node 1 restarts
     | promised: 1.2 → none
- 6. node 1 receives Accept{0.0, slot 0, a} from node 0
-    > node 1 sends Accepted{0.0} to node 0
+ 6. node 1 receives Accept{0.0, slot 0, a} from node 0; sends Accepted{0.0} to node 0
     ! BROKEN: promises-kept: node 1 votes in ballot 0.0 after it promised 1.2
 
 To walk through it: cargo run --bin check -- explore one-slot
@@ -123,11 +116,5 @@ To walk through it: cargo run --bin check -- explore one-slot
         let text = story(&example);
         assert!(text.contains("\n\nBefore, by the scope's script:\n    node 0 leads\n\n 1. node 0: its"), "{text}");
         assert!(!text.contains("explore"));
-    }
-
-    #[test]
-    fn receivers_are_listed_as_in_a_sentence() {
-        assert_eq!(listed(&["a"]), "a");
-        assert_eq!(listed(&["a", "b", "c"]), "a, b and c");
     }
 }

@@ -19,14 +19,19 @@ impl Violation {
         CounterexampleSummary {
             scope: self.example.scope.clone(),
             property: self.example.property.clone(),
-            steps: self.example.steps.len(),
+            steps: self.steps(),
             files: self.files.clone(),
         }
     }
 
+    /// The number of steps, with those that are folded into others.
+    fn steps(&self) -> usize {
+        self.example.steps.last().map_or(0, |last| last.number)
+    }
+
     /// How much there is to read: the lines of the scripted beginning count as steps.
     fn length(&self) -> usize {
-        self.example.beginning.len() + self.example.steps.len()
+        self.example.beginning.len() + self.steps()
     }
 }
 
@@ -56,7 +61,7 @@ pub fn text(violations: &[Violation]) -> String {
 fn row(violation: &Violation) -> [String; 4] {
     let Violation { example, files } = violation;
     let file = files.first().cloned().unwrap_or_default();
-    [example.scope.clone(), example.property.clone(), example.steps.len().to_string(), file]
+    [example.scope.clone(), example.property.clone(), violation.steps().to_string(), file]
 }
 
 #[cfg(test)]

@@ -202,10 +202,9 @@ impl<M: Specified> Judge<M> {
         let chosen = |value| Some((record.chosen_at(*slot, value, &configuration)?, value));
         let mut chosen: Vec<_> = values.iter().filter_map(chosen).collect();
         chosen.sort();
-        let told = display::listed(chosen, |(ballot, value)| {
-            format!("`{}` was chosen at ballot {ballot}", display::entry::<AuditOf<M>>(value))
-        });
-        Some(format!("in slot {slot} {told}"))
+        let [(first, one), (second, other), ..] = chosen[..] else { return None };
+        let [one, other] = display::contrast([one, other], display::entry::<AuditOf<M>>);
+        Some(format!("in slot {slot} `{one}` was chosen at ballot {first}, `{other}` was chosen at ballot {second}"))
     }
 
     fn observe_decisions(&self, record: &RecordOf<M>, effect: &Effect<M>, broken: &mut Vec<(Rule, String)>) {

@@ -7,7 +7,7 @@
 
 pub use crate::display::*;
 
-use crate::engine::changes;
+use crate::engine;
 use crate::properties::audit::AuditOf;
 use crate::properties::participants::{ClientState, ParticipantStateOf, Stored, WantOf};
 use crate::properties::record::RecordOf;
@@ -19,7 +19,6 @@ use paxos_model::replica::message::{Act, ReadId, Request};
 use paxos_model::replica::snapshot::Sent;
 use paxos_model::replica::{Role, State, Timer};
 use stateright::actor::Id;
-use std::collections::BTreeMap;
 use std::fmt::Display;
 
 /// Describes a replica as labelled rows: its durable and volatile state, and the timers that are
@@ -49,11 +48,8 @@ pub fn replica<'a, S: Words>(
     timers: impl IntoIterator<Item = &'a Timer>,
 ) -> Fields {
     let mut fields = durable(&state.durable);
-    let unsaved = match stored {
-        Some(stored) => different(&durable(stored), &fields),
-        None => different(&durable(&Durable::<S>::default()), &fields),
-    };
-    fields.push(("not saved yet".into(), listed(unsaved, |name| name)));
+    let unsaved = engine::changes(&durable(stored.as_deref().unwrap_or(&Durable::default())), &fields);
+    fields.push(("not saved yet".into(), listed(unsaved, |(name, ..)| name)));
     fields.extend(volatile(state));
     fields.push(("timers".into(), listed(timers, timer)));
     fields
@@ -67,9 +63,10 @@ pub(super) fn memory_and_disk<S: Words>(state: &State<S>, stored: &Durable<S>) -
     format!("in memory ({}) and on disk ({})", line(memory), line(durable(stored)))
 }
 
-/// The names of the fields that differ.
-fn different(before: &[(String, String)], after: &[(String, String)]) -> Vec<String> {
-    changes(before, after).into_iter().map(|(name, _, _)| name).collect()
+/// The fields that differ, each as `name: before → after`.
+#[doc(hidden)]
+pub fn changes(before: &[(String, String)], after: &[(String, String)]) -> Vec<String> {
+    engine::changes(before, after).iter().map(|(name, before, after)| format!("{name}: {before} → {after}")).collect()
 }
 
 /// An item of a client's script, in the words in which its request is shown.
@@ -98,7 +95,7 @@ fn client(state: &ClientState) -> Fields {
     fields
 }
 
-fn durable<S: Words>(durable: &Durable<S>) -> Fields {
+pub(crate) fn durable<S: Words>(durable: &Durable<S>) -> Fields {
     let mut fields = vec![("promised".into(), ballot(durable.promised))];
     if durable.promised_at > 0 {
         fields.push(("decided below, when it promised".into(), durable.promised_at.to_string()));
@@ -311,8 +308,7 @@ pub fn record<M: Specified>(record: &RecordOf<M>) -> Fields {
     if !record.refused.is_empty() {
         fields.push(("commands refused".into(), numbers(&record.refused)));
     }
-    let shown: &BTreeMap<Id, u64> = &record.shown;
-    for (node, slot) in shown {
+    for (node, slot) in &record.shown {
         fields.push((format!("shown by node {}", usize::from(*node)), format!("below slot {slot}")));
     }
     fields

@@ -20,6 +20,9 @@ use stateright::actor::Id;
 /// Why the last step of a path, or the state that it leads to, breaks `property`.
 #[inline(never)]
 pub fn why<M: Specified>(system: &SystemOf<M>, path: &[Action], property: &str) -> String {
+    if property == engine::DEAD_STAYS_DEAD {
+        return system.universe().revived().into_iter().next().unwrap_or_default();
+    }
     let states = engine::walk(system, path);
     let records = engine::replay(system, path);
     let (Some(last), Some(state)) = (records.last(), states.last()) else {

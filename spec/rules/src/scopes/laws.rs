@@ -86,9 +86,12 @@ fn carried_out<M: Checkable>(before: &M, after: &mut M, command: &M::Command) ->
     let mut other = put_together::<M>(&items);
     let again = other.apply(command);
     if again != reply || other != *after {
-        return Some(format!(
-            "it is not deterministic: two equal machines come to `{reply:?}` and `{again:?}`, and to the states {after:?} and {other:?}"
-        ));
+        let how = if again == reply {
+            format!("come to the states {after:?} and {other:?}")
+        } else {
+            format!("reply `{reply:?}` and `{again:?}`")
+        };
+        return Some(format!("it is not deterministic: two equal machines {how}"));
     }
     misread("a command", command)
         .or_else(|| misread("a reply", &reply))

@@ -13,7 +13,7 @@
 use super::fields;
 use super::sequences::Commands;
 use super::standalone::scope::{Alone, Found};
-use crate::display::{self, Words, listed};
+use crate::display::{self, Words, contrast, listed};
 use crate::properties::sequential::{Op, Ret, Store};
 use paxos_model::kv::{Command, FLOOR_MAX, Kv, Put, Query, StoreKey, VERSION_MAX, Versioned};
 use paxos_model::machine::StateMachine;
@@ -95,17 +95,16 @@ pub fn carry_out(machine: &mut Kv, store: &mut Store, command: &Command) -> Opti
 fn replies_otherwise(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
     fields::note("Command", || command);
     let (reply, wanted) = (Ret::Reply(machine.apply(command)), store.invoke(&Op::Command(command.clone())));
-    (reply != wanted).then(|| format!("the machine replies `{}` instead of `{}`", reply.in_words(), wanted.in_words()))
+    let [reply, wanted] = (reply != wanted).then(|| contrast([&reply, &wanted], Ret::in_words))?;
+    Some(format!("the machine replies `{reply}` instead of `{wanted}`"))
 }
 
 fn answers_otherwise(machine: &Kv, store: &mut Store) -> Option<String> {
     queries().into_iter().find_map(|query| {
         fields::note("Query", || &query);
         let (answer, wanted) = (Ret::Answer(machine.query(&query)), store.invoke(&Op::Query(query.clone())));
-        (answer != wanted).then(|| {
-            let (query, answer, wanted) = (display::query(&query), answer.in_words(), wanted.in_words());
-            format!("the machine answers a read of {query} with `{answer}` instead of `{wanted}`")
-        })
+        let [answer, wanted] = (answer != wanted).then(|| contrast([&answer, &wanted], Ret::in_words))?;
+        Some(format!("the machine answers a read of {} with `{answer}` instead of `{wanted}`", display::query(&query)))
     })
 }
 
@@ -124,11 +123,8 @@ fn falls_apart(machine: &Kv) -> Option<String> {
     }
     (whole != *machine).then(|| {
         let show = |machine: &Kv| listed(machine.items(None), |(key, item)| item_in_words(&key, Some(&item)));
-        format!(
-            "the machine with `{}` differs from the one restored from its snapshot, with `{}`",
-            show(machine),
-            show(&whole)
-        )
+        let [machine, whole] = contrast([machine, &whole], show);
+        format!("the machine with `{machine}` differs from the one restored from its snapshot, with `{whole}`")
     })
 }
 
@@ -153,7 +149,7 @@ fn changes_otherwise(before: &Kv, after: &Kv) -> Option<String> {
     let changes: Vec<_> = after.changes(before).collect();
     (changes != wanted).then(|| {
         let [changes, wanted] =
-            [changes, wanted].map(|all| listed(all, |(key, item)| item_in_words(&key, item.as_ref())));
+            contrast([&changes, &wanted], |all| listed(all, |(key, item)| item_in_words(key, item.as_ref())));
         format!("the machine reports the changes `{changes}` instead of `{wanted}`")
     })
 }

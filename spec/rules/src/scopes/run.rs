@@ -297,14 +297,10 @@ fn counterexample<M: Specified>(
     let limits = Limits { time: Some(shortening), unique: None, memory: None };
     let options = engine::RunOptions { threads: 1, strategy: Strategy::Bfs, limits };
     let path: Vec<Action> = engine::shorten(system, property, found.len(), &options).unwrap_or_else(|| found.clone());
-    let mut explanation = explanation::why(system, &path, property);
-    if property == DEAD_STAYS_DEAD {
-        explanation = system.universe().revived().into_iter().next().unwrap_or_default();
-    }
     Counterexample {
         scope: scope.name.into(),
         property: property.into(),
-        explanation,
+        explanation: explanation::why(system, &path, property),
         beginning: scope.prefix.iter().map(Play::tell).collect(),
         steps: story::steps(system, &path),
         explore: format!("#/steps/{}", engine::encode(system, &path)),

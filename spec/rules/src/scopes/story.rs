@@ -113,9 +113,7 @@ impl<S: Words> Told<'_, S> {
                 (what, StepKind::Deliver { src, dst: actor.clone(), label })
             }
         };
-        let changed = engine::changes(&self.before, &self.after);
-        let mut changes: Vec<String> =
-            changed.iter().map(|(name, before, after)| format!("{name}: {before} → {after}")).collect();
+        let mut changes = display::changes(&self.before, &self.after);
         if changes.is_empty() && !self.same {
             changes.push("a part of the state that is not shown".into());
         }

@@ -248,7 +248,8 @@ fn follow(scope: &Scope, script: Script) -> Check {
             told.push(format!("WantsApplied({wants})"));
         }
         if told.join(" ") != *expected {
-            return Err(format!("step {number}, {step:?}, does `{}` instead of `{expected}`", told.join(" ")));
+            let (step, told) = (super::words::step(*step, &[]), told.join(" "));
+            return Err(format!("in step {number} {step}, and storage does `{told}` instead of `{expected}`"));
         }
         files = run.files;
     }

@@ -9,6 +9,7 @@
 //! | `disk.rs` | a page cache, a medium and a database, and every result of each action |
 //! | `saves.rs` | the values that a replica saves, and when two of them mean the same |
 //! | `world.rs` | the steps, and the property |
+//! | `words.rs` | the steps as a counterexample tells them |
 //! | `search.rs` | the model that stateright searches |
 //! | `catalogue.rs` | the scopes |
 //! | `cases.rs` | the exact actions for some commits, and damage other than one sector |
@@ -18,6 +19,7 @@ mod catalogue;
 mod disk;
 mod saves;
 mod search;
+mod words;
 mod world;
 
 pub(crate) use catalogue::SCOPES;

@@ -2,6 +2,8 @@
 //!
 //! The decided log is fixed, so the right snapshot of each slot is known beforehand.
 
+use crate::engine::changes;
+use crate::scopes::display::{self, Fields};
 use paxos_model::kv::{Command, Kv};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
@@ -13,6 +15,8 @@ use paxos_model::replica::snapshot_items::SnapshotKey;
 use std::sync::{Arc, LazyLock};
 
 pub(super) type Value = Arc<Durable<Kv>>;
+
+const SLOTS: Slot = 32;
 
 /// The entry that is decided in `slot`. Each leaves its own mark on the state.
 pub(super) fn chosen(slot: Slot) -> Entry<Command> {
@@ -27,7 +31,7 @@ pub(super) fn applied(slot: Slot) -> &'static Executor<Kv> {
             next.apply(state.applied, &chosen(state.applied), &Configuration::of_voters(3));
             Some(next)
         };
-        std::iter::successors(Some(Executor::default()), next).take(32).collect()
+        std::iter::successors(Some(Executor::default()), next).take(SLOTS as usize).collect()
     });
     &STATES[slot as usize]
 }
@@ -107,9 +111,21 @@ pub(super) fn means(found: &Durable<Kv>, saved: &Durable<Kv>) -> bool {
         && (found.first().min(snapshot.applied)..*decided).all(|slot| log.get(&slot) == Some(&chosen(slot)))
 }
 
-/// `value` in a few words.
-pub(super) fn brief(value: &Durable<Kv>) -> String {
-    let (log, votes) = (Vec::from_iter(value.log.keys()), Vec::from_iter(value.accepted.keys()));
-    let (round, decided, snapshot) = (value.promised.round, value.decided, value.snapshot.applied);
-    format!("(round {round}, {decided} slots decided, snapshot of {snapshot}, log {log:?}, votes {votes:?})")
+fn fields(value: &Durable<Kv>) -> Fields {
+    let is_wrong = |state: &Executor<Kv>| state.applied >= SLOTS || state != applied(state.applied);
+    let arriving = value.arriving.as_ref().is_some_and(|it| is_wrong(&it.executor));
+    let wrong = [("content of the snapshot", is_wrong(&value.snapshot)), ("content of the chunks", arriving)];
+    let contents = wrong.map(|(name, is_wrong)| (name.into(), if is_wrong { "wrong" } else { "right" }.into()));
+    let plain = |text: String| text.replace("session of node", "entry").replace(" in incarnation 1", "");
+    display::durable(value).into_iter().map(|(name, text)| (name, plain(text))).chain(contents).collect()
+}
+
+/// How `found` differs from `saved`: `promised: 1.0 instead of 2.0`.
+pub(super) fn difference(found: &Durable<Kv>, saved: &Durable<Kv>) -> String {
+    let differing = changes(&fields(found), &fields(saved));
+    if differing.is_empty() {
+        return display::contrast([found, saved], |_| "a value".into()).join(" instead of ");
+    }
+    Vec::from_iter(differing.iter().map(|(name, found, saved)| format!("{name}: {found} instead of {saved}")))
+        .join("; ")
 }

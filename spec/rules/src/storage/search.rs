@@ -2,6 +2,7 @@
 
 use super::disk::{Action, Choices, Codec, Files, Run, SECTOR};
 use super::saves::{Save, chosen};
+use super::words;
 use super::world::{Node, Step};
 use crate::engine::panic_text;
 use crate::scopes::identity::Findings;
@@ -112,7 +113,9 @@ impl Scope {
 
     pub(super) fn search(&self) -> Found {
         let mut codec = Codec::default();
-        let start = (vec![format!("the script {:?}", self.script)], self.begin(&mut codec));
+        let script = self.script.iter().map(|step| words::step(*step, &[]));
+        let start =
+            (["a new store commits a promise".into()].into_iter().chain(script).collect(), self.begin(&mut codec));
         let names = Vec::from_iter(self.witnesses.iter().map(|witness| &*format!("sometimes {witness:?}").leak()));
         let mut model = SpaceModel::new(Disks(*self, names.clone(), codec.into()), "commit-survives", vec![start]);
         model.witnesses = names;
@@ -168,7 +171,7 @@ impl Space for Disks {
     }
 
     fn tell(&self, Outcome { step, actions, is_killed, .. }: &Outcome) -> String {
-        format!("{step:?}: {actions:?}{}", if *is_killed { ", and the process is killed" } else { "" })
+        words::step(*step, actions) + if *is_killed { "; the process is killed there" } else { "" }
     }
 
     fn show(&self, state: &State) -> String {

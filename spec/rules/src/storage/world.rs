@@ -8,7 +8,7 @@
 //! - A commit to the journal syncs once.
 
 use super::disk::{Action, Files, Room, Run, SECTOR};
-use super::saves::{Save, Value, applied, brief, means};
+use super::saves::{Save, Value, applied, difference, means};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::storage::{Fault, Format, Limits, Storage};
@@ -167,8 +167,8 @@ impl Node {
     fn find(&self, found: &Value) -> Result<usize, String> {
         let is_it = |saved: &Value| if self.compacts { means(found, saved) } else { found == saved };
         self.allowed.iter().position(is_it).ok_or_else(|| {
-            let allowed: Vec<String> = self.allowed.iter().map(|value| brief(value)).collect();
-            format!("recovery gives {}, and must give {}", brief(found), allowed.join(" or "))
+            let all: Vec<String> = self.allowed.iter().map(|saved| difference(found, saved)).collect();
+            format!("recovery gives another value than the last commit ({})", all.join("), or one in flight ("))
         })
     }
 }

@@ -219,11 +219,8 @@ fn is_known<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, after: &Stat
                 let remembered = proposer.votes.get(&slot).filter(|(ballot, _)| is_vote(slot, *ballot));
                 let remembered = remembered.map(|(ballot, entry)| (*ballot, Some(entry.clone())));
                 if remembered.as_ref() != top {
-                    return Err(format!(
-                        "remembers {} as the highest vote in slot {slot}, but {} was reported",
-                        vote(remembered.as_ref()),
-                        vote(top)
-                    ));
+                    let [kept, top] = display::contrast([&remembered.as_ref(), &top], |it| vote(*it));
+                    return Err(format!("remembers {kept} as the highest vote in slot {slot}, but {top} was reported"));
                 }
             }
             Ok(())
