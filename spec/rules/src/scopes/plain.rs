@@ -67,7 +67,9 @@ fn search(bounds: Bounds) -> Found {
             ActorModelAction::Recover(node) => format!("{} starts again", display::node(node)),
             other => format!("{other:?}"),
         };
-        (path.into_actions().into_iter().map(tell).collect(), why)
+        // Each value writes a letter of its own.
+        let short = |text: String| display::split_at_ids(&text).iter().map(|it| it.0.replace("put k=", "")).collect();
+        (path.into_actions().into_iter().map(tell).map(short).collect(), short(why))
     });
     let mut names = checker.model().properties().into_iter().map(|property| property.name);
     let is_whole = !time_is_up();
