@@ -2,8 +2,10 @@
 
 use super::stepwise::{self, BEYOND_THE_BOUNDS, Choice, NO_EFFECT, Stepwise};
 use crate::engine::{NO_PANIC, now};
-use crate::report::{Counterexample, StoryStep};
+use crate::report::{Counterexample, StepKind, StoryStep};
 use paxos_rules::scopes::coarse::{Coarse, CoarseScope, caught};
+use paxos_rules::scopes::display::{Fields, changes};
+use paxos_rules::scopes::explanation::sentence;
 use paxos_rules::scopes::identity::Findings;
 use paxos_rules::scopes::run::RunOptions;
 use serde_json::{Value, json};
@@ -50,7 +52,7 @@ pub(crate) struct Taken<W: Coarse> {
     pub(super) action: W::Action,
     pub(super) findings: Findings,
     /// The steps of the script and those of the search each count from 1.
-    pub(super) number: usize,
+    number: usize,
     is_scripted: bool,
 }
 
@@ -85,7 +87,28 @@ impl<W: Coarse> Reached<W> {
     }
 }
 
-impl<W: Coarse> Taken<W> {
+impl<W: Described> Taken<W> {
+    /// The `fields` that the step changes in each of so many `hosts`.
+    pub(super) fn changes(&self, after: &W, hosts: usize, fields: impl Fn(&W, usize) -> Fields) -> Vec<String> {
+        let of = |host| changes(&fields(&self.before, host), &fields(after, host));
+        (0..hosts).flat_map(|host| of(host).into_iter().map(move |change| format!("host {host}, {change}"))).collect()
+    }
+
+    /// The result of [`Described::step`].
+    pub(super) fn told(&self, changes: Vec<String>, meets: Value, say: &str) -> Value {
+        let (host, label) = W::headline(&self.action);
+        let step = StoryStep {
+            number: self.number,
+            actor: who(host),
+            what: self.action.to_string(),
+            kind: StepKind::Timeout { node: who(host), label },
+            changes,
+            sends: Vec::new(),
+            broke: self.findings.violated.iter().map(|(property, why)| format!("{property}: {why}")).collect(),
+        };
+        json!({"step": step, "meets": meets, "say": sentence(say)})
+    }
+
     /// Whether nothing at all has happened. A handshake that is refused changes no state either,
     /// but is worth seeing.
     fn is_idle(&self, after: &W) -> bool {

@@ -1,9 +1,7 @@
 //! The scopes of the store of feature level 2 in the Explorer.
 
-use super::coarse::{Described, Taken, who};
-use super::stepwise;
+use super::coarse::{Described, Taken};
 use crate::display::listed;
-use crate::report::{StepKind, StoryStep};
 use paxos_model::mvcc::KeyRange;
 use paxos_model::replica::Role;
 use paxos_rules::scopes::identity::Event;
@@ -40,30 +38,14 @@ impl Described for World {
     }
 
     fn step(&self, scope: &Level2Scope, taken: &Taken<World>) -> Value {
-        let (host, label) = World::headline(&taken.action);
-        let changes = (0..scope.seats.len()).flat_map(|host| {
-            let changed = stepwise::changes(&fields(&taken.before, host), &fields(self, host));
-            changed.into_iter().map(move |change| format!("host {host}, {change}"))
-        });
-        let step = StoryStep {
-            number: taken.number,
-            actor: who(host),
-            what: label.clone(),
-            kind: StepKind::Timeout { node: who(host), label: label.clone() },
-            changes: changes.chain(taken.findings.answers.iter().cloned()).collect(),
-            sends: Vec::new(),
-            broke: taken.findings.violated.iter().map(|(property, why)| format!("{property}: {why}")).collect(),
-        };
+        let changes = [taken.changes(self, scope.seats.len(), fields), taken.findings.answers.clone()].concat();
         let pair = |event: &Event| match *event {
             Event::Message([from, to]) => Some((from.min(to), from.max(to))),
             _ => None,
         };
         let pairs: BTreeSet<_> = taken.findings.events.iter().filter_map(pair).collect();
-        let meets: Vec<_> =
-            pairs.iter().map(|(src, dst)| json!({"src": src, "dst": dst, "label": "messages"})).collect();
-        let mut say = label + ".";
-        say[..1].make_ascii_uppercase();
-        json!({"step": step, "meets": meets, "say": say})
+        let meets = pairs.iter().map(|(src, dst)| json!({"src": src, "dst": dst, "label": "messages"}));
+        taken.told(changes, meets.collect(), &taken.action.to_string())
     }
 
     fn card(&self, host: usize, _: &Seat) -> Value {

@@ -2,6 +2,7 @@
 
 use super::stepwise::{self, BEYOND_THE_BOUNDS, Choice, Stepwise};
 use crate::report::{Counterexample, StepKind, StoryStep};
+use crate::scopes::display;
 use paxos_original::{
     AGREEMENT, COMMITTED, Event, Exhibit, INITIAL, Mechanism, NODES, Run, SCOPES, Scope, Step, Write, ballot, find_run,
 };
@@ -62,7 +63,7 @@ impl Reached {
                 (format!("{actor}: {label}"), StepKind::Timeout { node: actor.clone(), label })
             }
         };
-        let mut changes = stepwise::changes(&fields(&self.run, node), &fields(&run, node));
+        let mut changes = display::changes(&fields(&self.run, node), &fields(&run, node));
         let chosen = run.chosen().into_iter().filter(|vote| !self.run.chosen().contains(vote));
         changes.extend(chosen.map(|(at, value)| format!("{} is chosen at ballot {}", value.letter(), ballot(at))));
         let disagreement = run.disagreement().filter(|_| self.run.disagreement().is_none());

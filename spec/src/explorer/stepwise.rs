@@ -4,7 +4,6 @@
 use super::source::Source;
 use crate::properties::effect::digest;
 use crate::report::Counterexample;
-pub(super) use crate::scopes::display::changes;
 use serde_json::{Value, json};
 use std::path::Path;
 

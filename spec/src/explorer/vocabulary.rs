@@ -258,9 +258,6 @@ impl<M: Specified> Vocabulary<M> {
             Message::Forward { operations, relayed } => {
                 format!("forward({}{})", self.batch(operations), if *relayed { ", relayed" } else { "" })
             }
-            Message::ReadIndex { read, .. } => {
-                format!("read-index(read {} of {})", read.number, display::node(read.origin))
-            }
             Message::ReadSlot { read, slot } => format!("read-slot(read {}, from slot {slot})", read.number),
             Message::Promise { ballot, first, votes } => {
                 let vote =
@@ -288,7 +285,7 @@ impl<M: Specified> Vocabulary<M> {
                 format!("compare(snapshot {slot}{})", if agreed.is_some() { ", agreed" } else { "" })
             }
             Message::Compared { slot, .. } => format!("compared(snapshot {slot})"),
-            _ => display::message::<AuditOf<M>>(message),
+            _ => self.shorten(&display::message::<AuditOf<M>>(message)),
         }
     }
 }

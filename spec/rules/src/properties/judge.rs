@@ -396,11 +396,11 @@ impl<M: Specified> Judge<M> {
         };
         if let Some(ret) = ret {
             let progress = record.operations.entry((client, index)).or_default();
-            if progress.done.as_ref().is_some_and(|done| *done != ret)
+            if let Some(done) = progress.done.as_ref().filter(|done| **done != ret)
                 && matches!(ret, RetOf::Reply(_) | RetOf::Session(_))
             {
-                let earlier = progress.done.as_ref().map(RetOf::in_words).unwrap_or_default();
-                let (client, now, want) = (usize::from(client), ret.in_words(), item.want.in_words());
+                let [earlier, now] = display::contrast([done, &ret], RetOf::in_words);
+                let (client, want) = (usize::from(client), item.want.in_words());
                 let why = format!("client {client} is told {now} for `{want}`, after it was told {earlier}");
                 broken.push((Rule::ExactlyOnce, why));
             }

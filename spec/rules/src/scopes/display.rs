@@ -15,7 +15,7 @@ use crate::properties::specified::Specified;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::client_requests::{ClientRequests, NodeSession, PendingWrite, ReadStage};
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Act, ReadId, Request};
+use paxos_model::replica::message::ReadId;
 use paxos_model::replica::snapshot::Sent;
 use paxos_model::replica::{Role, State, Timer};
 use stateright::actor::Id;
@@ -71,17 +71,7 @@ pub fn changes(before: &[(String, String)], after: &[(String, String)]) -> Vec<S
 
 /// An item of a client's script, in the words in which its request is shown.
 pub fn want<M: Specified>(want: &WantOf<M>) -> String {
-    match want {
-        WantOf::Session => act::<AuditOf<M>>(&Act::OpenSession),
-        WantOf::Expire(None) => "end its own session".into(),
-        WantOf::Expire(Some(session)) => act::<AuditOf<M>>(&Act::ExpireSession(*session)),
-        WantOf::ExpireUnused(slot) => act::<AuditOf<M>>(&Act::ExpireUnused(*slot)),
-        WantOf::RaiseLevel(_) | WantOf::Members(..) => want.in_words(),
-        WantOf::Command(command) => AuditOf::<M>::command(command),
-        WantOf::Named(id, command) => format!("{} as {id:?}", AuditOf::<M>::command(command)),
-        WantOf::Read(query) => request::<AuditOf<M>>(&Request::Read(query.clone())),
-        WantOf::LocalRead(query) => request::<AuditOf<M>>(&Request::LocalRead(query.clone())),
-    }
+    want.in_words()
 }
 
 fn client(state: &ClientState) -> Fields {

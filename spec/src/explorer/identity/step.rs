@@ -3,8 +3,6 @@
 use super::card;
 use crate::display::{self, listed};
 use crate::explorer::coarse::{Taken, who};
-use crate::explorer::stepwise;
-use crate::report::{StepKind, StoryStep};
 use paxos_model::identity::Refusal;
 use paxos_model::replica::configuration::Role;
 use paxos_rules::scopes::identity::{Action, Event, Founding, IdentityScope, World};
@@ -120,31 +118,14 @@ fn contacts(events: &[Event]) -> Vec<Contact> {
 
 /// The parts of the page's moment that describe the step: `step`, `meets` and `say`.
 pub(super) fn of(scope: &IdentityScope, taken: &Taken<World>, after: &World) -> Value {
-    let (host, label) = headline(&taken.action);
     let contacts = contacts(&taken.findings.events);
     let met = |contact: &Contact| format!("{}: {}", hosts(&contact.pair), contact.label());
     let mut changes: Vec<String> = contacts.iter().map(met).collect();
-    for (host, seat) in scope.seats.iter().enumerate() {
-        let changed = stepwise::changes(&card::fields(&taken.before, host, seat), &card::fields(after, host, seat));
-        changes.extend(changed.into_iter().map(|change| format!("host {host}, {change}")));
-    }
+    changes.extend(taken.changes(after, scope.seats.len(), |it, host| card::fields(it, host, &scope.seats[host])));
     changes.extend(answer(taken));
-    let step = StoryStep {
-        number: taken.number,
-        actor: who(host),
-        what: taken.action.to_string(),
-        kind: StepKind::Timeout { node: who(host), label },
-        changes,
-        sends: Vec::new(),
-        broke: taken.findings.violated.iter().map(|(property, why)| format!("{property}: {why}")).collect(),
-    };
     let meet = |contact: &Contact| json!({"src": contact.pair[0], "dst": contact.pair[1], "label": contact.label()});
-    let mut say = match outcome(scope, taken, &contacts, after) {
-        Some(outcome) => format!("{}; {outcome}.", lesson(taken, after)),
-        None => format!("{}.", lesson(taken, after)),
-    };
-    say[..1].make_ascii_uppercase();
-    json!({"step": step, "meets": contacts.iter().map(meet).collect::<Vec<_>>(), "say": say})
+    let outcome = outcome(scope, taken, &contacts, after).map(|outcome| format!("; {outcome}")).unwrap_or_default();
+    taken.told(changes, contacts.iter().map(meet).collect(), &(lesson(taken, after) + &outcome))
 }
 
 /// What the client of an action gets, if it has one.
