@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 fn search<W: Described>(scope: &CoarseScope<W>, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
-    let mut run = scope.run(&scope.model(), options, time);
+    let mut run = scope.check(&scope.model(), options, time);
     run.counterexamples.iter_mut().for_each(|example| elaborate(scope, example));
     run
 }

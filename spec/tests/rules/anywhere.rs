@@ -74,7 +74,7 @@ fn what_is_left_out_is_missed() {
     let all = locals(&replica, &bounds, node);
     let (state, stored) = all.first().cloned().expect("it begins with nothing");
     let prepare = Message::Prepare { ballot: bounds.ballots[1] };
-    let judged = |closed: &Closed<'_>| {
+    let judged = |closed: &Closed| {
         let input = Input::Deliver { src: Id::from(1), msg: prepare.clone() };
         take(&replica, closed, node, (&state, &Some(Arc::new(stored.clone()))), &input)
     };

@@ -66,7 +66,7 @@ fn every_timer_fires_when_it_is_due_and_every_message_over_a_link_that_is_up_arr
         run.taken = Some(Vec::new());
         let mut rounds = 0;
         let watch = |run: &Schedule<'_, Kv>| {
-            assert!(run.network.is_empty(), "no message is left at the end of a round");
+            assert!(run.network.messages.is_empty(), "no message is left at the end of a round");
             assert!(run.due.values().all(|at| *at >= run.round), "no timer that was due is left");
             for id in run.nodes.keys() {
                 assert!(run.due.contains_key(&(*id, Timer::Election)) && run.due.contains_key(&(*id, Timer::Resend)));

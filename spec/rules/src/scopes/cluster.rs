@@ -52,9 +52,9 @@ pub(crate) fn step<'a, S: StateMachine>(
 
 /// What is left to do.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct Network<M> {
+pub struct Network<M> {
     /// The messages in flight, with the hosts that send and receive them.
-    pub(crate) messages: VecDeque<(usize, usize, M)>,
+    pub messages: VecDeque<(usize, usize, M)>,
     /// The hosts whose flush timer is set.
     pub(crate) flushes: BTreeSet<usize>,
 }

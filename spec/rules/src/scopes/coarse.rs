@@ -193,7 +193,7 @@ impl<W: Coarse> CoarseScope<W> {
 
     /// Visits every state, for `time` at most. Stops at the first violation.
     pub fn search(&self, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
-        self.run(&self.model_with(|_| None), options, time)
+        self.check(&self.model_with(|_| None), options, time)
     }
 
     /// The scope as a model of stateright.
@@ -234,7 +234,7 @@ impl<W: Coarse> CoarseScope<W> {
 
     /// Like [`Self::search`], with the scope's `model`.
     #[doc(hidden)]
-    pub fn run(&self, model: &SpaceModel, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
+    pub fn check(&self, model: &SpaceModel, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
         let start = now();
         let Outcome { found, is_exhausted: exhausted, seen, discovered, .. } =
             model.check(options, time.and_then(|time| start.checked_add(time)));

@@ -198,6 +198,7 @@ struct Tally {
     /// So the model ends the search itself: first it gives no more actions, then no more verdicts.
     is_cut: bool,
     is_over: bool,
+    discovered: Discovered,
 }
 
 /// The result of a search.
@@ -235,22 +236,17 @@ impl SpaceModel {
         let model = SpaceModel { options: options.clone(), deadline, tally: Arc::default(), ..self.clone() };
         let checker = model.checker().spawn_bfs().join();
         let model = checker.model();
-        let Tally { budgets, steps: generated, seen, is_cut, .. } = std::mem::take(&mut *model.tally());
+        let Tally { budgets, steps: generated, seen, is_cut, discovered, .. } = std::mem::take(&mut *model.tally());
         let unique = if budgets.is_empty() { checker.unique_state_count() } else { budgets.len() };
-        let found = Found { unique, generated, depth: checker.max_depth().saturating_sub(1), broken: None };
-        let mut outcome =
-            Outcome { found, is_exhausted: !is_cut, seen, discovered: Discovered::new(), path: Vec::new() };
-        if let Some(path) = checker.discoveries().into_values().next() {
-            outcome.discovered = model.discovered(path.last_state()).clone();
-            let path = path.into_vec();
-            let start = model.init_states().iter().position(|start| *start == path[0].0).unwrap_or_default();
-            let actions = || path.iter().filter_map(|(_, action)| action.as_ref());
-            let story = self.starts[start].0.iter().cloned().chain(actions().map(|action| format!("{action:?}")));
-            outcome.found.broken =
-                Some((story.collect(), outcome.discovered.values().next().cloned().unwrap_or_default()));
-            outcome.path = actions().map(|action| action.1).collect();
-        }
-        outcome
+        // Stateright takes the path again, and panics if the scope is not deterministic.
+        let path = catch_unwind(AssertUnwindSafe(|| checker.discoveries().into_values().next()));
+        let path = path.ok().flatten().map(|path| path.into_vec()).unwrap_or_default();
+        let start = path.first().and_then(|(first, _)| model.init_states().iter().position(|start| start == first));
+        let actions = || path.iter().filter_map(|(_, action)| action.as_ref());
+        let story = self.starts[start.unwrap_or(0)].0.iter().cloned().chain(actions().map(|it| format!("{it:?}")));
+        let broken = discovered.values().next().map(|why| (story.collect(), why.clone()));
+        let found = Found { unique, generated, depth: checker.max_depth().saturating_sub(1), broken };
+        Outcome { found, is_exhausted: !is_cut, seen, discovered, path: actions().map(|action| action.1).collect() }
     }
 
     /// The search of an [`Alone`](super::standalone::Alone). A missing witness counts against its
@@ -327,7 +323,7 @@ impl SpaceModel {
             let ends = !self.discovered(state).is_empty() || self.deadline.is_some_and(|deadline| now() >= deadline);
             if ends && !self.is_shown {
                 let mut tally = self.tally();
-                (tally.is_cut, tally.is_over) = (true, true);
+                (tally.is_cut, tally.is_over, tally.discovered) = (true, true, self.discovered(state).clone());
             }
         }
         let is_discovered =

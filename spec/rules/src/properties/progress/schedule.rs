@@ -65,7 +65,7 @@ pub struct Schedule<'a, M: Specified> {
     pub round: u64,
     pub(super) timeouts: Timeouts,
     /// The messages under way: the destination, and the number of the delivery as an input.
-    pub(super) network: Network<u32>,
+    pub network: Network<u32>,
     pub(super) slow: Option<Box<SlowLinks>>,
     /// The unanswered requests that were already pending when faults ended. Each is given as the
     /// node, the client, and the client's number for the request.
