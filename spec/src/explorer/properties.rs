@@ -52,6 +52,7 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "lost-voter-stays-out" => {
             "A node that has lost its disk, and so its promises, does not vote as if it had them."
         }
+        "restart-keeps-identity" => "A restart keeps every fence, and all that a node has saved about disks.",
         "counted-by-store" => "A promise or vote counts only for the disk that gave it, and never for its replacement.",
         "one-cluster-serves" => "Empty disks that hear of their cluster in time bootstrap no second one.",
         "quorum-keeps-serving" => "A quorum that serves goes on serving, whichever other nodes start.",

@@ -136,6 +136,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         property: "no-answered-write-lost",
         supporting: &[
             "lost-voter-stays-out",
+            "restart-keeps-identity",
             "counted-by-store",
             "one-cluster-serves",
             "healthy-is-not-fenced",

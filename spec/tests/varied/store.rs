@@ -55,7 +55,7 @@ const EXCUSED: &[(&str, &str)] = &[
 #[ignore = "takes long: `.ci/run slow`"]
 fn every_field_of_requests_and_of_stored_items_is_varied() {
     let mut fields = Fields::new(&LAYOUT);
-    let scopes = standalone::all().into_iter().filter(|scope| scope.property == "store-as-specified");
+    let scopes = standalone::all().into_iter().filter(|it| it.default && it.property == "store-as-specified");
     scopes.for_each(|scope| fields.add_standalone(scope.name));
     let enums = [
         ("Command", variants::<Command>()),

@@ -97,3 +97,9 @@ impl<S: Clone + Debug + Hash + Send + Sync + 'static, C: Step> Space for Sequenc
         format!("{state:#?}")
     }
 }
+
+/// Every list of `length` elements of `all`, with repetitions.
+pub(crate) fn lists<T: Clone>(all: &[T], length: usize) -> Vec<Vec<T>> {
+    let longer = |list: Vec<T>| all.iter().map(move |one| list.iter().chain([one]).cloned().collect());
+    (0..length).fold(vec![Vec::new()], |lists, _| lists.into_iter().flat_map(longer).collect())
+}

@@ -8,6 +8,7 @@ use crate::properties::effect::digest;
 use crate::scopes::cluster;
 use crate::scopes::coarse::{Coarse, CoarseScope};
 use crate::scopes::identity::Findings;
+use crate::scopes::identity::restart::lost_in_restart;
 use crate::scopes::standalone::Alone;
 use Step::{
     Dial, Force, Grow, Rebuild, Recover, RecoverNew, RecoverWithoutClock, Restore, StartOld, WriteNew, WriteOld,
@@ -402,6 +403,10 @@ impl Coarse for World {
                 }
                 false => format!("old node {node} is shut out, and has met no successor of its cluster"),
             });
+        }
+        for (node, identity) in &self.identities {
+            let lost = lost_in_restart((*node).into(), identity.record(), &self.view(*node));
+            found.require(OLD_CLUSTER_ENDS, lost.is_none(), || lost.unwrap_or_default());
         }
         found
     }

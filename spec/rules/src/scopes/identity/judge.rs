@@ -6,6 +6,7 @@
 use super::action::Founding;
 use super::past::{Lineage, Past, registered_store};
 use super::repair::DAMAGED_FENCED;
+use super::restart::{RESTART_KEEPS, lost_in_restart};
 use super::seen::Event;
 use super::serving::{PAUSED, QUORUM_SERVES};
 use super::world::World;
@@ -388,16 +389,16 @@ impl World {
         }
     }
 
-    /// `host` has started, and has not looked at its replica yet. Supervisors restart a fenced
-    /// node, and the witness of a lost disk may restart at any time.
-    pub(super) fn judge_start(&mut self, host: usize) {
-        let (saved, now) = (&self.hosts[host].disk().record, self.hosts[host].process().identity.record());
-        let mut kept = now.clone();
-        kept.runs = saved.runs.clone();
-        if saved.fence.is_some() || kept != *saved {
-            let why = || format!("host {host} has saved {saved:?}, and starts with {now:?}");
-            self.findings.require(LOST_VOTER_STAYS_OUT, kept == *saved, why);
+    /// Supervisors restart a fenced node, and the witness of a lost disk may restart at any time.
+    /// So whatever a restart loses may also let a lost voter in.
+    pub(super) fn judge_restart(&mut self, host: usize, is_starting: bool) {
+        let at = &self.hosts[host];
+        let saved = if is_starting { &at.disk().record } else { at.process().identity.record() };
+        let lost = lost_in_restart(self.node(host), saved, &self.view(host));
+        if saved.fence.is_some() || lost.is_some() {
+            self.findings.require(LOST_VOTER_STAYS_OUT, lost.is_none(), || lost.clone().unwrap_or_default());
         }
+        self.findings.require(RESTART_KEEPS, lost.is_none(), || lost.unwrap_or_default());
     }
 
     /// At the end of an action.
@@ -406,6 +407,7 @@ impl World {
             if !self.is_up(host) {
                 continue;
             }
+            self.judge_restart(host, false);
             let waits = self.hosts[host].process().identity.waits_for().is_some();
             let (excuse, is_fenced) = (self.why_not_healthy(host), self.is_fenced(host) || waits);
             if !is_fenced && self.past(host).is_contested {

@@ -17,6 +17,7 @@
 //! | `serving.rs` | the property that no stranger stops a quorum |
 //! | `recovery.rs` | the property that every member comes to vote |
 //! | `repair.rs` | damaged disks, and the property that says when peers may repair one |
+//! | `restart.rs` | the property that a restart keeps what a node has saved |
 //! | `seen.rs` | what the Explorer shows of a host and of an action |
 //! | `catalogue.rs`, `*_scopes.rs` | the scopes |
 //! | `replacement/` | scopes in which the same hosts exchange single messages |
@@ -33,6 +34,7 @@ mod repair_scopes;
 mod replace_scopes;
 #[doc(hidden)]
 pub mod replacement;
+pub(crate) mod restart;
 mod seen;
 mod serving;
 mod stranger_scopes;
@@ -57,7 +59,10 @@ impl Coarse for World {
     const STEPS: &'static str = "coarse steps";
 
     fn properties() -> Vec<&'static str> {
-        SAFETY.into_iter().chain([recovery::EVERY_MEMBER_VOTES, repair::REPAIR_IS_ALLOWED]).collect()
+        SAFETY
+            .into_iter()
+            .chain([recovery::EVERY_MEMBER_VOTES, repair::REPAIR_IS_ALLOWED, restart::RESTART_KEEPS])
+            .collect()
     }
 
     fn new(seats: &[Seat]) -> World {

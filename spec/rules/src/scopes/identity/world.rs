@@ -292,7 +292,7 @@ impl World {
             barriers: BTreeMap::new(),
             repairs: Repairs::default(),
         });
-        self.judge_start(host);
+        self.judge_restart(host, true);
         let view = self.view(host);
         self.hosts[host].process_mut().identity.observe(&view);
     }

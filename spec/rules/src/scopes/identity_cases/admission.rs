@@ -6,7 +6,7 @@ use paxos_model::identity::Holder::{Admitted, Expected, Forced, Met, Registered}
 use paxos_model::identity::Refusal::{
     BelowFloor, Copy, Displaced, Excluded, NotAdmittedYet, OtherCluster, OtherStore, PeerExcluded, Removed, Stranger,
 };
-use paxos_model::identity::{Fence, History, Known, Origin, Pin};
+use paxos_model::identity::{Fence, History, Known, Origin};
 
 pub(super) fn cases(tables: &Tables<'_>) {
     verdicts(tables);
@@ -90,12 +90,6 @@ fn verdicts(tables: &Tables<'_>) {
     met.case("the same run", |c| c.told.runs = runs([2]), None);
     met.case("another store", |c| c.peer.store = OTHER, None);
     met.case("a release has no runs", |c| c.is_release = true, None);
-
-    let t = tables.ask("whether the file may be used", |c| c.identity().has_met_majority_of(c.view.file));
-    t.case("the node knows half of its nodes", |c| c.view.file = 4, true);
-    t.case("it knows fewer", |c| c.view.file = 5, false);
-    let two = [1, 2].map(|node| (node.into(), Pin::new(Expected))).into();
-    t.case("it knows three of six", |c| (c.view.file, c.record.pins) = (6, two), true);
 }
 
 fn pins(tables: &Tables<'_>) {

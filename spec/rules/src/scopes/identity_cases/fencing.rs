@@ -15,6 +15,25 @@ pub(super) fn cases(tables: &Tables<'_>) {
     verdicts(tables);
     own_log(tables);
     operator(tables);
+    lasting(tables);
+}
+
+/// Each case is also restarted, so these cover every fence on every kind of disk.
+fn lasting(tables: &Tables<'_>) {
+    let t = tables.ask("the fence after further evidence", |c| c.met().fence);
+    let last = [Fence::Removed, Fence::Succeeded { witness: 1.into() }, Fence::Damaged { successor: OTHER }].map(Some);
+    for fence in [other_store(None), other_store(Some(Met(OTHER))), second_cluster(), copy()].into_iter().chain(last) {
+        for (origin, nodes) in [Implicit, Explicit, Awaiting, Existing].map(|it| [1, 2, 5].map(|n| (it, n))).concat() {
+            let t = t.given(|c| (c.record.fence, c.record.origin, c.settings().next_number) = (fence, origin, nodes));
+            for t in [t.given(|c| _ = c.blank()), t.given(|c| _ = c.at_level_0()), t] {
+                t.case("a peer names another store", |c| c.says(Registered(OTHER, 9)), fence);
+                t.case("a peer has met this store", |c| c.says(Met(OWN)), fence);
+                if !matches!(fence, Some(Fence::OtherStore { .. })) {
+                    t.case("a peer has registered this store", |c| c.says(Registered(OWN, 26)), fence);
+                }
+            }
+        }
+    }
 }
 
 fn other_store(holder: Option<Holder>) -> Option<Fence> {
@@ -199,14 +218,7 @@ fn vacancies(tables: &Tables<'_>) {
         ("one member knows that it was added", vec![Vacancy::Unknown, open(3)], open(3)),
         ("another has met its disk", vec![open(3), taken(3)], taken(3)),
         ("another knows only its old number", vec![open(3), taken(2)], open(3)),
-        ("no other member has met the founder", vec![first(), unmet(1, 7, &[0, 1])], open(2)),
         ("a stranger answers, too", vec![first(), unmet(1, 7, &[0, 1]), Vacancy::Unknown], open(2)),
-        ("one of them is silent", vec![first()], Vacancy::Unknown),
-        ("one answers twice", vec![first(), first()], Vacancy::Unknown),
-        ("one is fenced", vec![first(), Vacancy::Unknown], Vacancy::Unknown),
-        ("one has met it", vec![first(), taken(2)], taken(2)),
-        ("one is of another cluster", vec![first(), unmet(1, 8, &[0, 1])], Vacancy::Unknown),
-        ("one knows a further member", vec![first(), unmet(1, 7, &[0, 1, 3])], Vacancy::Unknown),
     ] {
         t.case(name, |c| c.vacancies = answers, result);
     }

@@ -6,6 +6,7 @@
 //! one rule. The cases say what each rule is meant to do. They do not show that the rule is right.
 
 mod admission;
+mod counting;
 mod facts;
 mod fencing;
 mod repair;
@@ -14,6 +15,7 @@ mod starting;
 mod succession;
 
 use super::fields;
+use super::identity::restart::lost_in_restart;
 use super::probe::{Broken, Tally, applied, configuration, naming};
 use super::standalone::Alone;
 use paxos_model::identity::{
@@ -32,7 +34,7 @@ use std::sync::Arc;
 pub(super) const SCOPE: Alone = Alone {
     name: "identity-cases",
     description: "Each rule of founding, admission and fencing decides as its cases say.",
-    bounds: "no replicas; fixed cases of single calls, on both sides of each condition",
+    bounds: "no replicas; fixed cases of single calls, on both sides of each condition, with 1 to 5 members",
     default: true,
     property: "identity-as-specified",
     explore: || Tally::run(explore),
@@ -203,6 +205,16 @@ impl Tables<'_> {
     fn ask<T>(&self, question: &'static str, answer: fn(&Case) -> T) -> Table<'_, T> {
         Table { tables: self, question, answer, base: Case::healthy() }
     }
+
+    #[track_caller]
+    fn expect<T: PartialEq + Debug>(&self, situation: &dyn Debug, question: &str, is: T, should: T) {
+        self.tally.situation();
+        self.tally.step(1);
+        if is != should {
+            let (why, line) = (format!("{question}: {is:?}, but it should be {should:?}"), Location::caller());
+            self.broken.get_or_init(|| (vec![format!("{situation:?} ({line})")], why));
+        }
+    }
 }
 
 impl<T: PartialEq + Debug> Table<'_, T> {
@@ -215,15 +227,14 @@ impl<T: PartialEq + Debug> Table<'_, T> {
 
     #[track_caller]
     fn is(&self, situation: &str, should: T) {
-        self.tables.tally.situation();
-        self.tables.tally.step(1);
-        let Case { record, peer, told, .. } = &self.base;
+        let Case { record, view, peer, told, .. } = &self.base;
         fields::note("Record", || record);
         fields::note("Handshake", || (peer.node, peer.store, peer.cluster, told));
-        let (is, line) = ((self.answer)(&self.base), Location::caller());
-        if is != should {
-            let why = format!("{}: {is:?}, but it should be {should:?}", self.question);
-            self.tables.broken.get_or_init(|| (vec![format!("{situation} ({line})")], why));
+        self.tables.expect(&situation, self.question, (self.answer)(&self.base), should);
+        for saved in [record.clone(), self.base.met(), self.base.observed()] {
+            self.tables.expect(&situation, "what a restart loses", lost_in_restart(0.into(), &saved, view), None);
+            let loaded = serde_json::to_string(&saved).and_then(|json| serde_json::from_str(&json));
+            self.tables.expect(&situation, "the record from its file", loaded.ok(), Some(saved));
         }
     }
 
@@ -242,5 +253,6 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     succession::cases(&tables);
     facts::cases(&tables);
     starting::cases(&tables);
+    counting::cases(&tables);
     tables.broken.into_inner().map_or(Ok(()), Err)
 }

@@ -38,11 +38,6 @@ fn asking(tables: &Tables<'_>) {
     t.is("it is one of three voters", true);
     t.case("it is registered in slot 1", |c| c.settings().since = 1, true);
     t.case("the level is 2", |c| c.settings().level = 2, false);
-    let two = t.given(|c| _ = c.members(&[0, 1], &[2]));
-    two.case("the third member stays a learner", |c| _ = c.registers(2, OTHER), false);
-    two.case("the third member has never started", |c| returns(c, 2, None), false);
-    two.case("the third member is being repaired", |c| returns(c, 2, Some(OTHER)), true);
-    two.case("a voter was repaired", |c| returns(c, 1, Some(PEER)), false);
 
     let t = tables.ask("the successor for which a damaged node asks", |c| start(c, DAMAGE));
     t.is("its cluster has no repairs", Err(NoRepair::Unsupported));
@@ -90,8 +85,6 @@ fn agreeing(tables: &Tables<'_>) {
     voter.case("the operator replaces it", |c| c.pin().holder = Expected, None);
     voter.case("the settings have changed since", |c| c.settings().since += 1, None);
     voter.case("the level is 2", |c| c.settings().level = 2, None);
-    voter.case("there are two voters", |c| _ = c.members(&[0, 1], &[2]), None);
-    voter.case("another node is being repaired", |c| returns(c.members(&[0, 1], &[2]), 2, Some(OTHER)), None);
     let learner = voter.given(|c| _ = c.members(&[0, 2], &[1]));
     learner.is("it is demoted", Some("register"));
     learner.case("that is not complete", |c| c.view.applied = COMPLETE - 1, None);

@@ -3,6 +3,7 @@
 use super::{Case, OTHER, OWN, Tables};
 use crate::properties::audit::Audit;
 use crate::scopes::fields;
+use crate::scopes::sequences::lists;
 use paxos_model::identity::Origin::{Existing, Implicit};
 use paxos_model::identity::{ABANDONED_MAX, Abandoned, Addresses, Calling, Opened};
 use paxos_model::replica::durable::Durable;
@@ -62,6 +63,15 @@ fn moves(tables: &Tables<'_>) {
     let files: [&[&str]; 5] = [&["xyz"], &["abc", "abc"], &["abc", "xbc"], &["abc", "ayz"], &["abc", "xyc"]];
     for files in files {
         t.case("not all nodes have moved", |c| c.files = files, stays());
+    }
+    for moved in (2..=5).flat_map(|nodes| lists(&[false, true], nodes)) {
+        let new =
+            String::from_iter(moved.iter().zip('a'..).map(|(has, at)| if *has { at.to_ascii_uppercase() } else { at }));
+        let (old, have_all) = (new.to_lowercase(), !moved.contains(&false));
+        for files in [&[&*old, &new][..], &[&old, &new, &new]] {
+            let abandoned = started(Case::healthy().at_level_0(), files).0.abandoned().len();
+            tables.expect(&files, "how many addresses are abandoned", abandoned, usize::from(have_all) * moved.len());
+        }
     }
     t.case("all have", |c| c.files = &["abc", "xyz"], (String::new(), true));
     t.case("the node restarts", |c| c.files = &["abc", "xyz", "xyz"], (String::new(), false));

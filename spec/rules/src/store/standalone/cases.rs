@@ -58,7 +58,7 @@ fn the_limits() -> Check {
 }
 
 /// Applies `commands` to new stores, and compares them after each.
-fn script(commands: &[Command], questions: &Questions) -> Result<Pair, String> {
+pub(super) fn script(commands: &[Command], questions: &Questions) -> Result<Pair, String> {
     script_at(LEVEL_3, commands, questions)
 }
 

@@ -1,25 +1,30 @@
 //! The scopes of the store: their starts, their commands and their questions.
 
+use super::generator::kinds;
 use super::requests::{
     call, call_by, change, delete, first_token, get, if_exists, keys, nest, put, put_leased, released_write, set_user,
     txn, write,
 };
+use super::search::{Search, USERS};
 use super::{
-    Commands, Pair, Questions, Step, ages, bulk, capacity, cases, listings, locks, odd_member, operators, owners,
-    quotas, random, released, roles, run_cases, seeded_runs, several, snapshot, streams, timers, waiting,
+    Questions, ages, bulk, capacity, cases, listings, locks, odd_member, operators, owners, quotas, random, released,
+    roles, run_cases, seeded_runs, several, streams, timers, waiting,
 };
 use crate::scopes::standalone::{Alone, Found};
-use paxos_model::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{JUMP_MAX, REQUEST_BYTES_MAX, TTL_MAX};
+use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
+use paxos_model::mvcc::limits::TTL_MAX;
 use paxos_model::mvcc::{
-    Account, Call, Caller, Command, Compare, Delete, Expiry, IdempotencyKey, KeyRange, LEVEL_3, Maintenance, Mvcc,
-    Operation, Permission, Put, Range, Read, Record, Relation, Request, Restore, SortOrder, SortTarget, Target,
-    TokenChange, Txn, UserChange, Versions, WithLease, Write,
+    Account, Call, Caller, Command, Compare, Delete, Expiry, IdempotencyKey, KeyRange, LEVEL_3, Maintenance, Operation,
+    Permission, Put, Range, Read, Record, Relation, Request, Restore, SortOrder, SortTarget, Target, TokenChange, Txn,
+    UserChange, Versions, WithLease, Write,
 };
 
 const fn scope(name: &'static str, description: &'static str, bounds: &'static str, explore: fn() -> Found) -> Alone {
     Alone { name, description, bounds, default: true, property: "store-as-specified", explore }
+}
+
+const fn larger(scope: Alone) -> Alone {
+    Alone { default: false, ..scope }
 }
 
 const OWNERS: &str = "no replicas; 4 users, 4 keys, 1 named lease and those of writes; up to 3 commands";
@@ -66,26 +71,26 @@ pub(crate) const SCOPES: &[Alone] = &[
     scope(
         "store-permissions",
         "Each request, read and watch is allowed exactly if a naive store allows it.",
-        "no replicas; 1 user with 5 sets of permissions, 4 other callers, 1 lease; up to 2 commands, then each request",
+        "no replicas; 5 sets of permissions, 5 callers, 1 lease; up to 2 commands, and generated ones",
         permissions,
     ),
     scope(
         "store-roles",
         "etcd's users, passwords and roles change as in a naive table, and no login outlives its password.",
-        "no replicas; 2 users, 3 roles, open or enforced; up to 3 changes, then each login's requests",
+        "no replicas; 2 users, 3 roles, open or enforced; up to 3 changes, and generated ones",
         roles::changes,
     ),
     scope(
         "store-grants",
         "Roles allow a request exactly if they allow each key that it reads, writes or shows.",
-        "no replicas; up to 3 of 12 grants in 2 roles, 2 leases; then each kind of request for 20 ranges",
+        "no replicas; up to 3 of 12 grants in 2 roles, 2 leases; access to 20 ranges, and generated requests",
         roles::grants,
     ),
     scope(
         "store-role-cases",
         "Roles go with tokens, come back in a restore, and have limits. Founders restore a snapshot once.",
         "no replicas; fixed cases on both sides of each limit; 2 founders with 4 parts each, in every order",
-        || run_cases(&roles::CASES),
+        roles::beside_tokens,
     ),
     scope(
         "store-idempotency",
@@ -102,14 +107,14 @@ pub(crate) const SCOPES: &[Alone] = &[
     scope(
         "store-three-compares",
         "Each of several compares, operations and listed versions counts, wherever it stands.",
-        "no replicas; 3 keys, up to 3 writes; then every list of 3 of 6 compares, 7 operations or 3 versions",
-        several::compares,
+        "no replicas; 3 keys, up to 3 writes; after up to 2, every list of 3 of 6 compares, 7 operations or 3 versions",
+        || several::compares(true),
     ),
     scope(
         "store-three-leases",
         "Leases with similar or chosen IDs stay apart, and a chosen ID never returns.",
         "no replicas; 3 keys, 3 named leases and chosen ones, serial numbers around 2^32; up to 3 commands",
-        several::leases,
+        || several::leases(true),
     ),
     scope(
         "store-three-ranges",
@@ -138,6 +143,24 @@ pub(crate) const SCOPES: &[Alone] = &[
         "no replicas; 3 keys with 3 to 5 records, revisions around 2^31 and 2^32; up to 3 commands",
         several::unswept,
     ),
+    larger(scope(
+        "store-all-pairs",
+        "Commands of any two kinds, by any users, act as in a naive store.",
+        "no replicas; 5 users, 3 roles, 3 leases; generated commands and pairs of them, up to distance 3",
+        || Search::of(&kinds(), USERS, [3, 3]).run(),
+    )),
+    larger(scope(
+        "store-three-compares-longer",
+        "As store-three-compares, with its lists after the third write, too.",
+        "no replicas; 3 keys, up to 3 writes; then every list of 3 of 6 compares, 7 operations or 3 versions",
+        || several::compares(false),
+    )),
+    larger(scope(
+        "store-three-leases-longer",
+        "As store-three-leases, with its lists after the third command, too.",
+        "no replicas; 3 keys, 3 named leases and chosen ones; up to 3 commands, then every 3 renewals or expiries",
+        || several::leases(false),
+    )),
     scope(
         "store-seeded-wide",
         "As store-seeded, with restarts, similar names, longer lists, and numbers beyond 32 bits.",
@@ -184,7 +207,7 @@ pub(crate) const SCOPES: &[Alone] = &[
         "store-operators",
         "Labels of members, alarms and auto-compaction do what operators of etcd expect.",
         "no replicas; fixed cases on both sides of each limit",
-        || run_cases(&operators::CASES),
+        operators::explore,
     ),
     scope(
         "store-timers",
@@ -287,40 +310,6 @@ pub(crate) const SCOPES: &[Alone] = &[
     },
 ];
 
-/// Searches from each of `starts`. Their released commands come before the raise of the level.
-pub(super) fn explore(starts: &[Vec<Command>], commands: &Commands, questions: &Questions) -> Found {
-    explore_at(LEVEL_3, starts, commands, questions)
-}
-
-/// The same at another feature `level` than 3.
-pub(super) fn explore_at(level: u32, starts: &[Vec<Command>], commands: &Commands, questions: &Questions) -> Found {
-    let start = |script: &Vec<Command>| {
-        let (early, late): (Vec<_>, Vec<_>) = script.iter().partition(|command| command.released().is_some());
-        let mut base = Kv::default();
-        for command in early.iter().filter_map(|command| command.released()) {
-            base.apply(&command);
-        }
-        let pair = Pair::raised_to(level, &base).and_then(|mut pair| {
-            late.iter().try_for_each(|command| pair.apply(command).map(drop))?;
-            Ok(pair)
-        });
-        let raise = format!("the level is raised to {level}");
-        (early.into_iter().map(Step::tell).chain([raise]).chain(late.into_iter().map(Step::tell)).collect(), pair)
-    };
-    // A command that a node may propose must reach the others.
-    for command in commands.steps.iter().chain(&commands.last) {
-        if !matches!(command, Command::Call(call) if call.request.validate().is_err())
-            && let Err(why) = snapshot::travels(command, Mvcc::size(command))
-        {
-            return Found { unique: 1, broken: Some((vec![command.tell()], why)), ..Found::default() };
-        }
-    }
-    let questions = questions.clone();
-    commands.clone().search(starts.iter().map(start).collect(), Pair::apply_beside_restart, move |before, pair| {
-        pair.inspect(before, &questions)
-    })
-}
-
 /// A value and a tombstone from feature level 1.
 fn base() -> Vec<Command> {
     vec![released_write(&[("a", "old", Some(2)), ("b", "", Some(1))], false)]
@@ -355,7 +344,8 @@ fn ranges() -> Found {
     let ends = ["", "\0", "a", "b", "b\0", "c"];
     ranges.extend(["", "a", "b"].into_iter().flat_map(|key| ends.map(|end| Range::of(keys(key, end)))));
     let questions = Questions { reads: ranges.into_iter().map(Read::Range).collect(), ..Questions::default() };
-    explore(&[vec![], base()], &Commands { steps, depth: 3, last: Vec::new() }, &questions)
+    let wide = Search::of(&[], &[], [2, 0]);
+    Search { starts: vec![vec![], base()], steps, depth: 3, questions, ..wide }.run()
 }
 
 fn transactions() -> Found {
@@ -401,7 +391,9 @@ fn transactions() -> Found {
     let questions =
         Questions { reads: all.iter().step_by(5).cloned().map(Read::Txn).collect(), ..Questions::default() };
     let last = all.into_iter().map(|txn| call(Request::Txn(txn))).collect();
-    explore(&[vec![call(Request::Grant { id: 1, ttl: 5 })]], &Commands { steps, depth: 2, last }, &questions)
+    let starts = vec![vec![call(Request::Grant { id: 1, ttl: 5 })]];
+    let wide = Search::of(&["Txn"], &[], [2, 1]);
+    Search { starts, steps, depth: 2, last, questions, ..wide }.run()
 }
 
 fn versions() -> Found {
@@ -410,14 +402,10 @@ fn versions() -> Found {
     steps.extend([None, Some(VERSION_MAX)].map(|ver| with("a", "x", ver)));
     steps.extend([None, Some(FLOOR_MAX + 1)].map(|ver| with("a", "", ver)));
     steps.extend([0, 1].map(|keep| Command::Collect { keep }));
-    let mut last = vec![released_write(&[("a", "x", None)], false), Command::RaiseFloor { to: 9 }, with("", "x", None)];
-    last.extend([with("a", "y", Some(2)), with("a", "", Some(2)), with("a", "y", Some(VERSION_MAX + 1))]);
-    for versions in [Versions::Any, Versions::Listed(vec![1, 3])] {
-        last.push(call(Request::Write(Write { one_of: Some(versions.clone()), ..write("a", "") })));
-        last.push(call(Request::Write(Write { none_of: Some(versions), ver: Some(3), ..write("a", "y") })));
-    }
     let reads = ["", "a", "b", "c"].map(|key| Read::Get(key.into())).into();
-    explore(&[vec![], base()], &Commands { steps, depth: 3, last }, &Questions { reads, ..Questions::default() })
+    let questions = Questions { reads, ..Questions::default() };
+    let wide = Search::of(&["Write", "Collect"], &[], [2, 1]);
+    Search { starts: vec![vec![], base()], steps, depth: 3, reach: 2, questions, ..wide }.run()
 }
 
 fn history() -> Found {
@@ -431,9 +419,9 @@ fn history() -> Found {
         Maintenance::Trim(2).into(),
         Maintenance::Sweep.into(),
     ];
-    let last = [-1, 0, 2, 4].map(|revision| call(Request::Compact(revision))).into();
     let questions = Questions { ranges: vec![KeyRange::all(), keys("b", "")], ..Questions::default() };
-    explore(&[vec![], base()], &Commands { steps, depth: 4, last }, &questions)
+    let wide = Search::of(&["Compact", "Trim", "SetHistory"], &[], [2, 2]);
+    Search { starts: vec![vec![], base()], steps, depth: 4, reach: 3, questions, ..wide }.run()
 }
 
 fn leases() -> Found {
@@ -452,17 +440,10 @@ fn leases() -> Found {
         expire(&[(1, 1), (-1, 2)]),
         Maintenance::Trim(9).into(),
     ];
-    let last = vec![
-        call(Request::Grant { id: 0, ttl: 5 }),
-        call(Request::Grant { id: 1, ttl: TTL_MAX + 1 }),
-        leased("a", "z", WithLease::New(0)),
-        leased("a", "z", WithLease::New(TTL_MAX + 1)),
-        leased("a", "", WithLease::New(5)),
-        leased("a", "z", WithLease::Existing(0)),
-        expire(&[(1, 2), (1, 2), (-1, 1)]),
-    ];
     let reads = vec![Read::Leases, Read::Lease { id: 1, keys: true }, Read::Lease { id: -1, keys: false }];
-    explore(&[vec![]], &Commands { steps, depth: 4, last }, &Questions { reads, ..Questions::default() })
+    let questions = Questions { reads, ..Questions::default() };
+    let wide = Search::of(&["Grant", "Renew", "Revoke", "Expire", "Write"], &[], [2, 2]);
+    Search { starts: vec![vec![]], steps, depth: 4, reach: 2, questions, ..wide }.run()
 }
 
 /// What the releases keep under the empty key: without and with serial numbers, after all users
@@ -488,26 +469,14 @@ fn users() -> Found {
         by_root(change(UserChange::RemoveAll)),
         by_root(change(UserChange::Enforce(false))),
     ];
-    let without_token = UserChange::Set { name: "root".into(), permissions: None, token: TokenChange::None };
     let permissions = Some(vec![Permission::Read("p".repeat(512).into())]);
-    let last = vec![
-        by_root(change(UserChange::Enforce(true))),
-        by_root(set_user("u", &["admin"], TokenChange::Replace("t3".into()))),
-        by_root(set_user("u", &[], TokenChange::Add("t3".into()))),
-        by_root(set_user("root", &["health"], TokenChange::DropOld)),
-        by_root(set_user("u/1", &["health"], TokenChange::None)),
-        by_root(change(UserChange::Set { name: "u".into(), permissions, token: TokenChange::None })),
-        by_root(change(UserChange::Remove("root".into()))),
-        by_root(change(without_token.clone())),
-        by_root(Request::Users { change: without_token, takes_certificates: true }),
-        call_by("t", change(UserChange::RemoveAll)),
-        call(change(UserChange::RemoveAll)),
-    ];
+    let last = vec![by_root(change(UserChange::Set { name: "u".into(), permissions, token: TokenChange::None }))];
     let mut starts = vec![vec![]];
     starts.extend(RELEASED_USERS.map(|record| vec![released_write(&[("", record, None)], false)]));
     let callers = vec![Caller::Token("t".into()), Caller::Token("t2".into()), Caller::Certificate("u".into())];
     let questions = Questions { callers, ranges: vec![], reads: vec![Read::Get("a".into())] };
-    explore(&starts, &Commands { steps, depth: 3, last }, &questions)
+    let wide = Search::of(&["Users", "FirstToken"], &["root"], [2, 1]);
+    Search { starts, steps, depth: 3, reach: 2, last, questions, ..wide }.run()
 }
 
 fn permissions() -> Found {
@@ -518,42 +487,13 @@ fn permissions() -> Found {
     };
     let lease = |key| call_by("r", Request::Txn(Txn::of(vec![put_leased(key, "x", 1)])));
     let ranges = vec![keys("a", ""), keys("a", "b"), keys("a", "b\0"), keys("a", "\0"), keys("b", "")];
-    let restore_users = |accounts| Request::Restore(Restore::Users { accounts, enforced: false, secret: "".into() });
-    let mut requests = vec![
-        Request::Write(write("a", "y")),
-        Request::Write(Write { lease: WithLease::Existing(1), ..write("a", "y") }),
-        Request::Write(Write { lease: WithLease::New(5), ..write("b", "y") }),
-        Request::Txn(Txn::default()),
-        Request::Txn(if_exists("b", vec![put("a", "y")], vec![])),
-        Request::Txn(if_exists("a", vec![nest([put("b", "y")])], vec![get(keys("a", "b"), 0)])),
-        Request::Txn(Txn::of(vec![Operation::Txn(Box::new(if_exists("c", vec![], vec![])))])),
-        Request::Txn(Txn::of(vec![put_leased("a", "y", 1)])),
-        Request::Txn(Txn::of(vec![get(keys("c", ""), 0)])),
-        Request::Compact(1),
-        Request::Grant { id: 2, ttl: 5 },
-        Request::Renew(vec![2, 1]),
-        Request::Revoke(1),
-        Request::SetHistory(0),
-        change(UserChange::Enforce(false)),
-        Request::Restore(Restore::Floor(3)),
-        Request::Restore(Restore::Entries(vec![Entry { key: "a".into(), val: "y".into(), ver: 9 }])),
-        Request::Restore(Restore::Entries(vec![])),
-        restore_users(vec![]),
-        restore_users(vec![Account { name: "new".into(), permissions: vec![Permission::Admin], tokens: vec![] }]),
-    ];
-    let delete = |keys: &KeyRange| Operation::Delete(Delete { keys: keys.clone(), previous: true });
-    requests.extend(ranges.iter().map(|keys| Request::Txn(Txn::of(vec![delete(keys)]))));
     let token = |hash: &str| Caller::Token(hash.into());
     let callers = vec![token("t"), token("r"), token("wrong"), Caller::Node, Caller::Anonymous];
-    let by_all = |request: &Request| {
-        let call = |caller: &Caller| Call { attempt: 7, ..Call::new(caller.clone(), request.clone()) }.into();
-        callers.iter().map(call).collect::<Vec<Command>>()
-    };
-    let last = requests.iter().flat_map(by_all).collect();
     let mut reads = vec![Read::Get("b".into()), Read::Leases, Read::Txn(if_exists("b", vec![], vec![]))];
     reads.extend([false, true].map(|keys| Read::Lease { id: 1, keys }));
-    let commands = Commands { steps: vec![lease("ab"), lease("b")], depth: 2, last };
-    explore(&sets.map(start), &commands, &Questions { callers, ranges, reads })
+    let (steps, questions) = (vec![lease("ab"), lease("b")], Questions { callers, ranges, reads });
+    let wide = Search::of(&kinds(), &["u"], [2, 0]);
+    Search { starts: sets.map(start).into(), steps, depth: 2, reach: 1, questions, ..wide }.run()
 }
 
 fn idempotency() -> Found {
@@ -573,7 +513,9 @@ fn idempotency() -> Found {
         Maintenance::Forget(1).into(),
     ];
     let last = vec![keyed("r2", 1, create()), keyed("nobody", 5, Request::Grant { id: 0, ttl: 5 })];
-    explore(&[vec![]], &Commands { steps, depth: 5, last }, &Questions { ranges: vec![], ..Questions::default() })
+    let questions = Questions { ranges: vec![], ..Questions::default() };
+    let wide = Search::of(&kinds(), &["root"], [1, 1]);
+    Search { is_keyed: true, starts: vec![vec![]], steps, depth: 5, last, questions, ..wide }.run()
 }
 
 fn restore() -> Found {
@@ -598,11 +540,6 @@ fn restore() -> Found {
     let begin = part(Restore::Begin { revision: 5, clock: 0 });
     let lease = part(Restore::Leases(vec![(1, 5)]));
     let records = part(Restore::Records(vec![record("a", 0, 3), record("b", 1, 2)]));
-    // Its lease never exists, so no state or reply has the large value.
-    let large = |beyond| {
-        let length = REQUEST_BYTES_MAX - Request::Restore(Restore::Records(vec![])).size() - "c".len() + beyond;
-        part(Restore::Records(vec![Record { value: "x".repeat(length).as_str().into(), ..record("c", 7, 9) }]))
-    };
     let steps = vec![
         begin.clone(),
         lease.clone(),
@@ -613,25 +550,10 @@ fn restore() -> Found {
         txn([put("a", "x"), put("b", "x")]),
         Maintenance::Sweep.into(),
     ];
-    let last = vec![
-        part(Restore::Begin { revision: 0, clock: i64::MAX }),
-        part(Restore::Begin { revision: JUMP_MAX, clock: 0 }),
-        part(Restore::Begin { revision: i64::MIN, clock: -9_000_000_000 }),
-        part(Restore::Floor(u64::MAX)),
-        part(Restore::Leases(vec![(2, 5), (0, 5)])),
-        part(Restore::Records(vec![record("a", 0, 9), record("a", 0, 9)])),
-        part(Restore::Records(vec![record("c", 0, 9), Record { mod_revision: i64::MAX, ..record("a", 0, 9) }])),
-        part(Restore::Records(vec![record("b", 0, 2)])),
-        large(0),
-        large(1),
-        entries(&[("a", "x", 8), ("a", "y", 9)]),
-        entries(&[("a", "x", 9), ("a", "y", 8)]),
-        entries(&[("a", "x", 0)]),
-        call(users(Permission::Health, true)),
-        call(users(Permission::Write("p".repeat(512).into()), true)),
-        call_by("r", users(Permission::Admin, true)),
-    ];
+    let last = vec![call(users(Permission::Write("p".repeat(512).into()), true))];
     let lease_ended = vec![begin.clone(), lease, records, super::requests::end_of_restore(), call(Request::Revoke(1))];
-    let starts = [vec![], [base(), vec![begin]].concat(), lease_ended];
-    explore(&starts, &Commands { steps, depth: 3, last }, &Questions::default())
+    let two_leases = vec![begin.clone(), part(Restore::Leases(vec![(1, 5), (2, 6)]))];
+    let starts = vec![vec![], [base(), vec![begin]].concat(), lease_ended, two_leases];
+    let wide = Search::of(&["Restore"], &[], [2, 1]);
+    Search { starts, steps, depth: 3, reach: 1, last, ..wide }.run()
 }

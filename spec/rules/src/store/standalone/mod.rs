@@ -1,9 +1,9 @@
 //! Checks the store by itself, without replicas.
 //!
-//! Each scope applies every sequence of its commands up to some length to [`Mvcc`] and to a naive
-//! reference store. It compares every reply, and in every state all that can be read, watched or
-//! saved: see [`Pair`]. Further scopes have long seeded runs, the limits, the timers of leases and
-//! the waiting watches. One compares [`Mvcc`] below feature level 2 with the released store.
+//! Each scope applies generated commands to [`Mvcc`] and to a naive reference store (`search.rs`).
+//! It compares every reply, and in every state all that can be read, watched or saved: see
+//! [`Pair`]. Further scopes have long seeded runs, the limits, the timers of leases and the waiting
+//! watches. One compares [`Mvcc`] below feature level 2 with the released store.
 
 /// Returns the explanation unless the condition holds.
 macro_rules! ensure {
@@ -31,6 +31,7 @@ mod bulk;
 mod capacity;
 mod cases;
 mod catalogue;
+mod generator;
 mod listings;
 mod locks;
 mod odd_member;
@@ -43,6 +44,7 @@ mod reference;
 mod released;
 pub mod requests;
 mod roles;
+mod search;
 mod several;
 mod snapshot;
 mod streams;

@@ -3,6 +3,7 @@
 use super::quotas::declare;
 use super::requests::{put, txn};
 use super::{Case, Check, at_level_2, raised};
+use crate::scopes::sequences::lists;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{LEVEL_3, LoginAges, LoginLifetime, Mvcc, TimedBarrier};
 use paxos_model::replica::Options;
@@ -27,9 +28,7 @@ fn quotas(mut store: Mvcc) -> Check {
         members.members.insert(voters.into(), Role::Learner);
         let settings = Some(Settings::of_file(&members, &Options::default()).into());
         let mut state = Executor { machine: store.clone(), settings, ..Executor::default() };
-        for choice in 0..choices.len().pow(voters as u32 + 1) {
-            let digit = |node| choices[choice / choices.len().pow(node as u32) % choices.len()];
-            let declared = Vec::from_iter((0..=voters).map(digit));
+        for declared in lists(&choices, voters + 1) {
             (0..).zip(&declared).for_each(|(node, quota)| drop(state.machine.apply(&declare(node, *quota, None))));
             check_quotas(&state, &members, &declared).map_err(|why| format!("with the quotas {declared:?}: {why}"))?;
         }

@@ -1,21 +1,26 @@
 //! What operators of etcd expect of the store: labels of members, alarms and auto-compaction.
 
-use super::requests::{call, call_by, delete, first_token, get, keys, nest, put, txn};
-use super::{Case, Check, Pair, at_level_2, raised, snapshot};
-use paxos_model::kv::Kv;
+use super::requests::{call, get, keys, nest, put, txn};
+use super::search::Search;
+use super::{Case, Check, Found, raised, snapshot};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    Alarm, AlarmKind, AutoCompaction, Caller, Command, Declaration, Error, Kept, Label, LabelKind, Maintenance, Mvcc,
-    Range, Read, Reply, Request, RequestLimits, Restore, Retention, Txn,
+    Alarm, AlarmKind, AutoCompaction, Command, Declaration, Error, Kept, Label, LabelKind, Maintenance, Mvcc, Reply,
+    Request, RequestLimits, Retention, Txn,
 };
 
-pub(super) const CASES: [Case; 5] = [
+const CASES: [Case; 4] = [
     ("members get labels", labels),
-    ("alarms are raised and disarmed", alarms),
     ("there are many alarms", many_alarms),
     ("the operator says how much history is kept", auto_compaction),
     ("quotas count records, declarations and operations", quotas),
 ];
+
+pub(super) fn explore() -> Found {
+    let steps = [1, 2].map(|member| [AlarmKind::NoSpace, AlarmKind::Corrupt].map(|it| call(alarm(member, it, true))));
+    let wide = Search::of(&["Alarm", "Label", "Declare", "LimitRequests"], &[], [2, 2]);
+    Search { starts: vec![vec![]], steps: steps.concat(), depth: 2, reach: 4, ..wide }.run_after(&CASES)
+}
 
 fn label(node: u64, kind: LabelKind, text: &str) -> Command {
     Maintenance::Label(vec![Label { node, kind, text: text.into() }]).into()
@@ -27,17 +32,6 @@ fn error_of(store: &mut Mvcc, command: &Command) -> Option<Error> {
 
 fn labels() -> Check {
     use LabelKind::{ClientUrls, Name, PeerUrls};
-    let first = label(0, Name, "a");
-    same!(error_of(&mut at_level_2(), &first), Some(Error::LevelTooLow), "the refusal of a label at level 2");
-    same!(Mvcc::command_level(&first), 3, "the level of a label");
-    let mut pair = Pair::raised(&Kv::default())?;
-    let three = [(0, Name, "b"), (1, PeerUrls, "url"), (u64::MAX, ClientUrls, "")];
-    let three = three.map(|(node, kind, text)| Label { node, kind, text: text.into() });
-    for command in [first, Maintenance::Label(three.into()).into()] {
-        let before = pair.clone();
-        pair.apply(&command)?;
-        pair.inspect(&before, &Default::default())?;
-    }
     let (mut store, longest) = (raised(), "u".repeat(2048));
     let too_long = format!("{longest}u");
     let steps = [(0, Name, "a"), (u64::MAX, Name, "b"), (0, PeerUrls, &longest), (0, Name, "c"), (0, Name, &too_long)];
@@ -60,35 +54,6 @@ fn labels() -> Check {
 
 fn alarm(member: u64, kind: AlarmKind, is_raised: bool) -> Request {
     Request::Alarm { alarm: Alarm { member, kind }, is_raised }
-}
-
-fn alarms() -> Check {
-    use AlarmKind::{Corrupt, NoSpace};
-    let raise = call(alarm(1, NoSpace, true));
-    same!(error_of(&mut at_level_2(), &raise), Some(Error::LevelTooLow), "the refusal of an alarm at level 2");
-    same!(Mvcc::command_level(&raise), 3, "the level of an alarm");
-    let mut pair = Pair::raised(&Kv::default())?;
-    pair.apply(&call(Request::Grant { id: 1, ttl: 5 }))?;
-    let changes = [(1, NoSpace, true), (1, NoSpace, true), (u64::MAX, NoSpace, true), (1, Corrupt, true)];
-    let ends = [(1, NoSpace, false), (u64::MAX, NoSpace, false), (2, Corrupt, false), (1, Corrupt, false)];
-    for (member, kind, is_raised) in changes.into_iter().chain(ends) {
-        let before = pair.clone();
-        pair.apply(&call(alarm(member, kind, is_raised)))?;
-        pair.inspect(&before, &Default::default())?;
-        let others =
-            [Request::Grant { id: 2, ttl: 5 }, Request::Renew(vec![1]), Request::Revoke(1), Request::Compact(1)];
-        let others = others.into_iter().chain([Request::Restore(Restore::Begin { revision: 9, clock: 0 })]).map(call);
-        for command in others.chain([txn([put("a", "x")]), txn([delete("a", "")])]) {
-            pair.clone().apply(&command)?;
-        }
-        let is_corrupt = pair.machine.alarms().iter().any(|alarm| alarm.kind == Corrupt);
-        let range = Read::Range(Range::of(keys("a", "")));
-        let reads = [Read::Get("a".into()), range, Read::Txn(Txn::of(vec![get(keys("a", ""), 0)])), Read::Leases];
-        let refused = reads.map(|read| pair.machine.read(&Caller::Anonymous, &read).result.is_err());
-        same!(refused, [is_corrupt, is_corrupt, is_corrupt, false], "the reads that are refused");
-    }
-    pair.apply(&first_token("one", true))?;
-    ["stranger", "r"].into_iter().try_for_each(|token| pair.apply(&call_by(token, alarm(1, NoSpace, true))).map(drop))
 }
 
 fn many_alarms() -> Check {

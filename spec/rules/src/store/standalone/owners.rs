@@ -1,16 +1,16 @@
 //! Leases among several users, and the leases that writes make for their own keys.
 
 use super::capacity::answers;
-use super::catalogue::explore_at;
 use super::requests::{
     call, call_by, change, delete, first_token, if_exists, nest, put, put_leased, set_user, txn, write,
 };
+use super::search::Search;
 use super::{Case, Check, Commands, Found, Questions, Step, raised, snapshot};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::LEASES_MAX;
 use paxos_model::mvcc::{
-    Age, Caller, Command, Declaration, Error, Item, ItemKey, Lease, LeaseId, Maintenance, Mvcc, Record, Reply, Request,
-    RequestLimits, Restore, TableItem, TokenChange, Txn, UserChange, WithLease, Write,
+    Age, Caller, Command, Error, Item, ItemKey, Lease, LeaseId, Maintenance, Mvcc, Record, Reply, Request, Restore,
+    TableItem, TokenChange, Txn, UserChange, WithLease, Write,
 };
 
 /// It is 1 in 32 bits.
@@ -102,21 +102,12 @@ pub(super) fn as_specified(level: u32) -> Found {
     ]);
     let ages = |count: u64| Vec::from_iter((0..count).map(|it| Age { serial: (3 - it) << 32, ms: it << 32 }));
     steps.extend([1, 3].map(|count| Command::from(Maintenance::Ages(ages(count)))));
-    let (declaration, limits) = (Declaration { memory_bytes: Some(9), request_bytes: None }, RequestLimits::CEILING);
-    let of_level_3 = [Maintenance::Declare(0, declaration).into(), call_by("r", Request::LimitRequests(limits))];
     // The first lease that the store chooses after a jump to this serial number.
     let (jump, chosen) = (Restore::Begin { revision: 0, clock: SERIAL }, (1 << 40) + SERIAL + 2);
     let implicit = [
         call_by("alice", written("s", WithLease::New(5))),
         call_by("alice", written("s", WithLease::None)),
         call_by("bob", written("s", WithLease::Existing(chosen))),
-        call_by("bob", Request::Renew(vec![chosen])),
-        call_by("bob", Request::Revoke(chosen)),
-    ];
-    let last = [
-        &implicit[..],
-        &of_level_3,
-        &[call_by("r", Request::Revoke(LEASE)), call_by("bob", Request::Renew(vec![LEASE]))],
     ];
     // The serial numbers of the users pass 2^32.
     let record = r#"{"users":{},"secret":"","first_tokens":{"18446744073709551615":"{\"last\":4294967294}"}}"#;
@@ -126,9 +117,12 @@ pub(super) fn as_specified(level: u32) -> Found {
         super::requests::end_of_restore(),
     ];
     let then = |more: &[Command]| [&before[..], &users(), more].concat();
-    let starts = [then(&uses()[..1]), then(&implicit[..1]), then(&implicit[..2]), then(&implicit[..3])];
+    let starts = vec![then(&uses()[..1]), then(&implicit[..1]), then(&implicit[..2]), then(&implicit[..3])];
     let questions = Questions { ranges: vec![], ..Questions::default() };
-    explore_at(level, &starts, &Commands { steps, depth: 3, last: last.concat() }, &questions)
+    let distances = if level < 3 { [1, 0] } else { [2, 1] };
+    let wide = Search::of(&["Grant", "Renew", "Revoke", "Write", "Txn", "Restore"], &["bob", "alice"], distances);
+    let last = [LEASE, chosen].map(|id| call_by("bob", Request::Revoke(id))).into();
+    Search { level: Some(level), starts, steps, depth: 3, reach: 1, last, questions, ..wide }.run()
 }
 
 /// How many leases without keys stay of those that writes have made.

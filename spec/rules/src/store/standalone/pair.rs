@@ -1,6 +1,6 @@
 //! Compares the machine with the reference store.
 
-use super::reference::{Reference, adds_data, has, sizes, weight};
+use super::reference::{Reference, adds_data, has, level_of, sizes, weight};
 use super::{Check, brief, snapshot};
 use crate::scopes::fields;
 use paxos_model::kv::Kv;
@@ -8,7 +8,7 @@ use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
     self, Answer, Caller, Command, Cursor, Error, Item, ItemKey, KeyRange, Listing, Maintenance, Mvcc, Operation,
     OperationResponse, Query, Range, RangeResponse, Read, Record, Reply, Request, Required, Response, Returned,
-    Revision, TableItem, Txn, TxnResponse, Users, Waiting,
+    Revision, TableItem, Txn, TxnResponse, Waiting,
 };
 use serde_json::json;
 
@@ -40,6 +40,11 @@ impl Default for Questions {
     fn default() -> Questions {
         Questions { callers: vec![Caller::Anonymous], ranges: vec![KeyRange::all()], reads: Vec::new() }
     }
+}
+
+/// Who asks for the reply to another caller: nobody, and a user who has some roles in most scopes.
+fn onlookers() -> [Caller; 2] {
+    [Caller::Anonymous, Caller::Certificate("v".into())]
 }
 
 fn compare_size(returned: &Returned) -> Check {
@@ -97,7 +102,7 @@ impl Pair {
         if level < 3 {
             reference.history_bytes_max = mvcc::limits::HISTORY_BYTES;
         }
-        reference.adopt(&machine)?;
+        reference.adopt(&machine, true)?;
         snapshot::check(&before, &machine)?;
         let rewritten =
             machine.changes(&before).find(|(place, _)| matches!(place, ItemKey::Key(key) if !key.is_empty()));
@@ -115,7 +120,7 @@ impl Pair {
 
     /// Applies `command` to both stores. Compares the replies, the present keys and the new events.
     pub fn apply(&mut self, command: &Command) -> Result<Reply, String> {
-        let before = self.machine.clone();
+        let (before, users) = (self.machine.clone(), self.reference.users.clone());
         let reply = self.machine.apply(command);
         if before.level() == mvcc::LEVEL_3 {
             let mut newest = before.clone();
@@ -127,16 +132,19 @@ impl Pair {
         let needs = match command {
             Command::Maintain(it) if matches!(**it, Maintenance::Ages(_) | Maintenance::Declare(..)) => 3,
             Command::Maintain(it) if matches!(**it, Maintenance::Label(_)) => 3,
-            Command::Call(it) if matches!(it.request, Request::LimitRequests(_) | Request::Alarm { .. }) => 3,
+            Command::Call(it) if matches!(it.caller, Caller::Login(..) | Caller::Founder) => 3,
+            Command::Call(it) => level_of(&it.request),
             _ => 2 * u32::from(command.released().is_none()),
         };
         same!(Mvcc::command_level(command), needs, "the feature level that the command needs");
         let mut is_done = reply != Reply::Outdated;
         if let (Command::Call(call), Reply::Returned(found), Reply::Returned(wanted)) = (command, &reply, &wanted) {
-            same!(self.normal(&call.caller, found), self.normal(&call.caller, wanted), "the reply");
+            if found != wanted {
+                same!(self.normal(&call.caller, found), self.normal(&call.caller, wanted), "the reply");
+            }
             is_done = !found.repeated
                 && !matches!(found.result, Err(_) | Ok(Response::Conflict(_) | Response::ConditionFailed(_)));
-            for caller in [&Caller::Anonymous, &call.caller].into_iter().filter(|_| call.attempt != 0) {
+            for caller in onlookers().iter().chain([&call.caller]).filter(|_| call.attempt != 0) {
                 let allowed = self.reference.authorize(caller, &wanted.required).is_ok();
                 same!(self.machine.may_show(caller, found).is_ok(), allowed, "whether {caller:?} sees the kept reply");
             }
@@ -169,7 +177,7 @@ impl Pair {
         snapshot::travels(&reply, if reply.released().is_some() { usize::MAX } else { Mvcc::reply_size(&reply) })?;
         same!(Mvcc::is_final(&reply), reply != Reply::Outdated, "whether a session keeps the reply");
         ensure!(is_done || self.machine == before, "a request that was not done has changed the machine");
-        self.reference.adopt(&self.machine)?;
+        self.reference.adopt(&self.machine, users != self.reference.users || before.users() != self.machine.users())?;
         if is_done {
             let sweeps = match command {
                 Command::Maintain(it) => matches!(**it, Maintenance::Sweep | Maintenance::Trim(_)),
@@ -185,13 +193,11 @@ impl Pair {
     /// Had the `response` been too large, the history would give back what it lacks.
     fn compare_expansion(&self, caller: &Caller, done: (&Txn, Revision), response: &TxnResponse) -> Check {
         let mut found = without_records(response.clone());
-        let stranger = self.machine.expand(&Caller::Token("stranger".into()), done, &mut found.clone());
-        ensure!(
-            stranger.is_err()
-                || !self.machine.users().are_enforced()
-                || done.0.all_operations().all(|it| matches!(it, Operation::Txn(_))),
-            "a stranger is shown a reply"
-        );
+        for other in onlookers().iter().filter(|_| self.machine.users().are_enforced()) {
+            let is_shown =
+                matches!(self.machine.expand(other, done, &mut found.clone()), Ok(_) | Err(Error::Compacted(_)));
+            same!(is_shown, self.reference.may_expand(other, done.0), "whether {other:?} is shown the reply's records");
+        }
         match self.machine.expand(caller, done, &mut found) {
             Ok(listings) => same!(filled(found, &mut listings.into_iter(), 1), *response, "the reply from the history"),
             // The write itself may have compacted a revision that it has read.
@@ -203,11 +209,22 @@ impl Pair {
         Ok(())
     }
 
-    /// Like [`Pair::apply`]. A node that has just restarted from a snapshot must do the same.
-    pub(super) fn apply_beside_restart(&mut self, command: &Command) -> Check {
-        let mut restarted = snapshot::reloaded(&self.machine);
+    /// Like [`Pair::apply`]. The machine that has `restarted` from a snapshot must do the same, and
+    /// another restart must keep the result.
+    pub(super) fn apply_between_restarts(&mut self, mut restarted: Mvcc, command: &Command) -> Check {
+        // A command that a node may propose must reach the others. Released sizes are estimates.
+        if !matches!(command, Command::Call(call) if call.request.validate().is_err()) {
+            snapshot::travels(command, command.released().map_or(Mvcc::size(command), |_| usize::MAX))?;
+        }
+        let before = self.machine.clone();
         same!(restarted.apply(command), self.apply(command)?, "after a restart, the reply");
         ensure!(restarted == self.machine, "after a restart, the command leaves another state");
+        if self.machine != before {
+            ensure!(snapshot::reloaded(&self.machine) == self.machine, "a restart after the command changes the state");
+            if matches!(command, Command::Call(call) if call.idempotency_key.is_some()) {
+                self.clone().apply(command).map_err(|why| format!("when it is sent again, {why}"))?;
+            }
+        }
         Ok(())
     }
 
@@ -238,6 +255,12 @@ impl Pair {
         for (node, declaration) in &reference.declared {
             same!(machine.declaration(*node), *declaration, "the declaration of node {node}");
         }
+        for ((node, kind), text) in &reference.labels {
+            same!(machine.label(*node, *kind), Some(text), "the label {kind:?} of node {node}");
+        }
+        if machine.last_serial() > 0 {
+            reference.compare_stored(machine)?;
+        }
         same!(machine.alarms(), &reference.alarms[..], "the alarms");
         same!(machine.floor(), reference.floor, "the floor");
         same!(machine.tombstones(), reference.deleted.len(), "the number of tombstones");
@@ -254,15 +277,17 @@ impl Pair {
         if machine.users() != before.users() {
             ensure!(machine.permissions().0 > before.permissions().0, "the users change, but not their version");
         }
-        self.compare_watch(&Caller::Anonymous, &all, before.revision() + 1, usize::MAX)
+        if machine.revision() == before.revision() {
+            return Ok(());
+        }
+        self.compare_watch(&Caller::Certificate("root".into()), &all, before.revision() + 1, usize::MAX)
     }
 
     /// Compares all that `questions` ask, and checks snapshots. `before` is an earlier state.
     pub fn inspect(&self, before: &Pair, questions: &Questions) -> Check {
         let Pair { machine, reference } = self;
         self.compare_present(&before.machine)?;
-        let (version, record) = machine.permissions();
-        same!(Users::parse(version, &record), **machine.users(), "the users that the node reads");
+        reference.compare_access(machine, std::ptr::eq(self, before) || machine.users() != before.machine.users())?;
         let old = (reference.compacted - 1).max(1)..=reference.revision + 2;
         for caller in &questions.callers {
             for keys in &questions.ranges {

@@ -2,9 +2,11 @@
 //! a history that is kept by age.
 
 use super::capacity::{answers, leased_keys};
+use super::cases::script;
 use super::pair::filled;
 use super::requests::{call, delete, first_token, get, if_exists, keys, nest, put, put_leased, txn};
 use super::{Case, Check, Pair, at_level_2, raised, snapshot};
+use crate::scopes::sequences::lists;
 use paxos_model::kv::{self, Kv};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::dispatcher::{PAGE_EVENTS, Poll};
@@ -76,22 +78,17 @@ fn requests() -> Check {
         let read = Read::Txn(Txn::of(reads(10))).validate_within(Some(RequestLimits { bytes: 10 - beyond, ..limits }));
         same!(read.err(), too_large, "the refusal of a read of ten bytes");
     }
-    let mut pair = Pair::raised(&Kv::default())?;
-    let (operations, bytes) = (ceiling.operations, ceiling.bytes);
-    for (operations, bytes) in [(0, 1), (1, 0), (operations + 1, 1), (1, bytes + 1), (1, 1), (operations, bytes)] {
-        let before = pair.clone();
-        pair.apply(&call(Request::LimitRequests(RequestLimits { operations, bytes })))?;
-        pair.inspect(&before, &Default::default())?;
-    }
-    Ok(())
+    let RequestLimits { operations, bytes } = ceiling;
+    let all = [(0, 1), (1, 0), (operations + 1, 1), (1, bytes + 1), (1, 1), (operations, bytes)];
+    let commands = all.map(|(operations, bytes)| call(Request::LimitRequests(RequestLimits { operations, bytes })));
+    script(&commands, &Default::default()).map(drop)
 }
 
 /// The machine keeps deletions in a tree without overlaps, and the reference in a list.
 fn duplicates() -> Check {
     let (names, mut pair) = (["a", "b", "c", "d"], Pair::raised(&Kv::default())?);
     let ranges = Vec::from_iter(names[..3].iter().flat_map(|key| ["", "b", "c", "d"].map(|end| delete(key, end))));
-    for number in 0..ranges.len().pow(3) {
-        let three = [1, ranges.len(), ranges.len().pow(2)].map(|unit| ranges[number / unit % ranges.len()].clone());
+    for three in lists(&ranges, 3) {
         for key in names {
             // The condition fails, so nothing is written.
             pair.apply(&call(Request::Txn(if_exists("z", [&three[..], &[put(key, "")]].concat(), vec![]))))?;
@@ -189,15 +186,10 @@ fn declarations() -> Check {
 fn spared() -> Check {
     // Replacing a value of this many bytes adds half of the limit to the history.
     for (bytes, survives) in [(1000 - 185, false), (1000 - 184, true), (5000, true)] {
-        let mut pair = Pair::raised(&Kv::default())?;
         let begin =
             [call(Request::SetHistory(2000)), txn([put("a", &"x".repeat(bytes)), put("b", "")]), txn([put("a", "")])];
         let small = || txn([put("b", "")]);
-        for command in begin.into_iter().chain(std::iter::repeat_with(small).take(10)) {
-            let before = pair.clone();
-            pair.apply(&command)?;
-            pair.inspect(&before, &Default::default())?;
-        }
+        let mut pair = script(&[begin.into(), vec![small(); 10]].concat(), &Default::default())?;
         same!(
             pair.machine.compacted() <= 3,
             survives,

@@ -2,8 +2,8 @@
 
 use paxos_model::kv;
 use paxos_model::mvcc::{
-    Call, Caller, Command, Compare, Delete, FirstToken, KeyRange, LeaseId, Maintenance, Operation, Put, Range,
-    Relation, Request, Revision, Target, TokenChange, Txn, UserChange, Write,
+    Call, Caller, Command, Compare, Delete, FirstToken, KeyRange, LeaseId, Maintenance, Mvcc, Operation, PasswordHash,
+    Put, Range, Relation, Request, Revision, Target, TokenChange, Txn, UserChange, Write,
 };
 
 /// The keys from `key` up to `end`, as etcd names them.
@@ -92,4 +92,19 @@ pub(super) fn end_of_restore() -> Command {
         enforced: false,
         secret: "".into(),
     }))
+}
+
+/// Each hash of a password begins with this, which no trace may show.
+pub(super) const HASH: &str = "$2a$";
+
+pub(super) fn password(text: &str) -> Option<PasswordHash> {
+    PasswordHash::new(format!("{HASH}{text}").as_bytes())
+}
+
+/// How the user `name` calls: with a token, or else after a login, or else with a certificate.
+pub(super) fn credentials(store: &Mvcc, name: &str) -> Caller {
+    let (users, certificate) = (store.users(), Caller::Certificate(name.into()));
+    let token = users.user_of(&certificate).and_then(|user| user.tokens.last().cloned());
+    let holder = users.roles().holder(name).filter(|holder| holder.password.is_some());
+    token.map(Caller::Token).or(holder.map(|it| Caller::Login(it.name.clone(), it.serial))).unwrap_or(certificate)
 }

@@ -1,12 +1,13 @@
 //! Scopes with three of something, or with two that are nearly equal. Some bugs spare the first and
 //! the last element of a list, or confuse names and numbers that differ only in a part.
 
-use super::catalogue::explore;
 use super::requests::{
     call, call_by, change, delete, first_token, get, if_exists, keys, nest, put, put_leased, released_write, set_user,
     txn, write,
 };
-use super::{Commands, Found, Questions};
+use super::search::Search;
+use super::{Found, Questions};
+use crate::scopes::sequences::lists;
 use paxos_model::mvcc::{
     Account, Call, Caller, Command, Compare, Expiry, FirstToken, IdempotencyKey, KeyRange, LeaseId, Maintenance,
     Operation, Permission, Read, Relation, Request, Restore, Target, TokenChange, Txn, UserChange, Versions, WithLease,
@@ -17,12 +18,6 @@ const KEYS: [&str; 3] = ["a", "b", "c"];
 /// Equal without the sign, or in 32 bits.
 const LEASES: [LeaseId; 3] = [1, -1, (1 << 32) + 1];
 
-/// Every list of `length` elements of `all`, with repetitions.
-fn lists<T: Clone>(all: &[T], length: usize) -> Vec<Vec<T>> {
-    let longer = |list: Vec<T>| all.iter().map(move |one| list.iter().chain([one]).cloned().collect());
-    (0..length).fold(vec![Vec::new()], |lists, _| lists.into_iter().flat_map(longer).collect())
-}
-
 /// Raises the revision and the serial numbers, as a restore does.
 fn jump_to(number: i64) -> Command {
     call(Request::Restore(Restore::Begin { revision: 0, clock: number }))
@@ -32,7 +27,7 @@ fn nested(txn: Txn) -> Operation {
     Operation::Txn(Box::new(txn))
 }
 
-pub(super) fn compares() -> Found {
+pub(super) fn compares(is_short: bool) -> Found {
     let compare = |key, end, relation, target| Compare { keys: keys(key, end), relation, target };
     let mut compares = KEYS.map(|key| compare(key, "", Relation::Greater, Target::Version(0))).to_vec();
     compares.extend([
@@ -51,8 +46,10 @@ pub(super) fn compares() -> Found {
             last.push(call(Request::Write(Write { one_of, none_of, ..write("a", "y") })));
         }
     }
-    let commands = Commands { steps: KEYS.map(|key| txn([put(key, "x")])).into(), depth: 3, last };
-    explore(&[vec![]], &commands, &Questions { reads, ..Questions::default() })
+    let questions = Questions { reads, ..Questions::default() };
+    let steps = KEYS.map(|key| txn([put(key, "x")])).into();
+    let wide = Search::of(&["Txn"], &[], [1, 0]);
+    Search { starts: vec![vec![]], steps, depth: 3, last, is_short, questions, ..wide }.run()
 }
 
 /// Grants [`LEASES`], each with one of `keys`.
@@ -61,7 +58,7 @@ fn leased(keys: [&str; 3]) -> Vec<Command> {
     LEASES.into_iter().zip(keys).flat_map(lease).collect()
 }
 
-pub(super) fn leases() -> Found {
+pub(super) fn leases(is_short: bool) -> Found {
     const SERIAL: u64 = (1 << 32) - 2;
     let expiries = Vec::from_iter(LEASES.into_iter().zip(SERIAL + 1..).map(|(lease, serial)| Expiry { lease, serial }));
     let first_chosen = (1 << 40) + SERIAL as LeaseId + 5;
@@ -79,7 +76,9 @@ pub(super) fn leases() -> Found {
     let last = renewals.chain(lists(&expiries, 3).into_iter().map(|all| Maintenance::Expire(all).into())).collect();
     let reads = LEASES.map(|id| Read::Lease { id, keys: true }).into();
     let start = [vec![jump_to(SERIAL as i64), super::requests::end_of_restore()], leased(KEYS)].concat();
-    explore(&[start], &Commands { steps, depth: 3, last }, &Questions { reads, ..Questions::default() })
+    let questions = Questions { reads, ..Questions::default() };
+    let wide = Search::of(&["Grant", "Renew", "Revoke", "Expire"], &[], [2, 0]);
+    Search { starts: vec![start], steps, depth: 3, reach: 1, last, is_short, questions, ..wide }.run()
 }
 
 pub(super) fn ranges() -> Found {
@@ -107,7 +106,8 @@ pub(super) fn ranges() -> Found {
     let user = Caller::Token("t".into());
     let last = requests.map(|request| Call { attempt: 1 << 32, ..Call::new(user.clone(), request) }.into()).collect();
     let questions = Questions { callers: vec![user], ranges: ranges.map(|(key, end)| keys(key, end)).into(), reads };
-    explore(&starts, &Commands { steps: Vec::new(), depth: 0, last }, &questions)
+    let wide = Search::of(&["Txn", "Renew"], &["u"], [1, 0]);
+    Search { starts, last, questions, ..wide }.run()
 }
 
 pub(super) fn users() -> Found {
@@ -146,7 +146,8 @@ pub(super) fn users() -> Found {
     let script = [released_write(&[("", record, Some((1 << 32) - 3))], false), first_token("one", true)];
     let starts = [0, NAMES.len()].map(|count| [&script, &NAMES.map(set)[..count]].concat());
     let questions = Questions { callers: callers.collect(), ranges: vec![], reads };
-    explore(&starts, &Commands { steps, depth: 2, last }, &questions)
+    let wide = Search::of(&["Users"], &["root"], [1, 0]);
+    Search { starts: starts.into(), steps, depth: 2, last, questions, ..wide }.run()
 }
 
 /// A client's compaction leaves such a history if it covers thousands of records. The beginning of
@@ -164,5 +165,6 @@ pub(super) fn unswept() -> Found {
         Maintenance::Sweep.into(),
     ];
     let starts = [1 << 31, 1 << 32].map(|revision: i64| [&history[..], &[jump_to(revision - 2)]].concat());
-    explore(&starts, &Commands { steps, depth: 3, last: Vec::new() }, &Questions::default())
+    let wide = Search::of(&["Compact", "Trim", "Txn"], &[], [1, 0]);
+    Search { starts: starts.into(), steps, depth: 3, reach: 1, ..wide }.run()
 }

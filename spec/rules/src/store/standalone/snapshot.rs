@@ -1,13 +1,25 @@
 //! Checks that a store survives snapshots and that its values survive messages.
 
 use super::{Check, brief};
+use crate::properties::effect::digest;
 use crate::scopes::fields;
 use paxos_model::machine::{StateMachine, Value};
 use paxos_model::mvcc::{Caller, Item, ItemKey, KeyRange, Maintenance, Mvcc, Record};
+use rustc_hash::FxHashSet;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+
+thread_local! {
+    /// The hashes of the values that have come back. Most of them occur in many states.
+    static TRAVELLED: RefCell<FxHashSet<u64>> = RefCell::default();
+}
 
 /// Checks that `value` comes back from postcard and from JSON, and takes `size` bytes at most.
 pub(super) fn travels<T: Value>(value: &T, size: usize) -> Check {
+    let hash = digest(&(std::any::type_name::<T>(), value, size));
+    if TRAVELLED.with_borrow(|known| known.contains(&hash)) {
+        return Ok(());
+    }
     let bytes = postcard::to_stdvec(value).map_err(|error| error.to_string())?;
     ensure!(bytes.len() <= size, "`{}` takes {} bytes, but its size is {size}", brief(value), bytes.len());
     let back = postcard::take_from_bytes::<T>(&bytes).ok().filter(|(_, rest)| rest.is_empty());
@@ -15,6 +27,7 @@ pub(super) fn travels<T: Value>(value: &T, size: usize) -> Check {
     let json = serde_json::to_string(value).map_err(|error| error.to_string())?;
     let back = serde_json::from_str::<T>(&json);
     ensure!(back.is_ok_and(|back| back == *value), "`{}` does not come back from JSON", brief(value));
+    TRAVELLED.with_borrow_mut(|known| known.insert(hash));
     Ok(())
 }
 

@@ -7,9 +7,11 @@
 //!
 //! It knows no limit that takes thousands of keys or leases to reach: see [`super::capacity`].
 
+mod access;
 mod keys;
 mod owners;
 mod restore;
+mod roles;
 pub(super) mod sizes;
 mod users;
 
@@ -20,9 +22,9 @@ use paxos_model::kv::{FLOOR_MAX, Kv, StoreKey, VERSION_MAX};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MAX, TTL_MIN};
 use paxos_model::mvcc::{
-    Alarm, AlarmKind, Bytes, Call, Caller, Command, Declaration, Error, IdempotencyKey, KeyRange, Lease, LeaseId,
-    Maintenance, Mvcc, Operation, Read, Record, Reply, Request, RequestLimits, Response, Restore, Returned, Revision,
-    TxnResponse, Versions, WithLease, Write,
+    Alarm, AlarmKind, Bytes, Call, Caller, Command, Declaration, Error, IdempotencyKey, KeyRange, LabelKind, Lease,
+    LeaseId, Maintenance, Mvcc, Operation, Read, Record, Reply, Request, RequestLimits, Response, Restore, Returned,
+    Revision, TxnResponse, Versions, WithLease, Write,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -63,8 +65,10 @@ pub(crate) struct Reference {
     pub(super) leases: BTreeMap<LeaseId, Lease>,
     /// For the leases that a user was granted at level 3: that user, and whether it has lent them.
     owners: BTreeMap<LeaseId, (usize, bool)>,
+    /// The leases that writes have made at level 3, and nobody has renewed.
+    implicit: BTreeSet<LeaseId>,
     pub(super) level: u32,
-    pub(super) users: users::Table,
+    pub(super) users: Arc<users::Table>,
     compacted_by_client: Revision,
     past: BTreeMap<Revision, Arc<Past>>,
     /// The writes of the running request.
@@ -77,6 +81,7 @@ pub(crate) struct Reference {
     pub(super) request_limits: RequestLimits,
     pub(super) declared: BTreeMap<u64, Declaration>,
     pub(super) alarms: Vec<Alarm>,
+    pub(super) labels: BTreeMap<(u64, LabelKind), Arc<str>>,
 }
 
 /// What a record counts towards the size of the history.
@@ -106,7 +111,7 @@ impl Reference {
         for (place, item) in base.items(None) {
             match place {
                 StoreKey::Floor => store.floor = item.ver,
-                StoreKey::Key(key) if key.is_empty() => store.users = users::Table::released(&item.val),
+                StoreKey::Key(key) if key.is_empty() => store.users = users::Table::released(&item.val).into(),
                 StoreKey::Key(key) if item.val.is_empty() => drop(store.deleted.insert(key.into(), item.ver)),
                 StoreKey::Key(key) => store.set(&key.into(), Some(item.val.into()), 0, item.ver),
             }
@@ -220,20 +225,15 @@ impl Reference {
     }
 
     fn refuse_in_alarms(&self, request: &Request) -> Result<(), Error> {
-        let (touches_keys, adds) = match request {
-            Request::Write(write) => (true, !write.value.is_empty()),
-            Request::Txn(txn) => (true, txn.all_operations().any(|it| matches!(it, Operation::Put(_)))),
-            Request::Grant { .. } | Request::Restore(_) => (true, true),
-            Request::Compact(_) | Request::Revoke(_) => (true, false),
-            _ => (false, false),
-        };
+        use Request::{Compact, Grant, Restore, Revoke, Txn, Write};
+        let touches_keys = matches!(request, Write(_) | Txn(_) | Grant { .. } | Restore(_) | Compact(_) | Revoke(_));
         self.refuse_in_alarm(AlarmKind::Corrupt, touches_keys)?;
-        self.refuse_in_alarm(AlarmKind::NoSpace, adds)
+        self.refuse_in_alarm(AlarmKind::NoSpace, adds_data(request))
     }
 
     pub(crate) fn read(&self, caller: &Caller, read: &Read) -> Returned {
         let allowed =
-            self.authorize(caller, &users::required_to_read(read)).and_then(|()| self.refuse_while_restoring());
+            self.authorize(caller, &self.required_to_read(caller, read)).and_then(|()| self.refuse_while_restoring());
         let reads_keys = !matches!(read, Read::Lease { .. } | Read::Leases);
         let allowed = allowed.and_then(|()| self.refuse_in_alarm(AlarmKind::Corrupt, reads_keys));
         self.returned(allowed.and_then(|()| match read {
@@ -263,8 +263,9 @@ impl Reference {
             Command::Write { .. } | Command::RaiseFloor { .. } => return Reply::Outdated,
             Command::Collect { keep } => return Reply::Collected(self.collect(*keep)),
             Command::Call(call) => {
-                let required = users::required(&call.request);
-                let allowed = self.authorize(&call.caller, &required).and_then(|()| match call.request {
+                let required = self.required(&call.caller, &call.request);
+                let allowed = self.refuse_late_founder(call).and_then(|()| self.authorize(&call.caller, &required));
+                let allowed = allowed.and_then(|()| match call.request {
                     Request::Restore(_)
                     | Request::Users { .. }
                     | Request::SetHistory(_)
@@ -320,23 +321,29 @@ impl Reference {
 
     fn perform(&mut self, caller: &Caller, request: &Request) -> Result<Response, Error> {
         match request {
+            _ if self.level < level_of(request) => return Err(Error::LevelTooLow),
             Request::Write(write) => return self.write(write),
             Request::Txn(txn) => return self.txn(txn).map(Response::Txn),
             Request::Grant { id, ttl } => {
                 return self.grant(*id, *ttl).map(|id| Response::Granted { id, ttl: self.leases[&id].ttl });
             }
             Request::Renew(ids) => {
-                let renew = |id| {
-                    let lease = self.leases.get_mut(id)?;
-                    self.last_serial += 1;
-                    lease.serial = self.last_serial;
-                    Some(lease.ttl)
-                };
+                let renew =
+                    |id: &_| self.leases.get(id).map(|lease| lease.ttl).inspect(|_| self.begin_lease_again(*id));
                 return Ok(Response::Renewed(ids.iter().map(renew).collect()));
             }
             Request::Users { change, takes_certificates } => {
                 self.demand_administrator(caller)?;
-                return self.users.change(change, *takes_certificates);
+                return Arc::make_mut(&mut self.users).change(change, *takes_certificates);
+            }
+            Request::Roles { change, takes_certificates, is_open, secret } => {
+                if !is_open {
+                    self.demand_administrator(caller)?;
+                }
+                let users = Arc::make_mut(&mut self.users);
+                users.change_roles(change)?;
+                refuse_if(users.enforced && !users.has_administrator(*takes_certificates), Error::NoAdministrator)?;
+                users.offer_secret(secret)?;
             }
             Request::Restore(part) => return self.restore(caller, part),
             Request::Compact(revision) => {
@@ -350,15 +357,11 @@ impl Reference {
                 self.revoke(*id);
             }
             Request::Alarm { alarm, is_raised } => {
-                refuse_if(self.level < 3, Error::LevelTooLow)?;
                 self.alarms.retain(|raised| *is_raised || raised != alarm);
                 self.alarms.extend((*is_raised && !self.alarms.contains(alarm)).then_some(*alarm));
             }
             Request::SetHistory(bytes) => self.history_bytes_max = *bytes,
-            Request::LimitRequests(limits) => {
-                refuse_if(self.level < 3, Error::LevelTooLow)?;
-                self.request_limits = *limits;
-            }
+            Request::LimitRequests(limits) => self.request_limits = *limits,
             other => unknown(other),
         }
         Ok(Response::Done)
@@ -413,6 +416,7 @@ impl Reference {
     fn revoke(&mut self, id: LeaseId) {
         self.leases.remove(&id);
         self.owners.remove(&id);
+        self.implicit.remove(&id);
         for key in self.keys_of(id) {
             self.set(&key, None, 0, self.next_ver(&key));
         }
@@ -446,16 +450,11 @@ impl Reference {
             Maintenance::Sweep => {}
             Maintenance::Trim(revision) => self.compact(self.revision.min(*revision) + 1),
             Maintenance::Forget(serial) => self.done.retain(|done| done.serial > *serial),
-            Maintenance::FirstToken(token) => self.users.first_token(token)?,
-            Maintenance::Declare(node, declaration) => {
-                refuse_if(self.level < 3, Error::LevelTooLow)?;
-                self.declared.insert(*node, *declaration);
-            }
-            Maintenance::Label(_) => refuse_if(self.level < 3, Error::LevelTooLow)?,
-            Maintenance::Ages(_) => {
-                refuse_if(self.level < 3, Error::LevelTooLow)?;
-                self.last_serial += 1;
-            }
+            Maintenance::FirstToken(token) => Arc::make_mut(&mut self.users).first_token(token)?,
+            _ if self.level < 3 => return Err(Error::LevelTooLow),
+            Maintenance::Declare(node, declaration) => _ = self.declared.insert(*node, *declaration),
+            Maintenance::Label(all) => self.labels.extend(all.iter().map(|it| ((it.node, it.kind), it.text.clone()))),
+            Maintenance::Ages(_) => self.last_serial += 1,
             other => unknown(other),
         }
         Ok(())
@@ -463,7 +462,7 @@ impl Reference {
 
     /// Checks and takes over what `machine` has chosen in the last command: how far it has
     /// compacted by itself, and the owners of new users.
-    pub(super) fn adopt(&mut self, machine: &Mvcc) -> Check {
+    pub(super) fn adopt(&mut self, machine: &Mvcc, are_users_new: bool) -> Check {
         let compacted = machine.compacted();
         if compacted > self.compacted {
             ensure!(compacted <= self.revision, "the machine has compacted its newest revision");
@@ -471,8 +470,17 @@ impl Reference {
             ensure!(bytes > self.history_bytes_max, "the machine has compacted a history of only {bytes} bytes");
             self.compact(compacted);
         }
-        self.users.adopt(machine.users())
+        if are_users_new { Arc::make_mut(&mut self.users).adopt(machine.users()) } else { Ok(()) }
     }
+}
+
+/// The feature level that has `request`.
+pub(super) fn level_of(request: &Request) -> u32 {
+    use Request::{Alarm, LimitRequests, Roles};
+    2 + u32::from(matches!(
+        request,
+        LimitRequests(_) | Alarm { .. } | Roles { .. } | Request::Restore(Restore::Roles { .. })
+    ))
 }
 
 /// Whether a full disk refuses `request`. It must not refuse what frees space or keeps a lease.

@@ -1,8 +1,11 @@
 //! The owners of leases.
 
+use super::super::Check;
 use super::{Reference, keys, refuse_if};
+use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    Bytes, Caller, Error, KeyRange, LeaseId, Operation, Request, Required, Response, Restore, WithLease, Write,
+    Bytes, Caller, Error, Item, ItemKey, KeyRange, LeaseId, Mvcc, Operation, Request, Required, Response, Restore,
+    TableItem, WithLease, Write,
 };
 
 impl Reference {
@@ -10,7 +13,8 @@ impl Reference {
     fn borrows(&self, caller: &Caller, id: LeaseId) -> Option<[std::sync::Arc<str>; 2]> {
         let (user, (owner, _)) = (self.users.number_of(caller)?, *self.owners.get(&id)?);
         let is_bound = user != owner && self.authorize(caller, &[Required::Admin]).is_err();
-        Some([self.users.name_of(user)?, self.users.name_of(owner)?]).filter(|_| is_bound)
+        let names = [self.users.name_of(user)?, self.users.name_of(owner)?];
+        (is_bound && !self.users.holders.contains_key(&names[1])).then_some(names)
     }
 
     /// Performs a request, unless it takes a lease from its owner.
@@ -50,9 +54,33 @@ impl Reference {
             (_, Response::Granted { id, .. }) => *id,
             _ => 0,
         };
-        if let Some(user) = self.users.number_of(caller).filter(|_| granted != 0 && self.level >= 3) {
-            self.owners.insert(granted, (user, false));
+        if granted != 0 && self.level >= 3 {
+            self.owners.extend(self.users.find(caller).map(|(_, user)| (granted, (*user, false))));
+            self.implicit.extend(matches!(request, Request::Write(_)).then_some(granted));
         }
         Ok(response)
+    }
+
+    /// Compares what the machine has stored of owners and kept replies. Replies would show a
+    /// difference only several commands later.
+    pub(in super::super) fn compare_stored(&self, machine: &Mvcc) -> Check {
+        let (mut owners, mut kept) = (Vec::new(), Vec::new());
+        for item in machine.items(None) {
+            match item {
+                (ItemKey::Remembered(serial), _) => kept.push(serial),
+                (ItemKey::Ownership(id), Item::Table(TableItem::Ownership(it))) => {
+                    let fields = postcard::to_stdvec(&it).and_then(|bytes| postcard::from_bytes(&bytes));
+                    let (serial, is_lent, origin): (Option<u64>, bool, u8) = fields.map_err(|it| it.to_string())?;
+                    owners.push((id, serial.and_then(|it| Some((*self.users.serials.get(&it)?, is_lent))), origin));
+                }
+                _ => {}
+            }
+        }
+        same!(kept, Vec::from_iter(self.done.iter().map(|done| done.serial)), "the kept replies");
+        let origin = |id| if self.implicit.contains(&id) { 1 + u8::from(self.keys_of(id).is_empty()) } else { 0 };
+        let wanted = self.leases.keys().map(|id| (*id, self.owners.get(id).copied(), origin(*id)));
+        let wanted = Vec::from_iter(wanted.filter(|(_, owner, origin)| owner.is_some() || *origin > 0));
+        same!(owners, wanted, "each lease, its owner, whether it is lent, and implicit (1) or abandoned (2)");
+        Ok(())
     }
 }

@@ -3,8 +3,9 @@
 use super::{Reference, keys, refuse_if, unknown, users};
 use paxos_model::kv::{FLOOR_MAX, VERSION_MAX};
 use paxos_model::mvcc::limits::{JUMP_MAX, LEASE_BATCH_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX};
-use paxos_model::mvcc::{Bytes, Caller, Error, Record, Response, Restore};
+use paxos_model::mvcc::{Bytes, Call, Caller, Error, Record, Request, Response, Restore};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// How many revisions the lost cluster may have made after its backup.
 const GAP: i64 = 1 << 30;
@@ -36,6 +37,10 @@ pub(super) fn validate(part: &Restore) -> Result<(), Error> {
             fits(accounts.len(), USERS_MAX)?;
             false
         }
+        Restore::Roles { accounts, roles, .. } => {
+            accounts.iter().try_for_each(|account| users::validate_permissions(&account.permissions))?;
+            roles.holders.windows(2).any(|pair| pair[0].name >= pair[1].name)
+        }
         _ => false,
     };
     refuse_if(is_invalid, Error::InvalidBackup)
@@ -46,7 +51,15 @@ impl Reference {
         refuse_if(self.is_restoring && self.level >= 3, Error::RestoreUnfinished)
     }
 
+    /// A founder may begin to restore into an unused store, and go on until the restore has ended.
+    pub(super) fn refuse_late_founder(&self, call: &Call) -> Result<(), Error> {
+        let begins = matches!(call.request, Request::Restore(Restore::Begin { .. }));
+        let is_in_time = self.is_restoring || begins && self.revision == 1 && self.keys.is_empty();
+        refuse_if(call.caller == Caller::Founder && !is_in_time, Error::Seeded)
+    }
+
     pub(super) fn begin_lease_again(&mut self, id: i64) {
+        self.implicit.remove(&id);
         self.last_serial += 1;
         self.leases.entry(id).and_modify(|lease| lease.serial = self.last_serial);
     }
@@ -96,12 +109,15 @@ impl Reference {
                 *self = trial;
                 return Ok(Response::Restored { written, present: entries.len() as u64 - written });
             }
-            Restore::Users { accounts, enforced, secret } => {
-                if !accounts.is_empty() {
+            Restore::Users { accounts, enforced, secret } | Restore::Roles { accounts, enforced, secret, .. } => {
+                if !accounts.is_empty() || matches!(part, Restore::Roles { .. }) {
                     if !self.is_restoring || !self.users.is_empty() {
                         self.demand_administrator(caller)?;
                     }
-                    self.users.restore(accounts, *enforced, secret)?;
+                    if let Restore::Roles { roles, .. } = part {
+                        Arc::make_mut(&mut self.users).restore_roles(accounts, roles)?;
+                    }
+                    Arc::make_mut(&mut self.users).restore(accounts, *enforced, secret)?;
                 }
                 if self.refuse_while_restoring().is_err() {
                     Vec::from_iter(self.leases.keys().copied()).into_iter().for_each(|id| self.begin_lease_again(id));

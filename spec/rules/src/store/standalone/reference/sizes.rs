@@ -3,8 +3,8 @@
 
 use super::{keys, unknown};
 use paxos_model::mvcc::{
-    Account, KeyRange, Operation, OperationResponse, Permission, Record, Request, Response, Restore, Target,
-    TokenChange, Txn, TxnResponse, UserChange, Versions,
+    Account, Grant, KeyRange, Operation, OperationResponse, PasswordHash, Permission, Record, Request, Response,
+    Restore, RoleChange, Roles, Target, TokenChange, Txn, TxnResponse, UserChange, Versions,
 };
 
 fn sum<T>(all: impl IntoIterator<Item = T>, size: impl Fn(T) -> usize) -> usize {
@@ -31,6 +31,25 @@ fn permission(permission: &Permission) -> usize {
 
 fn account(account: &Account) -> usize {
     8 + account.name.len() + sum(&account.permissions, permission) + sum(&account.tokens, |hash| 2 + hash.len())
+}
+
+fn password(hash: &Option<PasswordHash>) -> usize {
+    if hash.is_some() { 108 } else { 1 }
+}
+
+fn role_change(change: &RoleChange) -> usize {
+    match change {
+        RoleChange::AddUser(name, hash) | RoleChange::SetPassword(name, hash) => name.len() + password(hash),
+        RoleChange::GiveRole(user, role) | RoleChange::TakeRole(user, role) => user.len() + role.len(),
+        RoleChange::RemoveUser(name) | RoleChange::AddRole(name) | RoleChange::RemoveRole(name) => name.len(),
+        RoleChange::Grant(name, Grant { keys, .. }) | RoleChange::Revoke(name, keys) => name.len() + range(keys),
+        RoleChange::Enforce(_) => 0,
+    }
+}
+
+fn roles(Roles { roles, holders }: &Roles) -> usize {
+    sum(roles, |role| 6 + role.name.len() + sum(&role.grants, |grant| range(&grant.keys)))
+        + sum(holders, |it| 16 + it.name.len() + password(&it.password) + sum(&it.roles, |name| 6 + name.len()))
 }
 
 pub(super) fn txn(txn: &Txn) -> usize {
@@ -64,6 +83,10 @@ pub(in super::super) fn request(request: &Request) -> usize {
         Request::Restore(Restore::Records(records)) => sum(records, record),
         Request::Restore(Restore::Entries(entries)) => sum(entries, |entry| 24 + entry.key.len() + entry.val.len()),
         Request::Restore(Restore::Users { accounts, secret, .. }) => secret.len() + sum(accounts, account),
+        Request::Restore(Restore::Roles { accounts, secret, roles: all, .. }) => {
+            secret.len() + sum(accounts, account) + roles(all)
+        }
+        Request::Roles { change, secret, .. } => secret.len() + role_change(change),
         _ => 0,
     }
 }

@@ -4,11 +4,11 @@ use super::super::Check;
 use super::{Reference, keys, refuse_if, unknown};
 use paxos_model::mvcc::limits::PERMISSIONS_MAX;
 use paxos_model::mvcc::{
-    Account, Caller, Error, FirstToken, KeyRange, Operation, Permission, Read, Request, Required, Response, Restore,
-    TokenChange, Txn, UserChange, Users, WithLease,
+    Access, Account, Caller, Error, FirstToken, Holder, KeyRange, Operation, Permission, Read, Request, Required,
+    Response, Restore, TokenChange, Txn, UserChange, Users, WithLease,
 };
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Users by name, each with its index in [`Table::owners`].
@@ -17,15 +17,19 @@ type Accounts = BTreeMap<Arc<str>, (Account, usize)>;
 /// All users.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in super::super) struct Table {
-    accounts: Accounts,
+    pub(super) accounts: Accounts,
     former: Accounts,
     /// The owner of each user that there ever was, once the machine has chosen it.
     owners: Vec<Option<Arc<str>>>,
     /// The index of the user that has had each serial number.
-    serials: BTreeMap<u64, usize>,
-    enforced: bool,
+    pub(super) serials: BTreeMap<u64, usize>,
+    pub(super) enforced: bool,
     secret: Arc<str>,
     first_tokens: BTreeMap<u64, Arc<str>>,
+    pub(super) roles: BTreeMap<Arc<str>, BTreeMap<KeyRange, Access>>,
+    pub(super) holders: BTreeMap<Arc<str>, Holder>,
+    /// Each serial number that a password has ever had, with its user.
+    pub(super) logins: BTreeSet<(Arc<str>, u64)>,
 }
 
 fn find<'a>(accounts: &'a Accounts, caller: &Caller) -> Option<&'a (Account, usize)> {
@@ -82,9 +86,27 @@ impl Table {
         self.accounts.is_empty()
     }
 
+    pub(super) fn has_roles(&self) -> bool {
+        !self.roles.is_empty() || !self.holders.is_empty()
+    }
+
+    pub(super) fn find(&self, caller: &Caller) -> Option<&(Account, usize)> {
+        let Caller::Login(name, serial) = caller else { return find(&self.accounts, caller) };
+        self.holders.get(name).filter(|it| it.password.is_some() && it.serial == *serial).and(self.accounts.get(name))
+    }
+
+    /// The account of `caller`, if etcd's API has made or changed it.
+    fn with_roles(&self, caller: &Caller) -> Option<&Account> {
+        self.find(caller).map(|(account, _)| account).filter(|account| self.holders.contains_key(&account.name))
+    }
+
+    pub(super) fn has_only_roles(&self, caller: &Caller) -> bool {
+        self.with_roles(caller).is_some_and(|account| account.permissions.is_empty())
+    }
+
     /// The number of the user that `caller` is, or was when all users were removed.
     pub(super) fn number_of(&self, caller: &Caller) -> Option<usize> {
-        find(&self.accounts, caller).or(find(&self.former, caller)).map(|(_, number)| *number)
+        self.find(caller).or(find(&self.former, caller)).map(|(_, number)| *number)
     }
 
     /// The name of the user with this number, unless that user was removed.
@@ -93,10 +115,20 @@ impl Table {
     }
 
     fn set(&mut self, account: Account) -> Result<(), Error> {
-        let Account { name, permissions, tokens } = &account;
+        let name = &account.name;
         let is_name = (1..=64).contains(&name.len()) && !name.contains('/') && !name.contains(char::is_control);
+        refuse_if(!is_name, Error::InvalidUser).and_then(|()| self.insert(account))
+    }
+
+    pub(super) fn remove(&mut self, name: &str) -> Result<(), Error> {
+        self.holders.remove(name);
+        refuse_if(self.accounts.remove(name).is_none(), Error::NoSuchUser)
+    }
+
+    pub(super) fn insert(&mut self, account: Account) -> Result<(), Error> {
+        let Account { name, permissions, tokens } = &account;
         let are_tokens = tokens.len() <= 2 && tokens.iter().all(|hash| hash.len() <= 64);
-        refuse_if(!is_name || !are_tokens || permissions.len() > PERMISSIONS_MAX, Error::InvalidUser)?;
+        refuse_if(!are_tokens || permissions.len() > PERMISSIONS_MAX, Error::InvalidUser)?;
         let number = self.accounts.get(name).map_or(self.owners.len(), |(_, number)| *number);
         if number == self.owners.len() {
             self.owners.push(None);
@@ -106,12 +138,15 @@ impl Table {
         Ok(())
     }
 
-    fn needs_administrator(&self, takes_certificates: bool) -> Result<(), Error> {
-        let mut administrators = self.accounts.values().filter(|(it, _)| it.permissions.contains(&Permission::Admin));
-        refuse_if(!administrators.any(|(it, _)| takes_certificates || !it.tokens.is_empty()), Error::NoAdministrator)
+    pub(super) fn has_administrator(&self, takes_certificates: bool) -> bool {
+        self.accounts.iter().any(|(name, (it, _))| {
+            let has_password = self.holders.get(name).is_some_and(|holder| holder.password.is_some());
+            let can_enter = takes_certificates || has_password || !it.tokens.is_empty();
+            can_enter && (it.permissions.contains(&Permission::Admin) || self.holds(name, "root"))
+        })
     }
 
-    fn offer_secret(&mut self, secret: &Arc<str>) -> Result<(), Error> {
+    pub(super) fn offer_secret(&mut self, secret: &Arc<str>) -> Result<(), Error> {
         if self.secret.is_empty() {
             self.secret = secret.clone();
         }
@@ -141,16 +176,16 @@ impl Table {
                 self.set(account.clone())?;
                 response = Response::User(account);
             }
-            UserChange::Remove(name) => refuse_if(self.accounts.remove(name).is_none(), Error::NoSuchUser)?,
+            UserChange::Remove(name) => self.remove(name)?,
             UserChange::RemoveAll => {
                 self.former = std::mem::take(&mut self.accounts);
-                self.enforced = false;
+                (self.enforced, self.roles, self.holders) = Default::default();
                 return Ok(response);
             }
             UserChange::Enforce(enforced) => self.enforced = *enforced,
             other => unknown(other),
         }
-        self.needs_administrator(takes_certificates).map(|()| response)
+        refuse_if(!self.has_administrator(takes_certificates), Error::NoAdministrator).map(|()| response)
     }
 
     pub(super) fn first_token(&mut self, token: &FirstToken) -> Result<(), Error> {
@@ -172,7 +207,8 @@ impl Table {
             }
         }
         self.enforced |= enforced;
-        self.needs_administrator(true)?;
+        let is_prepared = !self.enforced && (self.is_empty() || self.has_roles());
+        refuse_if(!is_prepared && !self.has_administrator(true), Error::NoAdministrator)?;
         self.offer_secret(secret)
     }
 
@@ -200,7 +236,7 @@ impl Table {
             let is_own = self.serials.iter().all(|(other, of)| (*other == serial) == (of == number));
             ensure!(serial > 0 && is_own, "{name} has the serial number {serial}, which is not its own");
         }
-        Ok(())
+        self.adopt_roles(users.roles())
     }
 }
 
@@ -214,13 +250,18 @@ fn is_covered(range: &KeyRange, prefix: &str) -> bool {
 }
 
 impl Reference {
-    fn allows(&self, permissions: &[Permission], required: &Required) -> bool {
+    fn allows(&self, user @ (permissions, holder): (&[Permission], Option<&Holder>), required: &Required) -> bool {
         let all_keys = |id, of: fn(KeyRange) -> Required| {
-            self.keys_of(id).into_iter().all(|key| self.allows(permissions, &of(KeyRange::one(key))))
+            self.keys_of(id).into_iter().all(|key| self.allows(user, &of(KeyRange::one(key))))
         };
+        let by_roles = |access, keys| holder.is_some_and(|holder| self.users.roles_allow(holder, access, keys));
         match required {
+            _ if holder.is_some_and(|holder| self.users.holds(&holder.name, "root")) => true,
+            Required::Read(keys) if by_roles(Access::Read, keys) => true,
+            Required::Write(keys) if by_roles(Access::Write, keys) => true,
+            Required::WriteAny if holder.is_some() => true,
             Required::User => true,
-            Required::Lease(id) => self.allows(permissions, &Required::WriteAny) && all_keys(*id, Required::Write),
+            Required::Lease(id) => self.allows(user, &Required::WriteAny) && all_keys(*id, Required::Write),
             Required::ReadLease(id) => all_keys(*id, Required::Read),
             _ => permissions.iter().any(|permission| match (permission, required) {
                 (Permission::Read(prefix) | Permission::Write(prefix), Required::Read(range))
@@ -232,13 +273,13 @@ impl Reference {
     }
 
     fn demand(&self, caller: &Caller, required: &[Required]) -> Result<(), Error> {
-        let (name, permissions) = match (find(&self.users.accounts, caller), caller) {
-            (Some((account, _)), _) => (&*account.name, &*account.permissions),
-            (None, Caller::Node) => ("a node", &[Permission::Health][..]),
+        let (name, user) = match (self.users.find(caller), caller) {
+            (Some((account, _)), _) => (&*account.name, (&*account.permissions, self.users.holders.get(&account.name))),
+            (None, Caller::Node) => ("a node", (&[Permission::Health][..], None)),
             (None, Caller::Anonymous) => return Err(Error::NoCredentials),
             (None, _) => return Err(Error::UnknownCaller),
         };
-        let lacking = required.iter().find(|required| !self.allows(permissions, required));
+        let lacking = required.iter().find(|required| !self.allows(user, required));
         lacking.map_or(Ok(()), |required| Err(Error::Denied(name.into(), required.clone())))
     }
 
@@ -249,6 +290,45 @@ impl Reference {
     pub(super) fn demand_administrator(&self, caller: &Caller) -> Result<(), Error> {
         refuse_if(self.users.is_empty(), Error::NoUsers)?;
         self.demand(caller, &[Required::Admin])
+    }
+
+    /// A role that may write a key need not be allowed to read it, and only `root` may compact.
+    pub(super) fn required(&self, caller: &Caller, request: &Request) -> Vec<Required> {
+        let mut all = required(request);
+        let Some(account) = self.users.with_roles(caller) else { return all };
+        let read = |key| Required::Read(KeyRange::one(key));
+        match request {
+            Request::Write(write) => all.push(read(write.key.clone())),
+            Request::Txn(txn) => all.extend(required_by_previous(txn)),
+            Request::Restore(Restore::Entries(entries)) if !entries.is_empty() => {
+                all.extend(entries.iter().map(|entry| read((*entry.key).into())));
+            }
+            Request::Compact(_) | Request::Restore(_) => {
+                let writes_all = self.allows((&account.permissions, None), &Required::Write(KeyRange::all()));
+                all.extend((!writes_all).then_some(Required::Admin));
+            }
+            _ => {}
+        }
+        all
+    }
+
+    pub(super) fn required_to_read(&self, caller: &Caller, read: &Read) -> Vec<Required> {
+        match read {
+            Read::Get(key) => vec![Required::Read(KeyRange::one(key.clone()))],
+            Read::Range(range) => vec![Required::Read(range.keys.clone())],
+            Read::Txn(txn) => required_by_txn(txn),
+            Read::Lease { id, keys: true } => vec![Required::ReadLease(*id)],
+            Read::Leases if self.users.has_only_roles(caller) => {
+                self.leases.keys().copied().map(Required::ReadLease).collect()
+            }
+            _ => vec![Required::User],
+        }
+    }
+
+    /// Whether `caller` may have the records of a reply to `txn` from the history.
+    pub(in super::super) fn may_expand(&self, caller: &Caller, txn: &Txn) -> bool {
+        let mut all = required_by_txn(txn).into_iter().chain(required_by_previous(txn));
+        all.all(|required| matches!(required, Required::Lease(_)) || self.authorize(caller, &[required]).is_ok())
     }
 }
 
@@ -264,7 +344,15 @@ fn required_by_txn(txn: &Txn) -> Vec<Required> {
     compares.chain(operations).collect()
 }
 
-pub(super) fn required(request: &Request) -> Vec<Required> {
+fn required_by_previous(txn: &Txn) -> impl Iterator<Item = Required> {
+    keys::operations(txn).into_iter().filter_map(|operation| match operation {
+        Operation::Put(put) => put.previous.then(|| Required::Read(KeyRange::one(put.key.clone()))),
+        Operation::Delete(delete) => delete.previous.then(|| Required::Read(delete.keys.clone())),
+        _ => None,
+    })
+}
+
+fn required(request: &Request) -> Vec<Required> {
     let required = match request {
         Request::Write(write) => {
             let lease = if let WithLease::Existing(id) = write.lease { Some(Required::Lease(id)) } else { None };
@@ -281,18 +369,9 @@ pub(super) fn required(request: &Request) -> Vec<Required> {
         Request::Users { .. } | Request::SetHistory(_) | Request::LimitRequests(_) | Request::Alarm { .. } => {
             vec![Required::Admin]
         }
+        Request::Roles { .. } | Request::Restore(Restore::Roles { .. }) => vec![Required::Admin],
         Request::Compact(_) | Request::Restore(_) => vec![Required::Write(KeyRange::all())],
         other => unknown(other),
     };
     if required.is_empty() { vec![Required::User] } else { required }
-}
-
-pub(super) fn required_to_read(read: &Read) -> Vec<Required> {
-    match read {
-        Read::Get(key) => vec![Required::Read(KeyRange::one(key.clone()))],
-        Read::Range(range) => vec![Required::Read(range.keys.clone())],
-        Read::Txn(txn) => required_by_txn(txn),
-        Read::Lease { id, keys: true } => vec![Required::ReadLease(*id)],
-        _ => vec![Required::User],
-    }
 }

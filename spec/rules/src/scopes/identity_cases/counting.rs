@@ -1,0 +1,127 @@
+//! The rules that count members or go through them, for every cluster of up to five.
+
+use super::{Case, OWN, SINCE, Tables, registration};
+use crate::properties::audit::{Audit, Tagged};
+use crate::scopes::probe::{configuration, naming, started};
+use crate::scopes::sequences::lists;
+use Member::{Learner, Removed, Returning, Unmet, Unstarted, Voter};
+use paxos_model::identity::succession::{Predecessor, Predecessors};
+use paxos_model::identity::{Contact, Fence, Holder, Pin, Vacancy, is_pair, repair};
+use paxos_model::replica::configuration::Configurations;
+use paxos_model::replica::registration::{Promotion, Registration};
+use paxos_model::replica::{Options, Replica, executor::Executor};
+use stateright::actor::Id;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Member {
+    Voter,
+    /// A voter that has never run.
+    Unmet,
+    Learner,
+    /// A learner that is to vote, with a disk and without one.
+    Returning,
+    Unstarted,
+    Removed,
+}
+
+pub(super) fn cases(tables: &Tables<'_>) {
+    for peers in 0..5 {
+        for others in lists(&[Voter, Unmet, Learner, Returning, Unstarted, Removed], peers) {
+            cluster(tables, &[&[Voter], &others[..]].concat());
+        }
+        late_founder(tables, peers);
+    }
+}
+
+fn cluster(tables: &Tables<'_>, all: &[Member]) {
+    let those = |kinds: &[Member]| Vec::from_iter((0..all.len()).filter(|node| kinds.contains(&all[*node])));
+    let (voters, learners) = (those(&[Voter, Unmet]), those(&[Learner, Returning, Unstarted]));
+    let (have_run, returning) = (those(&[Voter, Learner, Returning]), those(&[Returning]));
+    let (mut case, members) = (Case::healthy(), configuration(&voters, &learners));
+    let settings = case.settings();
+    settings.configurations = Configurations::new(members.clone());
+    (settings.level, settings.next_number) = (3, all.len());
+    for node in those(&[Voter, Learner, Returning, Unstarted]) {
+        let known = if all[node] == Unstarted { Registration::default() } else { registration(OWN + node as u128) };
+        let promotion = if all[node] == Learner { Promotion::Never } else { Promotion::Votes };
+        settings.registered.push((node.into(), Registration { promotion, rpc: node.to_string().into(), ..known }));
+    }
+    case.record.pins.clear();
+    case.record = case.observed();
+    let (identity, view, repairs) = (case.identity(), &case.view, voters.len() + returning.len() >= 3);
+    tables.expect(&all, "whether node 0 may ask for a repair", case.record.is_repairable, repairs);
+    for file in [all.len(), 6] {
+        let knows_half = 2 * have_run.len() >= file;
+        tables.expect(&(all, file), "whether the file may be used", identity.has_met_majority_of(file), knows_half);
+    }
+    let mut fenced = case.clone();
+    fenced.record.fence = Some(Fence::SecondCluster { witness: 1.into() });
+    tables.expect(&all, "whether its fence is only a pause", fenced.identity().is_paused(view), all.len() == 1);
+    let replica = Replica::<Audit>::new(members.clone(), Options::default());
+    let state = started(&replica, 0, Executor::default());
+    for peer in 1..all.len() {
+        let (id, store, at, has_run) = (Id::from(peer), OWN + peer as u128, (all, peer), have_run.contains(&peer));
+        let pin = has_run.then(|| Pin::new(Holder::Registered(store, SINCE)));
+        tables.expect(&at, "the peer's pin", case.record.pins.get(&id), pin.as_ref());
+        tables.expect(&at, "whether they are a pair", is_pair(&replica, &state, 0.into(), id), voters == [0, peer]);
+        // The members come in every order, so it is enough that the first few are connected.
+        for end in 1..=all.len() {
+            let reached = voters.iter().filter(|node| **node < end || **node == peer).count();
+            let lacks = identity.lacks_quorum(id, (1..end).map(Id::from), view);
+            tables.expect(&(at, 1..end), "whether the connected lack a quorum", lacks, 2 * reached <= voters.len());
+        }
+        let others = members.members.keys().copied().filter(|other| *other != id).collect();
+        let vacancy = match all[peer] {
+            Voter | Learner | Returning => Vacancy::Taken(id),
+            Unmet => Vacancy::Unmet { place: (id, 7), witness: 0.into(), others },
+            Unstarted => Vacancy::Open(id, 7),
+            Removed => Vacancy::Unknown,
+        };
+        tables.expect(&at, "the answer to an empty disk", identity.vacancy(&peer.to_string(), Some(id), view), vacancy);
+
+        let (mut old, own) = (identity.clone(), Predecessor { cluster: Some(7), survivor: id, store });
+        old.heed_successor((id, &peer.to_string()), &Predecessors::default().after(own), view);
+        tables.expect(&at, "whether a successor at the peer's address fences", old.is_excluded(), has_run);
+
+        let mut greeting = case.greeting();
+        (greeting.node, greeting.store) = (id, store);
+        let is_admitted = identity.clone().admit(&greeting, Contact::default(), view).is_ok();
+        tables.expect(&at, "whether the peer is admitted", is_admitted, all[peer] != Removed);
+        greeting.successor = Some(1);
+        let asked =
+            repair::Request { peer: greeting, is_at_its_address: true, original_answers: false, dialed_at: SINCE };
+        let step = identity.repair::<Tagged>(&asked, view);
+        let agrees = has_run && repairs && (returning.is_empty() || all[peer] == Returning);
+        tables.expect(&at, "whether the peer is repaired", step.is_some(), agrees);
+        if agrees && all[peer] == Voter {
+            let demoted = configuration(&voters, &[&learners[..], &[peer]].concat());
+            tables.expect(&at, "the demotion", step, Some(naming(SINCE, &demoted)));
+        }
+    }
+}
+
+/// The founder with the highest number asks its `peers`, each of which may answer anything.
+fn late_founder(tables: &Tables<'_>, peers: usize) {
+    let founder = Id::from(peers);
+    let words = ["unmet", "unmet, twice", "silent", "unknown", "taken", "another cluster", "one more member"];
+    for said in lists(&words, peers) {
+        let answers = said.iter().enumerate().flat_map(|(peer, word)| {
+            let others = (0..peers).chain((*word == "one more member").then_some(9)).map(Id::from).collect();
+            let place = (founder, if *word == "another cluster" { 8 } else { 7 });
+            match (*word, Vacancy::Unmet { place, witness: peer.into(), others }) {
+                ("silent", _) => vec![],
+                ("unknown", _) => vec![Vacancy::Unknown],
+                ("taken", _) => vec![Vacancy::Taken(founder)],
+                ("unmet, twice", unmet) => vec![unmet; 2],
+                (_, unmet) => vec![unmet],
+            }
+        });
+        let all_say = |(word, _): &(&str, u64)| peers > 0 && said.iter().all(|it| it.starts_with(word));
+        let wanted = match [("unmet", 7), ("another cluster", 8)].into_iter().find(all_say) {
+            Some((_, cluster)) => Vacancy::Open(founder, cluster),
+            None if said.contains(&"taken") => Vacancy::Taken(founder),
+            None => Vacancy::Unknown,
+        };
+        tables.expect(&said, "what a late founder concludes", Vacancy::of_all(&Vec::from_iter(answers)), wanted);
+    }
+}

@@ -1,0 +1,98 @@
+//! The choices from which a command is made: either all of them in turn, or seeded ones.
+//!
+//! Each field has a usual value, a few near ones, and rare ones such as limits and invalid values.
+//! A near value adds 1 to the *distance* of a command, and a rare one adds 2. So distance 2 has
+//! every pair of near values, and every rare value.
+
+use serde::de::{self, DeserializeOwned, Visitor, value::Error};
+
+#[derive(Default)]
+pub(in super::super) struct Choices {
+    /// With a seed, the choices are random.
+    seed: Option<u64>,
+    /// The choices to repeat. Each further one takes its first option.
+    path: Vec<usize>,
+    made: usize,
+    /// The distance that is left.
+    left: usize,
+    /// The paths to the other options, each with the distance that it leaves.
+    pending: Vec<(Vec<usize>, usize)>,
+}
+
+impl Choices {
+    pub(in super::super) fn seeded(seed: u64) -> Choices {
+        Choices { seed: Some(seed), ..Choices::default() }
+    }
+
+    /// All that `make` can return within `distance`, each with the distance that is left.
+    pub(in super::super) fn all<T>(distance: usize, mut make: impl FnMut(&mut Choices) -> T) -> Vec<(T, usize)> {
+        let (mut choices, mut all) = (Choices { pending: vec![(vec![], distance)], ..Choices::default() }, Vec::new());
+        while let Some((path, left)) = choices.pending.pop() {
+            (choices.path, choices.made, choices.left) = (path, 0, left);
+            all.push((make(&mut choices), left));
+        }
+        all
+    }
+
+    /// A number below `end`. Any but 0 adds `distance`.
+    pub(in super::super) fn below(&mut self, end: usize, distance: usize) -> usize {
+        if let Some(seed) = &mut self.seed {
+            // SplitMix64.
+            *seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
+            let mixed = (*seed ^ (*seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+            return ((mixed ^ (mixed >> 31)) % end as u64) as usize;
+        }
+        if self.made == self.path.len() {
+            if let Some(left) = self.left.checked_sub(distance) {
+                self.pending.extend((1..end).map(|option| ([&self.path[..], &[option]].concat(), left)));
+            }
+            self.path.push(0);
+        }
+        self.made += 1;
+        self.path[self.made - 1]
+    }
+
+    pub(in super::super) fn sometimes(&mut self) -> bool {
+        self.below(if self.seed.is_some() { 3 } else { 2 }, 1) == 1
+    }
+
+    pub(in super::super) fn rarely(&mut self) -> bool {
+        self.below(if self.seed.is_some() { 12 } else { 2 }, 2) == 1
+    }
+
+    /// Any of `all`, at no distance.
+    pub(in super::super) fn any<T: Clone>(&mut self, all: &[T]) -> T {
+        all[self.below(all.len(), 0)].clone()
+    }
+}
+
+/// The names of an enum's variants. The model's enums are `non_exhaustive`, so the compiler cannot
+/// demand a complete match. A match on these names fails the check when it lacks one.
+pub(super) fn variants<T: DeserializeOwned>() -> Names {
+    let mut names: Names = &[];
+    let _ = T::deserialize(NameReader(&mut names));
+    names
+}
+
+type Names = &'static [&'static str];
+
+struct NameReader<'a>(&'a mut Names);
+
+impl<'de> de::Deserializer<'de> for NameReader<'_> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
+        Err(de::Error::custom(""))
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, names: Names, visitor: V) -> Result<V::Value, Error> {
+        *self.0 = names;
+        self.deserialize_any(visitor)
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct
+        newtype_struct seq tuple tuple_struct map struct identifier ignored_any
+    }
+}

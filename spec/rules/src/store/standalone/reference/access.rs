@@ -1,0 +1,64 @@
+//! Compares what each caller may do and see, without sending requests.
+
+use super::super::Check;
+use super::super::requests::{HASH, keys};
+use super::Reference;
+use paxos_model::mvcc::{Caller, Mvcc, Required, Users};
+
+impl Reference {
+    /// Asks for each user, and for each login that a node could ever have signed.
+    pub(in super::super) fn compare_access(&self, machine: &Mvcc, are_users_new: bool) -> Check {
+        let names = Vec::from_iter(self.users.accounts.keys().cloned().map(Caller::Certificate));
+        let mut all =
+            Vec::from_iter(self.leases.keys().flat_map(|id| [Required::Lease(*id), Required::ReadLease(*id)]));
+        if are_users_new {
+            let ranges = ["\0", "a", "b", "c"].map(|key| ["", "\0", "b", "c", "d"].map(|end| keys(key, end)));
+            all.extend(ranges.into_iter().flatten().flat_map(|it| [Required::Read(it.clone()), Required::Write(it)]));
+            let (version, record) = machine.permissions();
+            let (users, logins) = (Users::parse(version, &record), self.users.logins.iter().cloned());
+            same!(users, **machine.users(), "the users that the node reads");
+            ensure!(self.users.has_roles() || !record.contains('\n'), "no release reads these users without roles");
+            for (found, own) in users.roles().holders.iter().zip(self.users.holders.values()) {
+                let [found, wanted] = [found, own].map(|it| it.password.as_ref().map(|hash| hash.reveal()));
+                same!(found, wanted, "the password of {} that the node reads", own.name);
+            }
+            let shown = format!("{:?} {}", users.roles(), serde_json::to_string(users.roles()).unwrap_or_default());
+            ensure!(!shown.contains(HASH), "a log or a trace would show the hash of a password");
+            let tokens = self.users.accounts.values().flat_map(|(it, _)| it.tokens.iter().cloned().map(Caller::Token));
+            let others = logins.map(|(name, serial)| Caller::Login(name, serial)).chain(tokens);
+            for caller in others.chain([Caller::Anonymous, Caller::Node]).chain(names.clone()) {
+                self.compare_visibility(&users, &caller)?;
+            }
+        }
+        for (caller, required) in names.iter().flat_map(|caller| all.iter().map(move |it| (caller, it))) {
+            let wanted = self.authorize(caller, std::slice::from_ref(required)).is_ok();
+            same!(machine.authorize(caller, required).is_ok(), wanted, "whether {caller:?} is allowed {required:?}");
+        }
+        Ok(())
+    }
+
+    fn compare_visibility(&self, users: &Users, caller: &Caller) -> Check {
+        let (table, may) = (&self.users, |required| self.authorize(caller, &[required]).is_ok());
+        let (name, administers) = (table.find(caller).map(|(user, _)| &*user.name), may(Required::Admin));
+        same!(users.user_of(caller).map(|user| &*user.name), name, "who {caller:?} is");
+        for required in [Required::Health, Required::WriteAny, Required::Admin] {
+            same!(users.authorize(caller, &required).is_ok(), may(required.clone()), "{required:?} for {caller:?}");
+        }
+        let sees_status = if table.has_only_roles(caller) { administers } else { may(Required::User) };
+        same!(users.authorize_status(caller).is_ok(), sees_status, "whether {caller:?} sees a node's status");
+        for is_open in [false, true] {
+            let wanted = table.is_empty() || is_open && !table.enforced || self.demand_administrator(caller).is_ok();
+            same!(users.may_show_hashes(caller, is_open).is_ok(), wanted, "whether {caller:?} sees the hashes");
+        }
+        for other in ["root", "u", "r", "s"] {
+            let roles = table.accounts.get(other).map(|_| table.holders.get(other).map_or(&[][..], |it| &it.roles));
+            let wanted = roles.filter(|_| administers || name == Some(other));
+            same!(users.roles_of(caller, other).ok(), wanted, "what {caller:?} sees of user {other}");
+            let wanted =
+                table.roles.get(other).filter(|_| administers || name.is_some_and(|it| table.holds(it, other)));
+            let found = users.grants_of(caller, other).ok().map(<[_]>::len);
+            same!(found, wanted.map(|it| it.len()), "how many grants {caller:?} sees of role {other}");
+        }
+        Ok(())
+    }
+}
