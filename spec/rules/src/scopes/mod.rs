@@ -10,6 +10,7 @@
 //! - [`standalone`] has the scopes that are not systems of replicas.
 
 pub mod anywhere;
+pub(crate) mod blocks;
 pub mod catalogue;
 pub(crate) mod cluster;
 pub mod coarse;

@@ -1,54 +1,53 @@
 //! Scopes about how nodes learn decisions, from a leader's heartbeats or by fetching them. The node
 //! that learns may be a deposed leader.
 
-use super::{base, for_leader, item, majorities, one_operation_each, options, read};
+use super::{base, for_leader, majorities, one_operation_each, options};
 use crate::properties::participants::Client;
+use crate::scopes::blocks::{elect_without, quiet, read_at, script};
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
 use paxos_model::replica::{Options, Timer};
 
+/// Node 0 was elected without node 2, and node 1 may follow it. Each has an operation to propose.
+pub(super) fn succession(name: &'static str, description: &'static str) -> Scope {
+    Scope {
+        elections: vec![0, 1, 0],
+        overfull: false,
+        prefix: vec![elect_without(0, &[2])],
+        clients: vec![one_operation_each(&[0, 1])],
+        ..quiet(name, description)
+    }
+}
+
 /// The scopes of this file.
 pub(super) fn scopes() -> Vec<Scope> {
     vec![
         Scope {
-            elections: vec![0, 1, 0],
-            overfull: false,
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
-            clients: vec![one_operation_each(&[0, 1])],
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::AllApplied],
-            ..base(
+            restarts: None,
+            restarting: vec![0, 1, 2],
+            ..succession(
                 "decided-mark",
                 "Two leaders follow each other in one slot, and heartbeats tell all nodes what is decided.",
             )
         },
         Scope {
-            elections: vec![0, 1, 0],
-            restarts: Some(0),
-            restarting: vec![],
-            overfull: false,
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
-            clients: vec![one_operation_each(&[0, 1])],
             progress: majorities(),
             witnesses: vec![Witness::Chosen, Witness::AllApplied],
-            ..base(
+            ..succession(
                 "leader-behind",
                 "A leader learns that the others decided a slot without it, and the system makes progress.",
             )
         },
         Scope {
-            elections: vec![0, 1, 0],
-            restarts: Some(0),
-            restarting: vec![],
             slots: 2,
-            overfull: false,
             options: Options { window: 2, ..options() },
             losses: Losses::Third,
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
             clients: vec![Client::Source(vec![for_leader(0, &[1, 2]), for_leader(1, &[3])])],
             progress: majorities(),
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::HoleFilled],
-            ..base("hole", "A new leader finds a hole in the log, and the system makes progress.")
+            ..succession("hole", "A new leader finds a hole in the log, and the system makes progress.")
         },
         // Node 0 asks node 3 for decisions, and then leads with the promises of nodes 1 and 3.
         // Nodes 2 to 4 elect another leader, and node 0 does not hear of it. Only then does node 3
@@ -60,14 +59,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![0, 0, 1, 0, 0],
             overfull: false,
             losses: Losses::Sides,
-            prefix: vec![
-                Play::Admit(5),
-                Play::FireWithLateFetch(0, Timer::Resend, 3),
-                Play::FireWithout(0, Timer::Election, vec![2, 4]),
-            ],
+            prefix: vec![Play::Admit(5), Play::FireWithLateFetch(0, Timer::Resend, 3), elect_without(0, &[2, 4])],
             clients: vec![
-                Client::Script(vec![item(read("k"), &[0])]),
-                Client::Script(vec![item(read("k"), &[0])]),
+                script([read_at(0)]),
+                script([read_at(0)]),
                 Client::Source(vec![for_leader(0, &[1]), for_leader(2, &[3])]),
             ],
             witnesses: vec![Witness::Chosen],

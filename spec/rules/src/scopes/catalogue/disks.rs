@@ -2,9 +2,9 @@
 //! votes. But it forgets that it had opened a session and requested reads, and an answer to such a
 //! read may still arrive after the restart.
 
-use super::{CORE, base, command, elect, item, read};
-use crate::properties::participants::Client;
+use super::{CORE, command, elect};
 use crate::properties::progress::Links;
+use crate::scopes::blocks::{pair, read_at, script, writer};
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Scope, Timers};
@@ -12,12 +12,7 @@ use crate::scopes::{Scope, Timers};
 /// The scopes of this file.
 pub(super) fn scopes() -> Vec<Scope> {
     let replaced = |name, description, [first, second]: [u64; 2]| Scope {
-        replicas: 2,
         learners: vec![1],
-        elections: vec![0, 0],
-        restarts: Some(0),
-        restarting: vec![],
-        slots: 6,
         rounds: 3,
         timers: Timers { resend: true, ..CORE },
         prefix: vec![
@@ -28,14 +23,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             Play::Admit(2),
             Play::ReplaceDisk(1, second),
         ],
-        clients: vec![
-            Client::Script(vec![command(1, "a", &[1])]),
-            Client::Script(vec![item(read("k"), &[1])]),
-            Client::Script(vec![command(2, "b", &[1]), item(read("k"), &[1])]),
-        ],
+        clients: vec![writer(1, 1), script([read_at(1)]), script([command(2, "b", &[1]), read_at(1)])],
         progress: vec![Links::among(&[0, 1])],
         witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
-        ..base(name, description)
+        ..pair(name, description)
     };
     vec![
         replaced("disk-replaced", "A node with a new disk serves clients, as it did with the old one.", [0, 1 << 4]),

@@ -1,35 +1,29 @@
 //! Scopes about a new leader: what it takes over from the one before, and what becomes of requests
 //! that were forwarded to the old one.
 
-use super::{CORE, base, elect, for_leader, item, majorities, options, put};
-use crate::properties::participants::{Client, Want};
+use super::decisions::succession;
+use super::{CORE, command, elect, for_leader, majorities, options};
+use crate::properties::participants::Client;
 use crate::properties::progress::Links;
+use crate::scopes::blocks::{elect_without, script, session, writer};
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::{Options, Timer};
+use paxos_model::replica::Options;
 
 /// The scopes of this file.
 pub(super) fn scopes() -> Vec<Scope> {
     let handover = |name, description| Scope {
-        elections: vec![0, 1, 0],
-        restarts: Some(0),
-        restarting: vec![],
         slots: 2,
-        overfull: false,
         losses: Losses::Heartbeats,
         clients: vec![Client::Source(vec![for_leader(0, &[1, 2]), for_leader(1, &[3])])],
         witnesses: vec![Witness::Chosen, Witness::Recovered],
-        ..base(name, description)
+        ..succession(name, description)
     };
     vec![
-        Scope {
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
-            ..handover("vote-beyond-window", "A new leader that is behind takes over a vote beyond its own window.")
-        },
+        handover("vote-beyond-window", "A new leader that is behind takes over a vote beyond its own window."),
         Scope {
             options: Options { window: 2, ..options() },
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::HoleFilled],
             ..handover(
                 "shorter-promise",
@@ -50,15 +44,12 @@ pub(super) fn scopes() -> Vec<Scope> {
                 Play::Admit(3),
                 Play::Admit(4),
                 Play::AdmitWithout(3, vec![1, 2]),
-                Play::FireWithout(1, Timer::Election, vec![0, 2]),
-                Play::FireWithout(2, Timer::Election, vec![0]),
+                elect_without(1, &[0, 2]),
+                elect_without(2, &[0]),
                 Play::AdmitWithout(4, vec![0]),
                 Play::Restart(1),
             ],
-            clients: vec![
-                Client::Script(vec![item(Want::Session, &[0]), item(Want::Command(put(1, "k", "a", None)), &[0])]),
-                Client::Script(vec![item(Want::Session, &[2]), item(Want::Command(put(2, "k", "b", None)), &[2])]),
-            ],
+            clients: vec![script([session(0), command(1, "a", &[0])]), script([session(2), command(2, "b", &[2])])],
             losses: Losses::Third,
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::ThirdBallot],
             ..handover(
@@ -70,10 +61,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             slots: 9,
             prefix: vec![elect(), Play::Admit(3)],
             timers: Timers { deadline: true, ..CORE },
-            clients: vec![Client::Script(vec![
-                item(Want::Session, &[1]),
-                item(Want::Command(put(1, "k", "a", None)), &[1]),
-            ])],
+            clients: vec![script([session(1), command(1, "a", &[1])])],
             losses: Losses::Third,
             overfull: true,
             progress: majorities(),
@@ -86,7 +74,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             options: Options { window: 2, ..options() },
             prefix: vec![elect()],
-            clients: vec![Client::Script(vec![item(Want::Command(put(1, "k", "a", None)), &[0])])],
+            clients: vec![writer(1, 0)],
             overfull: true,
             progress: vec![Links::among(&[0, 1])],
             ..handover(
@@ -109,11 +97,7 @@ pub(super) fn scopes() -> Vec<Scope> {
                 Play::Restart(3),
                 Play::Restart(4),
             ],
-            clients: vec![
-                Client::Script(vec![item(Want::Session, &[0]), item(Want::Command(put(1, "k", "a", None)), &[0])]),
-                Client::Script(vec![item(Want::Session, &[0]), item(Want::Command(put(2, "k", "b", None)), &[1])]),
-            ],
-            witnesses: vec![Witness::Chosen, Witness::Recovered],
+            clients: vec![script([session(0), command(1, "a", &[0])]), script([session(0), command(2, "b", &[1])])],
             ..handover(
                 "highest-beginning",
                 "A candidate of five may receive the promise that begins highest before the others.",

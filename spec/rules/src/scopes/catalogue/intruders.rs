@@ -1,10 +1,9 @@
 //! A scope in which a sender that is no member sends messages to the nodes.
 
-use super::{base, elect, for_leader, item, put, read};
-use crate::properties::participants::{Client, Msg, Want};
-use crate::scopes::prefix::Play;
-use crate::scopes::witness::Witness;
-use crate::scopes::{Losses, Scope};
+use super::{command, for_leader};
+use crate::properties::participants::{Client, Msg};
+use crate::scopes::Scope;
+use crate::scopes::blocks::{read_at, script, session, takeover};
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::message::{Entry, Message, ReadId, Vote};
 use stateright::actor::Id;
@@ -43,19 +42,9 @@ fn lies() -> Vec<(Id, Msg)> {
 /// The scope of this file.
 pub(super) fn scopes() -> Vec<Scope> {
     vec![Scope {
-        elections: vec![0, 1, 0],
-        restarts: Some(1),
-        restarting: vec![0, 1],
         slots: 6,
-        rounds: 1,
-        prefix: vec![elect(), Play::Admit(3)],
-        clients: vec![
-            Client::Script(vec![item(Want::Session, &[0]), item(Want::Command(put(1, "k", "a", None)), &[0])]),
-            Client::Script(vec![item(read("k"), &[1])]),
-            Client::Source(lies()),
-        ],
-        losses: Losses::Third,
-        witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
-        ..base("intruders", "A sender that is no member sends every message that only members may send.")
+        clients: vec![script([session(0), command(1, "a", &[0])]), script([read_at(1)]), Client::Source(lies())],
+        ..takeover("intruders", "A sender that is no member sends every message that only members may send.")
+            .with_restart(&[0, 1])
     }]
 }

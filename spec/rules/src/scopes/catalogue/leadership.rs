@@ -1,55 +1,48 @@
 //! Scopes about leadership: which node leads and for how long, and how a replica that is behind
 //! catches up.
 
-use super::{CORE, base, elect, for_leader, item, majorities, one_operation_each, options, put, read};
-use crate::properties::participants::{Client, Want};
+use super::{CORE, base, command, elect, for_leader, majorities, one_operation_each, options};
+use crate::properties::participants::Client;
 use crate::properties::progress::Links;
+use crate::scopes::blocks::{elect_without, quiet, read_at, script, session};
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::{Options, Timer};
+use paxos_model::replica::Options;
 
 /// The scopes of this file.
 pub(super) fn scopes() -> Vec<Scope> {
-    let behind = |name, description, elections: Vec<u8>| Scope {
-        elections,
-        restarts: Some(1),
-        restarting: vec![2],
+    // Two nodes compete, and each majority must make progress from every state.
+    let rivals = |name, description| Scope {
+        elections: vec![1, 1, 0],
+        losses: Losses::Heartbeats,
+        progress: majorities(),
+        ..quiet(name, description)
+    };
+    let behind = |name, description| Scope {
+        elections: vec![0, 0, 1],
         slots: 5,
         timers: Timers { resend: true, ..CORE },
         options: Options { window: 2, ..options() },
-        prefix: vec![
-            Play::FireWithout(0, Timer::Election, vec![2]),
-            Play::AdmitWithout(3, vec![2]),
-            Play::AdmitWithout(3, vec![2]),
-        ],
-        clients: vec![Client::Script(vec![
-            item(Want::Session, &[0]),
-            item(Want::Command(put(1, "k", "a", None)), &[0]),
-        ])],
+        prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2]), Play::AdmitWithout(3, vec![2])],
+        clients: vec![script([session(0), command(1, "a", &[0])])],
         witnesses: vec![Witness::AllApplied],
         progress: majorities(),
-        ..base(name, description)
+        ..base(name, description).with_restart(&[2])
     };
     vec![
         Scope {
             options: Options { pre_vote: true, ..options() },
-            elections: vec![1, 1, 0],
             restarting: vec![0, 1],
-            witnesses: vec![],
-            progress: majorities(),
             losses: Losses::Third,
-            ..base("pre-vote", "Either of two nodes asks for pre-votes before it begins a ballot.")
+            restarts: None,
+            ..rivals("pre-vote", "Either of two nodes asks for pre-votes before it begins a ballot.")
         },
         Scope {
             options: Options { pre_vote: true, ..options() },
             elections: vec![0, 1, 1],
-            restarts: Some(0),
-            restarting: vec![],
             prefix: vec![elect()],
-            progress: majorities(),
-            losses: Losses::Heartbeats,
-            ..base(
+            ..rivals(
                 "pre-vote-three-ballots",
                 "Two nodes want to take over from a leader, and each asks for pre-votes first.",
             )
@@ -67,13 +60,8 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             clients: vec![one_operation_each(&[0, 1])],
             timers: Timers { step_down: true, ..CORE },
-            elections: vec![1, 1, 0],
-            restarts: Some(0),
-            restarting: vec![],
             witnesses: vec![Witness::SteppedDown],
-            progress: majorities(),
-            losses: Losses::Heartbeats,
-            ..base("step-down-voted", "A leader that hears no quorum steps down, after votes were cast.")
+            ..rivals("step-down-voted", "A leader that hears no quorum steps down, after votes were cast.")
         },
         Scope {
             options: Options { pre_vote: true, ..options() },
@@ -84,12 +72,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             clients: vec![Client::Source(vec![for_leader(0, &[1]), for_leader(1, &[2])])],
-            elections: vec![1, 1, 0],
-            restarts: Some(0),
-            restarting: vec![],
-            progress: majorities(),
-            losses: Losses::Heartbeats,
-            ..base("half-promised", "Two nodes compete for one slot, and faults may end after any promise or vote.")
+            ..rivals("half-promised", "Two nodes compete for one slot, and faults may end after any promise or vote.")
         },
         Scope {
             clients: vec![Client::Source(vec![for_leader(0, &[1]), for_leader(0, &[2])])],
@@ -107,10 +90,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             rounds: 1,
             slots: 9,
             prefix: vec![elect(), Play::Admit(3)],
-            clients: vec![
-                Client::Script(vec![item(Want::Session, &[0]), item(Want::Command(put(1, "k", "a", None)), &[0])]),
-                Client::Script(vec![item(read("k"), &[1])]),
-            ],
+            clients: vec![script([session(0), command(1, "a", &[0])]), script([read_at(1)])],
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
             losses: Losses::Third,
             progress: majorities(),
@@ -121,16 +101,13 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             options: Options { window: 2, fetch_max: 2, ..options() },
-            ..behind("catch-up", "A replica that was cut off catches up, two decisions at a time.", vec![0, 0, 0])
+            elections: vec![0, 0, 0],
+            ..behind("catch-up", "A replica that was cut off catches up, two decisions at a time.")
         },
         Scope {
             // Two entries are more than one message takes.
             options: Options { window: 2, fetch_max: 2, bytes_max: 100, ..options() },
-            ..behind(
-                "candidate-behind",
-                "A replica that was cut off wants to lead before it has caught up.",
-                vec![0, 0, 1],
-            )
+            ..behind("candidate-behind", "A replica that was cut off wants to lead before it has caught up.")
         },
         Scope {
             // The others vote in slots that are beyond the horizon of node 2.
@@ -139,8 +116,8 @@ pub(super) fn scopes() -> Vec<Scope> {
             restarts: Some(0),
             restarting: vec![],
             timers: CORE,
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2]), Play::AdmitWithout(3, vec![2])],
-            ..behind("beyond-horizon", "A replica is too far behind to vote, or to count a promise.", vec![0, 0, 1])
+            prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2])],
+            ..behind("beyond-horizon", "A replica is too far behind to vote, or to count a promise.")
         },
         Scope {
             learners: vec![2],
@@ -149,10 +126,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             slots: 3,
             rounds: 1,
             prefix: vec![elect()],
-            clients: vec![Client::Script(vec![
-                item(Want::Command(put(1, "k", "a", None)), &[2]),
-                item(read("k"), &[2]),
-            ])],
+            clients: vec![script([command(1, "a", &[2]), read_at(2)])],
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
             progress: vec![Links::among(&[0, 1]), Links::among(&[0, 1, 2])],
             ..base("learner", "A learner forwards requests and answers clients, but counts in no quorum.")

@@ -5,10 +5,12 @@
 //! open. The network may deliver these messages any number of times, so the scopes cover retries
 //! without needing a client timer.
 
-use super::{CORE, base, command, elect, item, options, put};
+use super::snapshots::always;
+use super::{CORE, elect, item, put};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Msg, Want};
 use crate::properties::progress::Links;
+use crate::scopes::blocks::{script, session, trio, writer};
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
@@ -24,14 +26,10 @@ use std::sync::Arc;
 const CLIENT: usize = 3;
 const SESSION: SessionId = SessionId { slot: 1, position: 0 };
 
-fn always() -> Options {
-    Options { snapshot_every: 1, ..options() }
-}
-
 /// The settings that the level is raised with: those of the options, with limits of the scope.
-fn settings(options: &Options) -> Arc<Settings> {
+fn settings() -> Arc<Settings> {
     let configuration = Configuration { sessions_max: 4, replies_max: 7, ..Configuration::of_voters(3) };
-    Arc::new(Settings::of_file(&configuration, options))
+    Arc::new(Settings::of_file(&configuration, &always()))
 }
 
 /// A `Forward` message that gives `node` the operations `acts` to propose, if it leads. They belong
@@ -46,58 +44,63 @@ pub(super) fn acts(node: usize, first: u64, acts: Vec<Act<Tagged>>) -> (Id, Msg)
 
 /// The scopes of this file.
 pub(super) fn scopes() -> Vec<Scope> {
-    let session = || item(Want::Session, &[0]);
     // Node 0 leads, and a client has a session.
-    let begun = |name, description| Scope {
-        elections: vec![0, 0, 0],
-        restarts: Some(0),
-        restarting: vec![],
+    let begun = || Scope {
         slots: 4,
         options: always(),
         prefix: vec![elect(), Play::Admit(CLIENT)],
         witnesses: vec![Witness::AllApplied],
-        ..base(name, description)
+        ..trio("", "")
     };
-    let raise = |options: &Options| Act::RaiseLevel(settings(options));
+    let raise = || Act::RaiseLevel(settings());
     // The settings are those since slot 3 until somebody registers.
     let register = || {
         let registration = Registration { rpc: "a:1".into(), ..Registration::default() };
         Act::Register { based_on: 3, node: 1.into(), registration: registration.into() }
     };
-    // `raised` lists a client's requests: open a session, then raise the feature level to 1.
+    // `raised` is a client with two requests: open a session, then raise the feature level to 1.
     // `raising` is the script that carries them out. The leader drops the first attempt to raise
     // the level, and asks the members which level they support. So the script fires the resend
     // timer, which submits the operation to the leader again.
-    let raised = |options: &Options| vec![session(), item(Want::RaiseLevel(settings(options)), &[0])];
+    let raised = || script([session(0), item(Want::RaiseLevel(settings()), &[0])]);
     let raising = || vec![elect(), Play::Admit(CLIENT), Play::Admit(CLIENT), Play::Fire(0, Timer::Resend)];
+    let changes = vec![
+        register(),
+        register(),
+        Act::ChangeSettings(vec![Change::SnapshotEvery(2), Change::SessionsMax(1)]),
+        Act::ChangeSettings(vec![Change::Window(0)]),
+        Act::ChangeSettings(vec![Change::RepliesMax(1)]),
+        raise(),
+    ];
     let hand_over = || Client::Source(vec![(0.into(), Message::HandOver { to: None })]);
     vec![
         Scope {
-            restarts: Some(1),
-            restarting: vec![0, 2],
+            name: "level-raised",
+            description: "The feature level is raised over a change of the leader and a restart, with a snapshot after each slot.",
             elections: vec![0, 1, 0],
             overfull: false,
             slots: 3,
             clients: vec![
-                Client::Script(vec![session()]),
-                Client::Source(vec![acts(0, 1, vec![raise(&always())]), acts(1, 1, vec![raise(&always())])]),
+                script([session(0)]),
+                Client::Source(vec![acts(0, 1, vec![raise()]), acts(1, 1, vec![raise()])]),
             ],
-            ..begun(
-                "level-raised",
-                "The feature level is raised over a change of the leader and a restart, with a snapshot after each slot.",
-            )
+            ..begun().with_restart(&[0, 2])
         },
         Scope {
+            name: "level-not-supported",
+            description: "A member runs the version before, and the feature level is not raised.",
             old: vec![2],
             clients: vec![
-                Client::Script(vec![session()]),
-                Client::Source(vec![acts(0, 1, vec![raise(&always()), Act::Apply(put(1, "k", "a", None))])]),
+                script([session(0)]),
+                Client::Source(vec![acts(0, 1, vec![raise(), Act::Apply(put(1, "k", "a", None))])]),
                 hand_over(),
             ],
-            ..begun("level-not-supported", "A member runs the version before, and the feature level is not raised.")
+            ..begun()
         },
         // Each node has other limits in its file. From level 1 on that makes no difference.
         Scope {
+            name: "settings-changed",
+            description: "A member registers, settings are changed in the log, wrong changes are refused, and the level is raised a second time.",
             slots: 9,
             losses: Losses::Third,
             options: Options { window: 2, ..always() },
@@ -105,45 +108,25 @@ pub(super) fn scopes() -> Vec<Scope> {
                 (1, Options { snapshot_every: 4, window: 3, ..always() }),
                 (2, Options { snapshot_every: 2, ..always() }),
             ],
-            restarts: Some(1),
-            restarting: vec![1],
             prefix: raising(),
-            clients: vec![
-                Client::Script(raised(&always())),
-                Client::Source(vec![acts(
-                    0,
-                    2,
-                    vec![
-                        register(),
-                        register(),
-                        Act::ChangeSettings(vec![Change::SnapshotEvery(2), Change::SessionsMax(1)]),
-                        Act::ChangeSettings(vec![Change::Window(0)]),
-                        Act::ChangeSettings(vec![Change::RepliesMax(1)]),
-                        raise(&always()),
-                    ],
-                )]),
-            ],
-            ..begun(
-                "settings-changed",
-                "A member registers, settings are changed in the log, wrong changes are refused, and the level is raised a second time.",
-            )
+            clients: vec![raised(), Client::Source(vec![acts(0, 2, changes)])],
+            ..begun().with_restart(&[1])
         },
         // Node 2 has said that it supports the level, and was then started with the version before.
         Scope {
+            name: "level-unknown",
+            description: "A member goes back to the version before while the feature level is raised, and applies nothing of it.",
             downgraded: vec![2],
             prefix: vec![elect(), Play::Admit(CLIENT), Play::Admit(CLIENT), Play::Restart(2)],
             witnesses: vec![Witness::Truncated],
-            clients: vec![Client::Script(raised(&always())), Client::Source(vec![acts(0, 2, vec![raise(&always())])])],
-            ..begun(
-                "level-unknown",
-                "A member goes back to the version before while the feature level is raised, and applies nothing of it.",
-            )
+            clients: vec![raised(), Client::Source(vec![acts(0, 2, vec![raise()])])],
+            ..begun()
         },
         Scope {
+            name: "level-in-a-snapshot",
+            description: "A node that was cut off while the feature level was raised learns of it from a snapshot, item by item.",
             slots: 5,
             elections: vec![0, 1, 0],
-            restarts: Some(1),
-            restarting: vec![2],
             options: Options { bytes_max: 1, ..always() },
             // Node 2 has supported the level, and was then cut off.
             prefix: vec![
@@ -153,29 +136,29 @@ pub(super) fn scopes() -> Vec<Scope> {
                 Play::FireWithout(0, Timer::Resend, vec![2]),
                 Play::AdmitUnheard(CLIENT + 1, vec![2]),
             ],
-            clients: vec![Client::Script(raised(&always())), Client::Script(vec![command(1, "a", &[0])])],
+            clients: vec![raised(), writer(1, 0)],
             witnesses: vec![Witness::AllApplied, Witness::Installed],
-            ..begun(
-                "level-in-a-snapshot",
-                "A node that was cut off while the feature level was raised learns of it from a snapshot, item by item.",
-            )
+            ..begun().with_restart(&[2])
         },
         Scope {
+            name: "states-compared",
+            description: "The leader compares the states of all nodes while a client writes.",
             timers: Timers { resend: true, ..CORE },
-            slots: 4,
             prefix: raising(),
-            clients: vec![Client::Script(raised(&always())), Client::Script(vec![command(1, "a", &[0])])],
-            ..begun("states-compared", "The leader compares the states of all nodes while a client writes.")
+            clients: vec![raised(), writer(1, 0)],
+            ..begun()
         },
         Scope {
+            name: "handed-over",
+            description: "A leader hands over to another node while a client writes.",
             slots: 5,
             elections: vec![0, 1, 0],
             prefix: raising(),
-            clients: vec![Client::Script(raised(&always())), hand_over(), Client::Script(vec![command(1, "a", &[0])])],
+            clients: vec![raised(), hand_over(), writer(1, 0)],
             witnesses: vec![Witness::CommandDone],
             progress: vec![Links::among(&[0, 1])],
             losses: Losses::Third,
-            ..begun("handed-over", "A leader hands over to another node while a client writes.")
+            ..begun()
         },
     ]
 }

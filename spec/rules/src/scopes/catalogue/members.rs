@@ -5,9 +5,11 @@
 //! the slot that holds it. With a horizon of one slot, that first change takes effect at slot 5.
 
 use super::levels::acts;
-use super::{CORE, base, command, elect, item, options, put, read};
-use crate::properties::participants::{Client, Msg, Want};
+use super::{CORE, command, elect, item, options, put};
+use crate::properties::audit::Tagged;
+use crate::properties::participants::{Client, Item, Want};
 use crate::properties::progress::Links;
+use crate::scopes::blocks::{elect_without, quiet, read_at, script, session};
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
@@ -27,6 +29,16 @@ pub(super) fn narrow() -> Options {
     Options { horizon: 1, ..options() }
 }
 
+pub(super) fn polling() -> Options {
+    Options { pre_vote: true, ..narrow() }
+}
+
+/// The plays that carry out a promotion while the nodes in `cut` are cut off. The leader drops the
+/// first attempt, and asks the learners how far they are.
+pub(super) fn promoting(client: usize, cut: &[usize]) -> Vec<Play> {
+    vec![Play::AdmitWithout(client, cut.to_vec()), Play::FireWithout(0, Timer::Resend, cut.to_vec())]
+}
+
 fn settings(options: &Options, voters: &[usize], learners: &[usize]) -> Arc<Settings> {
     let members = named(voters, learners).into_iter().collect();
     let configuration = Configuration { members, sessions_max: 4, replies_max: 4 };
@@ -39,7 +51,7 @@ pub(super) fn named(voters: &[usize], learners: &[usize]) -> Vec<(Id, Role)> {
 }
 
 /// Lets these nodes rule, if the settings are still those since slot `based_on`.
-pub(super) fn name(based_on: u64, voters: &[usize], learners: &[usize]) -> Act<crate::properties::audit::Tagged> {
+pub(super) fn name(based_on: u64, voters: &[usize], learners: &[usize]) -> Act<Tagged> {
     Act::ChangeMembers { based_on, members: named(voters, learners) }
 }
 
@@ -47,37 +59,44 @@ pub(super) fn name(based_on: u64, voters: &[usize], learners: &[usize]) -> Act<c
 pub(super) type Nodes<'a> = (&'a [usize], &'a [usize], &'a [usize]);
 
 /// Builds a scope whose search begins with node 0 leading, at feature level 1, and with a session
-/// open for the first client. `earlier` lists further requests that this client has made before the
-/// search, each with the script lines that carry it out.
-pub(super) fn begun(
-    name: &'static str,
-    description: &'static str,
-    options: Options,
-    (voters, learners, joining): Nodes<'_>,
-    earlier: Vec<(Want, Vec<Play>)>,
-    sources: Vec<(Id, Msg)>,
-) -> Scope {
+/// open for the first client. The caller names it.
+pub(super) fn begun(options: Options, (voters, learners, joining): Nodes<'_>) -> Scope {
     let client = voters.len() + learners.len() + joining.len();
-    let mut script =
-        vec![item(Want::Session, &[0]), item(Want::RaiseLevel(settings(&options, voters, learners)), &[0])];
-    let mut prefix = vec![elect(), Play::Admit(client), Play::Admit(client), Play::Fire(0, Timer::Resend)];
-    for (want, plays) in earlier {
-        script.push(item(want, &[0]));
-        prefix.extend(plays);
-    }
+    let raise = item(Want::RaiseLevel(settings(&options, voters, learners)), &[0]);
     Scope {
         replicas: client,
         learners: learners.to_vec(),
         joining: joining.to_vec(),
         options,
         elections: vec![0; client],
-        restarts: Some(0),
-        restarting: vec![],
         slots: 7,
-        prefix,
-        clients: vec![Client::Script(script), Client::Source(sources)],
+        prefix: vec![elect(), Play::Admit(client), Play::Admit(client), Play::Fire(0, Timer::Resend)],
+        clients: vec![script([session(0), raise]), Client::Source(vec![])],
         witnesses: vec![Witness::NamedRule],
-        ..base(name, description)
+        ..quiet("", "")
+    }
+}
+
+/// Additions to a scope of [`begun`].
+impl Scope {
+    /// The first client has also asked for `want` before the search, and `plays` carry that out.
+    pub(super) fn after(mut self, want: Want, plays: Vec<Play>) -> Scope {
+        let Client::Script(items) = &mut self.clients[0] else { unreachable!("the first client has a script") };
+        items.push(item(want, &[0]));
+        self.prefix.extend(plays);
+        self
+    }
+
+    /// The message of [`acts`] is in flight when the search begins.
+    pub(super) fn sending(mut self, node: usize, first: u64, all: Vec<Act<Tagged>>) -> Scope {
+        let Client::Source(messages) = &mut self.clients[1] else { unreachable!("the second client is a source") };
+        messages.push(acts(node, first, all));
+        self
+    }
+
+    pub(super) fn with_client(mut self, only: Item) -> Scope {
+        self.clients.push(script([only]));
+        self
     }
 }
 
@@ -85,274 +104,178 @@ pub(super) fn begun(
 pub(super) fn scopes() -> Vec<Scope> {
     let write = |tag: u8, val: &str| Act::Apply(put(tag, "k", val, None));
     let earlier = |voters: &[usize], learners: &[usize]| Want::Members(RAISED, named(voters, learners));
+    let unknown_to_node_1 = |options, then: &[Play]| Scope {
+        slots: 13,
+        progress: vec![Links::among(&[1, 3])],
+        ..begun(options, (&[0, 1, 2], &[], &[3]))
+            .after(earlier(&[0, 1, 2], &[3]), vec![Play::AdmitWithout(CLIENT + 1, vec![1])])
+            .after(Want::Members(RAISED + 1, named(&[0, 1, 3], &[])), [&promoting(CLIENT + 1, &[1]), then].concat())
+    };
     vec![
         Scope {
+            name: "members-replaced",
+            description: "Two members are replaced by a third one, while another node comes to lead.",
             elections: vec![1, 1, 0],
-            ..begun(
-                "members-replaced",
-                "Two members are replaced by a third one, while another node comes to lead.",
-                narrow(),
-                (&[0, 1], &[2], &[]),
-                vec![],
-                vec![acts(0, 2, vec![name(RAISED, &[2], &[])])],
-            )
+            ..begun(narrow(), (&[0, 1], &[2], &[])).sending(0, 2, vec![name(RAISED, &[2], &[])])
         },
         // With a window of two slots, slots 5 and 6 are open at once, with different memberships.
         Scope {
+            name: "members-side-by-side",
+            description: "A slot of the old members and one of the new ones are undecided together, while another node comes to lead.",
             elections: vec![1, 1],
             slots: 8,
-            ..begun(
-                "members-side-by-side",
-                "A slot of the old members and one of the new ones are undecided together, while another node comes to lead.",
-                Options { window: 2, pipeline: 2, horizon: 2, ..options() },
-                (&[0], &[1], &[]),
-                vec![],
-                vec![acts(0, 2, vec![name(RAISED, &[1], &[])]), acts(0, 3, vec![write(1, "a")])],
-            )
+            ..begun(Options { window: 2, pipeline: 2, horizon: 2, ..options() }, (&[0], &[1], &[]))
+                .sending(0, 2, vec![name(RAISED, &[1], &[])])
+                .sending(0, 3, vec![write(1, "a")])
         },
         // Node 0 is cut off from nodes 1 and 2, which elect node 1. Node 0 still acts as leader,
         // and node 3 still follows it.
         Scope {
+            name: "members-of-two-leaders",
+            description: "Two leaders name the same member, and both propose to it.",
             default: false,
             elections: vec![0, 2, 0, 0],
             losses: Losses::FirstApart,
             slots: 6,
-            ..begun(
-                "members-of-two-leaders",
-                "Two leaders name the same member, and both propose to it.",
-                narrow(),
-                (&[0, 1, 2], &[3], &[]),
-                vec![],
-                vec![
-                    acts(0, 2, vec![name(RAISED, &[3], &[])]),
-                    acts(0, 3, vec![write(1, "a")]),
-                    acts(1, 2, vec![name(RAISED, &[3], &[])]),
-                    acts(1, 4, vec![write(2, "b")]),
-                ],
-            )
+            ..begun(narrow(), (&[0, 1, 2], &[3], &[]))
+                .sending(0, 2, vec![name(RAISED, &[3], &[])])
+                .sending(0, 3, vec![write(1, "a")])
+                .sending(1, 2, vec![name(RAISED, &[3], &[])])
+                .sending(1, 4, vec![write(2, "b")])
         },
         // Node 0 hears no vote for its change, and node 1 takes that over. Node 0 still acts as
         // leader, and learns from node 3 that its proposal was decided.
         Scope {
+            name: "members-of-a-deposed-leader",
+            description: "A deposed leader learns from the new member that its change was decided, and both leaders propose.",
             default: false,
             timers: Timers { resend: true, ..CORE },
             losses: Losses::FirstApart,
             slots: 6,
-            ..begun(
-                "members-of-a-deposed-leader",
-                "A deposed leader learns from the new member that its change was decided, and both leaders propose.",
-                narrow(),
-                (&[0, 1, 2], &[3], &[]),
-                vec![(
-                    earlier(&[3], &[]),
-                    vec![Play::AdmitUnheard(CLIENT + 1, vec![0]), Play::FireWithout(1, Timer::Election, vec![0, 3])],
-                )],
-                vec![acts(0, 3, vec![write(1, "a")])],
-            )
+            ..begun(narrow(), (&[0, 1, 2], &[3], &[]))
+                .after(earlier(&[3], &[]), vec![Play::AdmitUnheard(CLIENT + 1, vec![0]), elect_without(1, &[0, 3])])
+                .sending(0, 3, vec![write(1, "a")])
         },
         Scope {
+            name: "member-unaware",
+            description: "A node that has not heard of the new members comes to lead, while the old leader goes on with them.",
             elections: vec![0, 1, 0],
             slots: 8,
-            ..begun(
-                "member-unaware",
-                "A node that has not heard of the new members comes to lead, while the old leader goes on with them.",
-                narrow(),
-                (&[0, 1, 2], &[], &[]),
-                vec![(earlier(&[2], &[]), vec![Play::AdmitWithout(CLIENT, vec![1])])],
-                vec![acts(0, 3, vec![write(1, "a")]), acts(1, 4, vec![write(2, "b")])],
-            )
+            ..begun(narrow(), (&[0, 1, 2], &[], &[]))
+                .after(earlier(&[2], &[]), vec![Play::AdmitWithout(CLIENT, vec![1])])
+                .sending(0, 3, vec![write(1, "a")])
+                .sending(1, 4, vec![write(2, "b")])
         },
         // Node 1 knows neither that node 3 was added, nor that it votes. Only these two are left.
         Scope {
-            slots: 13,
-            progress: vec![Links::among(&[1, 3])],
-            ..begun(
-                "members-unknown-to-each-other",
-                "A node that was cut off and a member that it never heard of elect a leader.",
-                narrow(),
-                (&[0, 1, 2], &[], &[3]),
-                vec![
-                    (earlier(&[0, 1, 2], &[3]), vec![Play::AdmitWithout(CLIENT + 1, vec![1])]),
-                    (
-                        Want::Members(RAISED + 1, named(&[0, 1, 3], &[])),
-                        vec![Play::AdmitWithout(CLIENT + 1, vec![1]), Play::FireWithout(0, Timer::Resend, vec![1])],
-                    ),
-                ],
-                vec![acts(0, 4, vec![write(1, "a")])],
-            )
+            name: "members-unknown-to-each-other",
+            description: "A node that was cut off and a member that it never heard of elect a leader.",
+            ..unknown_to_node_1(narrow(), &[]).sending(0, 4, vec![write(1, "a")])
         },
         // A leader must emerge when only nodes 1 and 3 can reach each other, despite two obstacles.
         // Node 1 missed the change that made node 3 a voter, and so never contacts node 3. And node
         // 1 alone has promised two ballots to node 2, which outbid the ballot of node 3.
         Scope {
-            slots: 13,
+            name: "member-unknown-and-outbid",
+            description: "A node that was cut off has promised a higher ballot than a member that it never heard of.",
             elections: vec![0, 0, 0, 1],
             differing: vec![(2, Options { pre_vote: false, ..narrow() })],
-            progress: vec![Links::among(&[1, 3])],
-            ..begun(
-                "member-unknown-and-outbid",
-                "A node that was cut off has promised a higher ballot than a member that it never heard of.",
-                Options { pre_vote: true, ..narrow() },
-                (&[0, 1, 2], &[], &[3]),
-                vec![
-                    (earlier(&[0, 1, 2], &[3]), vec![Play::AdmitWithout(CLIENT + 1, vec![1])]),
-                    (
-                        Want::Members(RAISED + 1, named(&[0, 1, 3], &[])),
-                        vec![
-                            Play::AdmitWithout(CLIENT + 1, vec![1]),
-                            Play::FireWithout(0, Timer::Resend, vec![1]),
-                            Play::FireWithout(2, Timer::Election, vec![0, 3]),
-                            Play::FireWithout(2, Timer::Election, vec![0, 3]),
-                        ],
-                    ),
-                ],
-                vec![],
-            )
+            ..unknown_to_node_1(polling(), &[elect_without(2, &[0, 3]), elect_without(2, &[0, 3])])
         },
         Scope {
+            name: "members-added",
+            description: "One member has become two, and now becomes three, while another node comes to lead.",
             elections: vec![1, 1, 0],
             slots: 8,
-            ..begun(
-                "members-added",
-                "One member has become two, and now becomes three, while another node comes to lead.",
-                narrow(),
-                (&[0], &[1, 2], &[]),
-                vec![(earlier(&[0, 1], &[2]), vec![Play::AdmitWithout(CLIENT, vec![])])],
-                vec![acts(0, 3, vec![name(RAISED + 1, &[0, 1, 2], &[])])],
-            )
+            ..begun(narrow(), (&[0], &[1, 2], &[]))
+                .after(earlier(&[0, 1], &[2]), vec![Play::AdmitWithout(CLIENT, vec![])])
+                .sending(0, 3, vec![name(RAISED + 1, &[0, 1, 2], &[])])
         },
         // Node 0 has proposed a membership change in slot 3. Node 1 has since been elected without
         // node 0 hearing of it, and has decided that slot and the next ones. Node 3 answers a
         // heartbeat of node 0 with the decisions for slots 3 and 4. In a single step, node 0 learns
         // slot 3, promises a new ballot, and learns slot 4.
         Scope {
+            name: "members-amid-decisions",
+            description: "A leader learns from one message that the members change, and what is decided after that.",
             elections: vec![1, 0, 0, 0],
             timers: Timers { resend: true, ..CORE },
             losses: Losses::FirstApart,
-            ..begun(
-                "members-amid-decisions",
-                "A leader learns from one message that the members change, and what is decided after that.",
-                Options { fetch_max: 2, ..narrow() },
-                (&[0, 1, 2], &[3], &[]),
-                vec![(
-                    earlier(&[1, 2], &[0, 3]),
-                    vec![Play::AdmitUnheard(CLIENT + 1, vec![0]), Play::FireWithout(1, Timer::Election, vec![0])],
-                )],
-                vec![],
-            )
+            ..begun(Options { fetch_max: 2, ..narrow() }, (&[0, 1, 2], &[3], &[]))
+                .after(earlier(&[1, 2], &[0, 3]), vec![Play::AdmitUnheard(CLIENT + 1, vec![0]), elect_without(1, &[0])])
         },
-        {
-            let mut scope = begun(
-                "removed-node-reads",
-                "A node that was removed asks the leader that it knows for a read, and that one follows another.",
-                narrow(),
-                (&[0, 1, 2], &[], &[]),
-                // The first of these is forgotten with the second.
-                vec![
-                    (earlier(&[0, 1], &[]), vec![Play::AdmitWithout(CLIENT, vec![])]),
-                    (Want::Members(RAISED + 1, named(&[0, 1], &[])), vec![Play::AdmitWithout(CLIENT, vec![])]),
-                ],
-                vec![],
-            );
-            scope.clients.push(Client::Script(vec![item(read("k"), &[2])]));
-            Scope { elections: vec![0, 1, 0], slots: 12, rounds: 1, ..scope }
+        // The first of these changes is forgotten with the second.
+        Scope {
+            name: "removed-node-reads",
+            description: "A node that was removed asks the leader that it knows for a read, and that one follows another.",
+            elections: vec![0, 1, 0],
+            slots: 12,
+            rounds: 1,
+            ..begun(narrow(), (&[0, 1, 2], &[], &[]))
+                .after(earlier(&[0, 1], &[]), vec![Play::AdmitWithout(CLIENT, vec![])])
+                .after(Want::Members(RAISED + 1, named(&[0, 1], &[])), vec![Play::AdmitWithout(CLIENT, vec![])])
+                .with_client(read_at(2))
         },
         Scope {
+            name: "members-removed",
+            description: "Three members have become two, and now become one, while another node comes to lead.",
             elections: vec![1, 1, 0],
             slots: 10,
-            ..begun(
-                "members-removed",
-                "Three members have become two, and now become one, while another node comes to lead.",
-                narrow(),
-                (&[0, 1, 2], &[], &[]),
-                vec![(earlier(&[0, 1], &[]), vec![Play::AdmitWithout(CLIENT, vec![])])],
-                vec![
-                    acts(0, 3, vec![name(RAISED + 1, &[1], &[])]),
-                    acts(0, 4, vec![name(RAISED + 1, &[1], &[])]),
-                    acts(0, 5, vec![name(RAISED + 1, &[0, 1], &[2])]),
-                ],
-            )
+            ..begun(narrow(), (&[0, 1, 2], &[], &[]))
+                .after(earlier(&[0, 1], &[]), vec![Play::AdmitWithout(CLIENT, vec![])])
+                .sending(0, 3, vec![name(RAISED + 1, &[1], &[])])
+                .sending(0, 4, vec![name(RAISED + 1, &[1], &[])])
+                .sending(0, 5, vec![name(RAISED + 1, &[0, 1], &[2])])
         },
         Scope {
+            name: "member-exchanged",
+            description: "One of three members is down, and is replaced by a fourth one.",
             elections: vec![1, 0, 0, 0],
             losses: Losses::Third,
             slots: 6,
-            ..begun(
-                "member-exchanged",
-                "One of three members is down, and is replaced by a fourth one.",
-                narrow(),
-                (&[0, 1, 2], &[3], &[]),
-                vec![],
-                vec![acts(0, 2, vec![name(RAISED, &[0, 1, 3], &[])])],
-            )
+            ..begun(narrow(), (&[0, 1, 2], &[3], &[])).sending(0, 2, vec![name(RAISED, &[0, 1, 3], &[])])
         },
         Scope {
+            name: "read-at-a-removed-leader",
+            description: "A client reads at a leader that was removed, while another one writes at its successor.",
             elections: vec![1, 1],
             slots: 6,
-            clients: vec![
-                Client::Script(vec![
-                    item(Want::Session, &[0]),
-                    item(Want::RaiseLevel(settings(&narrow(), &[0], &[1])), &[0]),
-                ]),
-                Client::Source(vec![acts(0, 2, vec![name(RAISED, &[1], &[])])]),
-                Client::Script(vec![command(1, "a", &[1])]),
-                Client::Script(vec![item(read("k"), &[0])]),
-            ],
-            ..begun(
-                "read-at-a-removed-leader",
-                "A client reads at a leader that was removed, while another one writes at its successor.",
-                narrow(),
-                (&[0], &[1], &[]),
-                vec![],
-                vec![],
-            )
+            ..begun(narrow(), (&[0], &[1], &[]))
+                .sending(0, 2, vec![name(RAISED, &[1], &[])])
+                .with_client(command(1, "a", &[1]))
+                .with_client(read_at(0))
         },
         // Node 2 lacks slot 3, which the others have truncated.
         Scope {
+            name: "members-in-a-snapshot",
+            description: "A node learns from a snapshot of members that are not in effect yet, and nodes restart.",
             elections: vec![1, 0, 0],
             slots: 6,
-            restarts: Some(1),
-            restarting: vec![2],
             witnesses: vec![Witness::NamedRule, Witness::Installed],
-            ..begun(
-                "members-in-a-snapshot",
-                "A node learns from a snapshot of members that are not in effect yet, and nodes restart.",
-                Options { snapshot_every: 1, ..narrow() },
-                (&[0, 1], &[2], &[]),
-                vec![(Want::Command(put(1, "k", "a", None)), vec![Play::AdmitWithout(CLIENT, vec![2])])],
-                vec![acts(0, 3, vec![name(RAISED, &[0], &[1, 2])])],
-            )
+            ..begun(Options { snapshot_every: 1, ..narrow() }, (&[0, 1], &[2], &[]))
+                .after(Want::Command(put(1, "k", "a", None)), vec![Play::AdmitWithout(CLIENT, vec![2])])
+                .sending(0, 3, vec![name(RAISED, &[0], &[1, 2])])
+                .with_restart(&[2])
         },
         Scope {
+            name: "leader-removed",
+            description: "A leader is replaced by another node, hands over to it, and learns that it may be switched off.",
             elections: vec![1, 1],
             timers: Timers { resend: true, ..CORE },
             progress: vec![Links::among(&[0, 1])],
             witnesses: vec![Witness::Left],
             slots: 8,
-            ..begun(
-                "leader-removed",
-                "A leader is replaced by another node, hands over to it, and learns that it may be switched off.",
-                Options { pre_vote: true, ..narrow() },
-                (&[0], &[1], &[]),
-                vec![],
-                vec![acts(0, 2, vec![name(RAISED, &[1], &[])])],
-            )
+            ..begun(polling(), (&[0], &[1], &[])).sending(0, 2, vec![name(RAISED, &[1], &[])])
         },
         Scope {
+            name: "node-joins",
+            description: "A node that knows nobody is added as a learner, catches up, and is promoted.",
             elections: vec![2, 0],
             progress: vec![Links::among(&[0, 1])],
-            ..begun(
-                "node-joins",
-                "A node that knows nobody is added as a learner, catches up, and is promoted.",
-                narrow(),
-                (&[0], &[], &[1]),
-                vec![],
-                vec![
-                    acts(0, 2, vec![name(RAISED, &[0], &[1])]),
-                    acts(0, 3, vec![name(RAISED + 1, &[0, 1], &[])]),
-                    acts(0, 4, vec![name(RAISED, &[0, 1], &[])]),
-                ],
-            )
+            ..begun(narrow(), (&[0], &[], &[1]))
+                .sending(0, 2, vec![name(RAISED, &[0], &[1])])
+                .sending(0, 3, vec![name(RAISED + 1, &[0, 1], &[])])
+                .sending(0, 4, vec![name(RAISED, &[0, 1], &[])])
         },
     ]
 }

@@ -2,13 +2,13 @@
 //! as some node can still exchange messages with a quorum in both directions, a leader must emerge,
 //! whatever state the replicas are in.
 
-use super::{CORE, base, elect, item, options, put};
-use crate::properties::participants::{Client, Want};
+use super::{CORE, command, elect, options};
 use crate::properties::progress::Links;
+use crate::scopes::blocks::{elect_without, quiet, script, session};
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::{Options, Timer};
+use paxos_model::replica::Options;
 
 /// Sets of working links that connect five replicas as a star or as a chain. The node in the center
 /// is the leader, the candidate for the next leader, or another node.
@@ -31,17 +31,15 @@ pub(super) fn scopes() -> Vec<Scope> {
     let three = |name, description| Scope {
         options: Options { pre_vote: true, ..options() },
         timers: as_shipped,
-        restarts: Some(0),
-        restarting: vec![],
         losses: Losses::Heartbeats,
         progress: Links::every(3),
-        ..base(name, description)
+        prefix: vec![elect(), elect_without(2, &[0, 1])],
+        witnesses: vec![Witness::SteppedDown],
+        ..quiet(name, description)
     };
     vec![
         Scope {
             elections: vec![0, 1, 0],
-            prefix: vec![elect(), alone(2, &[0, 1])],
-            witnesses: vec![Witness::SteppedDown],
             ..three(
                 "partitions-of-three",
                 "Another leader is elected among three nodes, and a leader must emerge over every set of links.",
@@ -49,8 +47,6 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             elections: vec![0, 2, 0],
-            prefix: vec![elect(), alone(2, &[0, 1])],
-            witnesses: vec![Witness::SteppedDown],
             ..three(
                 "partitions-of-three-twice",
                 "Another leader is elected twice among three nodes, and a leader must emerge over every set of links.",
@@ -59,16 +55,8 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             elections: vec![0, 0, 1],
             slots: 3,
-            prefix: vec![
-                Play::FireWithout(0, Timer::Election, vec![2]),
-                Play::AdmitWithout(3, vec![2]),
-                alone(1, &[0, 2]),
-            ],
-            clients: vec![Client::Script(vec![
-                item(Want::Session, &[0]),
-                item(Want::Command(put(1, "k", "a", None)), &[1]),
-            ])],
-            witnesses: vec![Witness::SteppedDown],
+            prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2]), elect_without(1, &[0, 2])],
+            clients: vec![script([session(0), command(1, "a", &[1])])],
             ..three(
                 "partitions-behind",
                 "A node that was cut off wants to lead while a request waits, and a leader must emerge over every set of links.",
@@ -77,18 +65,18 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             replicas: 5,
             elections: vec![0, 1, 0, 0, 0],
-            slots: 1,
             timers: CORE,
             prefix: vec![
-                Play::FireWithout(0, Timer::Election, vec![1]),
+                elect_without(0, &[1]),
                 Play::AdmitWithout(5, vec![1]),
-                alone(2, &[0, 1, 3, 4]),
-                alone(3, &[0, 1, 2, 4]),
+                elect_without(2, &[0, 1, 3, 4]),
+                elect_without(3, &[0, 1, 2, 4]),
             ],
-            clients: vec![Client::Script(vec![item(Want::Session, &[0])])],
+            clients: vec![script([session(0)])],
             progress: [(1, 2, 3), (0, 2, 3), (2, 0, 1)]
                 .map(|(center, a, b)| Links::both_ways(&[(center, a), (center, b)]))
                 .to_vec(),
+            witnesses: vec![],
             ..three(
                 "partitions-of-five",
                 "Only one of five nodes reaches a quorum, and must lead even if it is behind or has promised less.",
@@ -99,23 +87,17 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![0; 5],
             prefix: vec![
                 elect(),
-                alone(2, &[0, 1, 3, 4]),
-                alone(3, &[0, 1, 2, 4]),
-                Play::FireWithout(1, Timer::Election, vec![0, 4]),
+                elect_without(2, &[0, 1, 3, 4]),
+                elect_without(3, &[0, 1, 2, 4]),
+                elect_without(1, &[0, 4]),
             ],
             timers: Timers { resend: true, ..as_shipped },
             losses: Losses::None,
             progress: stars_and_chains().into_iter().chain(majorities_of_five()).collect(),
-            witnesses: vec![Witness::SteppedDown],
             ..three(
                 "two-leaders-of-five",
                 "Two of five nodes lead, and one leader must emerge over stars, chains and majorities.",
             )
         },
     ]
-}
-
-/// The election timer of `node` runs out while no message passes between the node and `others`.
-fn alone(node: usize, others: &[usize]) -> Play {
-    Play::FireWithout(node, Timer::Election, others.to_vec())
 }

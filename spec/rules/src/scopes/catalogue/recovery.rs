@@ -1,8 +1,8 @@
 //! Scopes in which a new cluster is recovered from each state that a node stores.
 
-use super::levels::acts;
 use super::members::{RAISED, begun, name, narrow};
-use super::{base, one_operation_each};
+use super::one_operation_each;
+use crate::scopes::blocks::quiet;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
 
@@ -23,29 +23,22 @@ pub(super) fn scopes() -> Vec<Scope> {
     vec![
         Scope {
             elections: vec![1, 0, 0],
-            restarts: Some(0),
-            restarting: vec![],
             slots: 2,
             overfull: false,
             losses: Losses::Third,
             clients: vec![one_operation_each(&[0])],
             witnesses: vec![Witness::Chosen],
-            ..base(
+            ..quiet(
                 "recovered-from-slot-0",
                 "A cluster is recovered from a node that has stored no decision, and a new node joins it.",
             )
         },
         Scope {
+            name: "recovered-amid-a-change",
+            description: "A cluster is recovered from a node that stays, leaves or is promoted, at each point of that change.",
             elections: vec![1, 0, 0],
             witnesses: vec![Witness::Left],
-            ..begun(
-                "recovered-amid-a-change",
-                "A cluster is recovered from a node that stays, leaves or is promoted, at each point of that change.",
-                narrow(),
-                (&[0, 1], &[2], &[]),
-                vec![],
-                vec![acts(0, 2, vec![name(RAISED, &[0, 2], &[])])],
-            )
+            ..begun(narrow(), (&[0, 1], &[2], &[])).sending(0, 2, vec![name(RAISED, &[0, 2], &[])])
         },
     ]
 }

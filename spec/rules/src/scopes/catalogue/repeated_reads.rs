@@ -1,9 +1,10 @@
 //! Scopes about several reads at one node: a confirmation of one read must not count for a later
 //! one.
 
-use super::{base, elect, item, put, read};
+use super::{elect, item};
 use crate::properties::participants::{Client, Item, Want};
 use crate::properties::progress::Links;
+use crate::scopes::blocks::{put_at, quiet, read_at, session, takeover, trio};
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
@@ -11,16 +12,10 @@ use paxos_model::kv::Query;
 
 /// The scopes of this file.
 pub(super) fn scopes() -> Vec<Scope> {
-    let quiet = |scope: Scope| Scope { elections: vec![0; 3], restarts: Some(0), restarting: vec![], ..scope };
-    let session = || item(Want::Session, &[0]);
-    let put_at = |node| item(Want::Command(put(1, "k", "a", Some(1))), &[node]);
-    let read_at = |node| item(read("k"), &[node]);
     let local_read_at = |node| item(Want::LocalRead(Query::Get("k".into())), &[node]);
     let scripts = |scripts: Vec<Vec<Item>>| scripts.into_iter().map(Client::Script).collect();
     vec![
         Scope {
-            elections: vec![0, 1, 0],
-            slots: 9,
             rounds: 2,
             // Node 0 leads in two successive ballots. In each, it confirms its leadership for reads
             // in rounds numbered from 1. When the script ends, round 1 of the later ballot is
@@ -36,38 +31,37 @@ pub(super) fn scopes() -> Vec<Scope> {
                 Play::Admit(4),
             ],
             clients: scripts(vec![
-                vec![session(), put_at(1)],
+                vec![session(0), put_at(1)],
                 vec![read_at(0), read_at(0)],
                 vec![read_at(0), read_at(0)],
             ]),
             witnesses: vec![Witness::CommandDone],
             losses: Losses::HeartbeatsToThird,
-            ..quiet(base(
+            ..takeover(
                 "second-read",
                 "A client reads a second time at a leader that may have been deposed after the first read.",
-            ))
+            )
         },
         Scope {
             slots: 9,
             prefix: vec![elect(), Play::Admit(3), Play::AdmitUnheard(4, vec![2])],
-            clients: scripts(vec![vec![session(), put_at(0)], vec![read_at(2)], vec![read_at(2)]]),
+            clients: scripts(vec![vec![session(0), put_at(0)], vec![read_at(2)], vec![read_at(2)]]),
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
             // The others can confirm a read for node 2 before node 2 hears what is decided.
             losses: Losses::HeartbeatsToThird,
-            ..quiet(base("reads-side-by-side", "Two clients read at one node while another client writes elsewhere."))
+            ..trio("reads-side-by-side", "Two clients read at one node while another client writes elsewhere.")
         },
         Scope {
             slots: 2,
             rounds: 1,
-            prefix: vec![elect()],
             clients: scripts(vec![vec![read_at(0)], vec![read_at(0)], vec![read_at(1)]]),
             witnesses: vec![Witness::ReadAnswered],
             losses: Losses::Third,
             progress: vec![Links::among(&[0, 1])],
-            ..quiet(base(
+            ..trio(
                 "next-round",
                 "Reads wait for the next round while one is under way, and faults may end at any point.",
-            ))
+            )
         },
         Scope {
             elections: vec![0, 0, 1],
@@ -84,12 +78,12 @@ pub(super) fn scopes() -> Vec<Scope> {
                 Play::Restart(2),
             ],
             clients: scripts(vec![
-                vec![session(), put_at(0)],
+                vec![session(0), put_at(0)],
                 vec![local_read_at(2), local_read_at(2), local_read_at(2)],
                 vec![local_read_at(2)],
             ]),
             witnesses: vec![Witness::Recovered, Witness::ScriptDone],
-            ..quiet(base("local-read-elected", "Clients read locally at a node that restarts and is elected."))
+            ..quiet("local-read-elected", "Clients read locally at a node that restarts and is elected.")
         },
     ]
 }

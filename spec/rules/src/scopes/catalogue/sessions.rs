@@ -5,6 +5,7 @@ use super::{CORE, base, command, elect, item, options, put, read};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Msg, Want};
 use crate::properties::progress::Links;
+use crate::scopes::blocks::{elect_without, pair, quiet, read_at, script, session, solo, stranger, trio, writer};
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
@@ -66,149 +67,87 @@ fn handed_on((slot, sequence): (u64, u64), acknowledged_below: u64, tag: u8) -> 
 
 /// The scopes of this file.
 pub(super) fn scopes() -> Vec<Scope> {
+    let numbered = [(1, 1), (2, 1), (3, 2), (5, 3)].map(|(tag, below): (u8, _)| handed_on((1, tag.into()), below, tag));
     // The opening of another session. If only one session may be open, it evicts that of node 1.
     let other = Operation::Open { node: Id::from(0), incarnation: 1 };
-    let quiet = |scope: Scope| Scope { elections: vec![0; 3], restarts: Some(0), restarting: vec![], ..scope };
-    let read_at = |nodes: &[usize]| item(read("k"), nodes);
     vec![
         Scope {
-            replicas: 1,
-            elections: vec![0],
             slots: 20,
             rounds: 9,
-            prefix: vec![elect()],
             clients: vec![commands()],
             witnesses: vec![Witness::CommandDone, Witness::Conflict, Witness::ReadAnswered],
             small: true,
-            ..quiet(base("commands", "One replica carries out every kind of command and query."))
+            ..solo("commands", "One replica carries out every kind of command and query.")
         },
         Scope {
-            replicas: 1,
-            elections: vec![0],
-            slots: 6,
             sessions: (3, 2),
             prefix: vec![elect(), Play::Admit(1)],
-            clients: vec![
-                Client::Script(vec![item(Want::Session, &[0])]),
-                Client::Source(vec![
-                    handed_on((1, 1), 1, 1),
-                    handed_on((1, 2), 1, 2),
-                    handed_on((1, 3), 2, 3),
-                    handed_on((1, 5), 3, 5),
-                ]),
-            ],
-            ..quiet(base(
+            clients: vec![script([session(0)]), Client::Source(numbered.into())],
+            witnesses: vec![],
+            ..solo(
                 "numbers",
                 "Operations of a session arrive out of order, twice, after they were acknowledged, and too far ahead.",
-            ))
+            )
         },
         Scope {
-            replicas: 1,
-            elections: vec![0],
             slots: 5,
-            prefix: vec![elect()],
-            clients: vec![
-                Client::Script(vec![command(1, "a", &[0])]),
-                Client::Script(vec![item(
-                    Want::Named(
-                        OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 },
-                        put(2, "z", "z", None),
-                    ),
-                    &[0],
-                )]),
-                Client::Source(vec![handed_on((0, 1), 1, 3)]),
-            ],
-            witnesses: vec![Witness::CommandDone],
-            ..quiet(base("strangers", "Clients name a node's own session in their operations."))
+            clients: vec![writer(1, 0), stranger(1, 2, 0), Client::Source(vec![handed_on((0, 1), 1, 3)])],
+            ..solo("strangers", "Clients name a node's own session in their operations.")
         },
         Scope {
-            replicas: 1,
-            elections: vec![0],
-            slots: 6,
             sessions: (2, 4),
             options: Options { batch_max: 2, ..options() },
-            prefix: vec![elect()],
-            clients: vec![
-                Client::Script(vec![item(Want::Session, &[0]), command(1, "a", &[0])]),
-                Client::Script(vec![item(Want::Session, &[0]), command(2, "b", &[0])]),
-            ],
-            witnesses: vec![Witness::CommandDone],
-            ..quiet(base(
+            clients: vec![script([session(0), command(1, "a", &[0])]), script([session(0), command(2, "b", &[0])])],
+            ..solo(
                 "sessions-in-a-batch",
                 "One entry opens two sessions, and the node's own session is evicted for them.",
-            ))
+            )
         },
         Scope {
-            replicas: 2,
-            elections: vec![0, 0],
             slots: 4,
             // Two operations are more than one message takes.
             options: Options { bytes_max: 100, ..options() },
-            prefix: vec![elect()],
-            clients: vec![Client::Script(vec![command(1, "a", &[1])]), Client::Script(vec![command(2, "b", &[1])])],
-            witnesses: vec![Witness::CommandDone],
+            clients: vec![writer(1, 1), writer(2, 1)],
             progress: vec![Links::among(&[0, 1])],
-            ..quiet(base(
-                "overtaken",
-                "A node forwards two requests one after the other, and they are applied in any order.",
-            ))
+            ..pair("overtaken", "A node forwards two requests one after the other, and they are applied in any order.")
         },
         Scope {
-            replicas: 2,
-            elections: vec![0, 0],
             slots: 4,
-            restarts: Some(0),
-            restarting: vec![],
             // Two operations are more than one message takes.
             options: Options { bytes_max: 100, ..options() },
             timers: Timers { resend: true, deadline: true, ..CORE },
-            prefix: vec![elect(), Play::Admit(2), Play::FireWithout(1, Timer::Election, vec![0])],
-            clients: vec![
-                Client::Script(vec![command(1, "a", &[1]), command(2, "b", &[1])]),
-                Client::Script(vec![command(3, "c", &[1])]),
-            ],
-            witnesses: vec![Witness::CommandDone],
+            prefix: vec![elect(), Play::Admit(2), elect_without(1, &[0])],
+            clients: vec![script([command(1, "a", &[1]), command(2, "b", &[1])]), writer(3, 1)],
             progress: vec![Links::among(&[0, 1])],
-            ..base(
+            ..pair(
                 "handed-on-in-part",
                 "Two requests wait at a node that knows no leader, and one of them is forwarded at a time.",
             )
         },
         Scope {
-            replicas: 2,
-            elections: vec![0, 0],
             slots: 5,
             sessions: (1, 2),
-            prefix: vec![elect()],
             clients: vec![
                 Client::Source(vec![(Id::from(0), Message::Forward { operations: [other].into(), relayed: true })]),
-                Client::Script(vec![command(1, "a", &[1]), command(2, "b", &[1])]),
+                script([command(1, "a", &[1]), command(2, "b", &[1])]),
             ],
             witnesses: vec![Witness::CommandDone, Witness::Refused],
             progress: vec![Links::among(&[0, 1])],
-            ..quiet(base(
+            ..pair(
                 "follower-session-lost",
                 "A follower's own session is evicted, and the follower may open it twice without a restart.",
-            ))
+            )
         },
         Scope {
-            replicas: 2,
-            elections: vec![0, 0],
-            restarts: Some(1),
-            restarting: vec![1],
             slots: 2,
             rounds: 1,
-            prefix: vec![elect()],
-            clients: vec![
-                Client::Script(vec![command(1, "a", &[1])]),
-                Client::Script(vec![command(2, "b", &[1])]),
-                Client::Script(vec![item(read("k"), &[0])]),
-            ],
+            clients: vec![writer(1, 1), writer(2, 1), script([read_at(0)])],
             witnesses: vec![Witness::ReadAnswered],
-            ..base(
+            ..pair(
                 "two-lives",
                 "A node opens a session before and after a restart, and either opening may be applied first.",
             )
+            .with_restart(&[1])
         },
         Scope {
             elections: vec![0, 0, 1],
@@ -221,15 +160,11 @@ pub(super) fn scopes() -> Vec<Scope> {
                 Play::AdmitWithout(3, vec![1, 2]),
                 Play::AdmitWithout(4, vec![1, 2]),
                 Play::Fire(4, Timer::Resend),
-                Play::FireWithout(1, Timer::Election, vec![0]),
+                elect_without(1, &[0]),
                 Play::AdmitWithout(4, vec![0]),
             ],
-            clients: vec![
-                Client::Script(vec![item(Want::Session, &[0]), command(1, "a", &[0])]),
-                Client::Script(vec![item(Want::Session, &[0]), command(2, "b", &[0, 1])]),
-            ],
+            clients: vec![script([session(0), command(1, "a", &[0])]), script([session(0), command(2, "b", &[0, 1])])],
             witnesses: vec![Witness::CommandDone, Witness::RetryAnswered],
-            restarting: vec![0, 1, 2],
             restarts: Some(1),
             ..base("twice-in-the-log", "Two leaders propose the same operation in different slots.")
         },
@@ -244,148 +179,95 @@ pub(super) fn scopes() -> Vec<Scope> {
                 Play::Fire(0, Timer::Deadline(1)),
                 Play::AdmitWithout(4, vec![1, 2]),
             ],
-            clients: vec![
-                Client::Script(vec![item(Want::Session, &[1]), command(1, "a", &[0])]),
-                Client::Script(vec![command(2, "b", &[0])]),
-            ],
+            clients: vec![script([session(1), command(1, "a", &[0])]), writer(2, 0)],
             losses: Losses::Chain,
-            ..quiet(base(
-                "opened-twice",
-                "Two leaders propose the same opening of a node's session in different slots.",
-            ))
+            ..quiet("opened-twice", "Two leaders propose the same opening of a node's session in different slots.")
         },
         Scope {
-            replicas: 1,
-            elections: vec![0],
-            restarting: vec![],
-            restarts: Some(0),
             slots: 12,
             options: Options { requests_max: 2, ..options() },
             sessions: (2, 1),
-            prefix: vec![elect()],
             clients: vec![
-                Client::Script(vec![
-                    item(Want::Session, &[0]),
-                    item(Want::Command(put(1, "k", "a", None)), &[0, 0]),
-                    item(Want::Expire(None), &[0]),
-                ]),
-                Client::Script(vec![item(Want::Command(put(2, "k", "b", None)), &[0]), item(Want::Session, &[0])]),
-                Client::Script(vec![item(Want::Command(put(3, "k", "c", None)), &[0])]),
+                script([session(0), command(1, "a", &[0, 0]), item(Want::Expire(None), &[0])]),
+                script([command(2, "b", &[0]), session(0)]),
+                writer(3, 0),
             ],
             witnesses: vec![Witness::CommandDone, Witness::Refused],
-            ..base("limits", "One replica reaches its limits of requests, sessions and replies.")
+            ..solo("limits", "One replica reaches its limits of requests, sessions and replies.")
         },
         Scope {
-            replicas: 1,
-            elections: vec![0],
-            restarting: vec![0],
-            restarts: Some(1),
             slots: 12,
             prefix: vec![elect(), Play::Admit(1)],
             clients: vec![
-                Client::Script(vec![item(Want::Session, &[0]), command(1, "a", &[0, 0])]),
-                Client::Script(vec![
-                    item(Want::Session, &[0]),
-                    command(2, "b", &[0]),
-                    item(Want::ExpireUnused(3), &[0]),
-                ]),
+                script([session(0), command(1, "a", &[0, 0])]),
+                script([session(0), command(2, "b", &[0]), item(Want::ExpireUnused(3), &[0])]),
             ],
-            witnesses: vec![Witness::CommandDone],
             small: true,
-            ..base("unused-sessions", "Sessions that were not used for long are ended, and those in use stay open.")
+            ..solo("unused-sessions", "Sessions that were not used for long are ended, and those in use stay open.")
+                .with_restart(&[0])
         },
         Scope {
-            replicas: 1,
-            elections: vec![0],
-            slots: 6,
             sessions: (5, 4),
             prefix: vec![elect(), Play::Admit(1), Play::Admit(2)],
             clients: vec![
-                Client::Script(vec![item(Want::Session, &[0])]),
-                Client::Script(vec![item(Want::Session, &[0])]),
-                Client::Script(vec![item(Want::Session, &[0]), item(Want::ExpireUnused(3), &[0])]),
+                script([session(0)]),
+                script([session(0)]),
+                script([session(0), item(Want::ExpireUnused(3), &[0])]),
             ],
             witnesses: vec![Witness::ScriptDone],
             small: true,
-            ..quiet(base("two-unused-sessions", "Two sessions that were not used for long are ended by one operation."))
+            ..solo("two-unused-sessions", "Two sessions that were not used for long are ended by one operation.")
         },
         Scope {
-            replicas: 1,
             elections: vec![1],
-            restarting: vec![0],
-            restarts: Some(1),
             slots: 7,
             sessions: (2, 4),
             prefix: vec![elect(), Play::Admit(1), Play::Admit(2)],
-            clients: vec![
-                Client::Script(vec![item(Want::Session, &[0]), command(1, "a", &[0])]),
-                Client::Script(vec![command(2, "b", &[0])]),
-                Client::Script(vec![command(3, "c", &[0])]),
-            ],
-            witnesses: vec![Witness::CommandDone],
+            clients: vec![script([session(0), command(1, "a", &[0])]), writer(2, 0), writer(3, 0)],
             small: true,
-            ..base(
+            ..solo(
                 "full-second-life",
                 "A node opens its session again after a restart, while as many sessions are open as may be.",
             )
+            .with_restart(&[0])
         },
         Scope {
-            replicas: 1,
-            elections: vec![0],
-            restarting: vec![0],
-            restarts: Some(1),
             slots: 12,
-            prefix: vec![elect()],
             clients: vec![
-                Client::Script(vec![
-                    item(Want::Session, &[0]),
+                script([
+                    session(0),
                     item(Want::Expire(Some(SessionId { slot: 0, position: 0 })), &[0]),
                     command(1, "a", &[0]),
                 ]),
-                Client::Script(vec![command(2, "b", &[0])]),
+                writer(2, 0),
             ],
-            witnesses: vec![Witness::CommandDone],
             small: true,
-            ..base("session-of-a-node", "A client tries to end the session of a node.")
+            ..solo("session-of-a-node", "A client tries to end the session of a node.").with_restart(&[0])
         },
         Scope {
-            replicas: 1,
-            elections: vec![0],
-            restarting: vec![],
-            restarts: Some(0),
             slots: 12,
             sessions: (1, 2),
-            prefix: vec![elect()],
             clients: vec![
-                Client::Script(vec![item(Want::Session, &[0])]),
-                Client::Script(vec![
-                    item(Want::Command(put(1, "k", "a", None)), &[0]),
-                    item(Want::Command(put(2, "k", "b", None)), &[0]),
-                ]),
-                Client::Script(vec![read_at(&[0])]),
+                script([session(0)]),
+                script([command(1, "a", &[0]), command(2, "b", &[0])]),
+                script([read_at(0)]),
             ],
             witnesses: vec![Witness::CommandDone, Witness::Refused],
             progress: vec![Links::among(&[0])],
             small: true,
-            ..base(
+            ..solo(
                 "node-session-lost",
                 "A node's own session is evicted for a client's, while a write and a read are under way.",
             )
         },
         Scope {
-            elections: vec![0, 0, 0],
-            restarts: Some(1),
-            restarting: vec![0],
             slots: 9,
             sessions: (2, 1),
             prefix: vec![elect(), Play::Admit(3)],
-            clients: vec![
-                Client::Script(vec![item(Want::Session, &[0]), item(Want::Command(put(1, "k", "a", None)), &[0, 1])]),
-                Client::Script(vec![item(Want::Session, &[0])]),
-            ],
+            clients: vec![script([session(0), command(1, "a", &[0, 1])]), script([session(0)])],
             witnesses: vec![Witness::CommandDone, Witness::RetryAnswered],
             losses: Losses::Third,
-            ..base("sessions", "Sessions are opened, used by retries, and evicted.")
+            ..trio("sessions", "Sessions are opened, used by retries, and evicted.").with_restart(&[0])
         },
     ]
 }

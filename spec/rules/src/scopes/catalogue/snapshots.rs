@@ -5,18 +5,20 @@
 //!   and writes go on;
 //! - answering a client whose operation reaches its node in a snapshot, and not as a log entry.
 
+use super::decisions::succession;
 use super::{CORE, base, command, elect, for_leader, item, majorities, one_operation_each, options, put};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
+use crate::scopes::blocks::{elect_without, pair, quiet, script, session, trio, writer};
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
 use paxos_model::kv::{Command, Put};
-use paxos_model::replica::{Options, Timer};
+use paxos_model::replica::Options;
 
 /// A node takes a snapshot after each slot, and keeps nothing of the log before it.
-fn always() -> Options {
+pub(super) fn always() -> Options {
     Options { snapshot_every: 1, ..options() }
 }
 
@@ -37,28 +39,22 @@ const LONG: usize = 1000;
 
 /// The scopes of this file.
 pub(super) fn scopes() -> Vec<Scope> {
-    let session = |node: usize, tag: u8| Client::Script(vec![item(Want::Session, &[node]), command(tag, "a", &[node])]);
-    let quiet = |name, description| Scope { restarts: Some(0), restarting: vec![], ..base(name, description) };
+    let in_session = |node: usize| script([session(node), command(1, "a", &[node])]);
     // Node 2 was cut off while the others opened a session, carried out a command in it, and
     // truncated the two log slots that held these operations. When the exploration begins, their
     // heartbeats reach node 2.
     let away = |name, description| Scope {
-        elections: vec![0, 0, 0],
         slots: 3,
         options: piecemeal(),
-        prefix: vec![
-            Play::FireWithout(0, Timer::Election, vec![2]),
-            Play::AdmitWithout(3, vec![2]),
-            Play::AdmitUnheard(3, vec![2]),
-        ],
-        clients: vec![session(0, 1)],
+        prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2]), Play::AdmitUnheard(3, vec![2])],
+        clients: vec![in_session(0)],
         witnesses: vec![Witness::AllApplied, Witness::Installed],
-        ..quiet(name, description)
+        ..trio(name, description)
     };
     // The same, and node 1 leads when the exploration begins.
     let other_leader = |name, description| {
         let mut scope = away(name, description);
-        scope.prefix.push(Play::FireWithout(1, Timer::Election, vec![2]));
+        scope.prefix.push(elect_without(1, &[2]));
         scope
     };
     // The operation of a client of node 2 is done, but node 2 has not heard of it.
@@ -69,28 +65,23 @@ pub(super) fn scopes() -> Vec<Scope> {
         witnesses: vec![Witness::Installed],
         ..quiet(name, description)
     };
+    let truncating = |name, description| Scope {
+        options: always(),
+        witnesses: vec![Witness::Chosen, Witness::Truncated, Witness::Installed],
+        ..succession(name, description)
+    };
     let tail = |name, description| Scope {
-        elections: vec![0, 1, 0],
-        overfull: false,
+        slots: 3,
         losses: Losses::Third,
-        prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
         witnesses: vec![Witness::Chosen, Witness::Truncated],
-        ..quiet(name, description)
+        ..succession(name, description)
     };
     vec![
-        Scope {
-            elections: vec![0, 1, 0],
-            restarts: Some(1),
-            overfull: false,
-            options: always(),
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
-            clients: vec![one_operation_each(&[0, 1])],
-            witnesses: vec![Witness::Chosen, Witness::Truncated, Witness::Installed],
-            ..base(
-                "truncated",
-                "Two leaders follow each other in one slot, each node truncates it after a snapshot, and a node restarts.",
-            )
-        },
+        truncating(
+            "truncated",
+            "Two leaders follow each other in one slot, each node truncates it after a snapshot, and a node restarts.",
+        )
+        .with_restart(&[0, 1, 2]),
         Scope {
             default: false,
             elections: vec![1, 1, 0],
@@ -105,23 +96,19 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             default: false,
-            elections: vec![0, 1, 0],
             slots: 2,
-            overfull: false,
-            options: always(),
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
-            clients: vec![one_operation_each(&[0, 1])],
-            witnesses: vec![Witness::Chosen, Witness::Truncated, Witness::Installed],
-            ..quiet("truncated-twice", "Two leaders follow each other over two slots, with a snapshot after each slot.")
+            ..truncating(
+                "truncated-twice",
+                "Two leaders follow each other over two slots, with a snapshot after each slot.",
+            )
         },
         Scope {
             elections: vec![0, 1, 0],
-            restarting: vec![0, 1, 2],
-            restarts: Some(1),
             ..away(
                 "snapshot-interrupted",
                 "A replica that was cut off receives a snapshot item by item, over a change of leader and a restart.",
             )
+            .with_restart(&[0, 1, 2])
         },
         Scope {
             progress: vec![Links::among(&[0, 2])],
@@ -136,7 +123,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             slots: 4,
             learners: vec![2],
             options: Options { bytes_max: 150, ..always() },
-            clients: vec![session(0, 1), Client::Source(vec![for_leader(0, &[2])])],
+            clients: vec![in_session(0), Client::Source(vec![for_leader(0, &[2])])],
             progress: vec![Links::among(&[0, 1, 2])],
             ..away(
                 "snapshot-begun-anew",
@@ -167,15 +154,14 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 4,
-            restarts: Some(1),
-            restarting: vec![2],
             options: Options { bytes_max: 150, ..always() },
-            clients: vec![session(0, 1), Client::Source(vec![for_leader(1, &[2])])],
+            clients: vec![in_session(0), Client::Source(vec![for_leader(1, &[2])])],
             progress: vec![Links::among(&[1, 2])],
             ..other_leader(
                 "snapshot-later-elsewhere",
                 "The leader changes, and the new one has a later snapshot than the old one is sending.",
             )
+            .with_restart(&[2])
         },
         Scope {
             elections: vec![0, 0, 1],
@@ -185,13 +171,13 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 4,
-            clients: vec![session(0, 1), Client::Script(vec![command(2, "b", &[0])])],
+            clients: vec![in_session(0), writer(2, 0)],
             ..away("snapshot-under-writes", "A snapshot is sent while writes go on and further snapshots are taken.")
         },
         Scope {
             slots: 4,
             options: Options { kept_bytes: 1, ..piecemeal() },
-            clients: vec![session(0, 1), Client::Script(vec![command(2, "b", &[0])])],
+            clients: vec![in_session(0), writer(2, 0)],
             ..away(
                 "snapshot-left-behind",
                 "A snapshot is sent while clients write more than is kept for its receiver, or less.",
@@ -200,52 +186,37 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             slots: 4,
             options: Options { snapshot_every: 2, kept_bytes: 1, bytes_max: 150, ..options() },
-            clients: vec![session(0, 1), Client::Source(vec![for_leader(0, &[2])])],
+            clients: vec![in_session(0), Client::Source(vec![for_leader(0, &[2])])],
             ..away("snapshot-and-on", "A snapshot is sent, and then the log after it, while writes go on.")
         },
         Scope {
             elections: vec![0, 0, 1],
-            clients: vec![Client::Script(vec![item(Want::Session, &[0]), command(1, "a", &[0, 2])])],
+            clients: vec![script([session(0), command(1, "a", &[0, 2])])],
             options: always(),
-            prefix: vec![
-                Play::FireWithout(0, Timer::Election, vec![2]),
-                Play::AdmitWithout(3, vec![2]),
-                Play::AdmitUnheard(3, vec![2, 3]),
-            ],
+            prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2]), Play::AdmitUnheard(3, vec![2, 3])],
             witnesses: vec![Witness::CommandDone, Witness::RetryAnswered, Witness::Installed],
             ..away("session-in-snapshot", "A client tries again at a node that has received the answer in a snapshot.")
         },
         Scope {
-            elections: vec![0, 1, 0],
-            overfull: false,
-            options: always(),
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
-            clients: vec![one_operation_each(&[0, 1])],
             progress: vec![Links::among(&[0, 1]), Links::among(&[0, 1, 2])],
             witnesses: vec![Witness::Chosen, Witness::Installed],
-            ..quiet("leader-behind-truncated", "A leader lacks slots that the others have decided and truncated.")
+            ..truncating("leader-behind-truncated", "A leader lacks slots that the others have decided and truncated.")
         },
         Scope {
-            elections: vec![0, 1, 0],
-            overfull: false,
             slots: 3,
             options: piecemeal(),
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2]), Play::Admit(3)],
-            clients: vec![Client::Script(vec![item(Want::Session, &[0])]), one_operation_each(&[0])],
+            prefix: vec![elect_without(0, &[2]), Play::Admit(3)],
+            clients: vec![script([session(0)]), one_operation_each(&[0])],
             progress: vec![Links::among(&[0, 1])],
             witnesses: vec![Witness::Chosen, Witness::Installed],
-            ..quiet("leader-behind-in-chunks", "A leader receives a snapshot item by item, and an item is lost.")
+            ..succession("leader-behind-in-chunks", "A leader receives a snapshot item by item, and an item is lost.")
         },
         Scope {
-            elections: vec![0, 1, 0],
-            overfull: false,
             slots: 2,
             losses: Losses::HeartbeatsToThird,
-            options: always(),
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
             clients: vec![Client::Source(vec![for_leader(0, &[1]), for_leader(1, &[2, 3])])],
             witnesses: vec![Witness::Chosen, Witness::Installed],
-            ..quiet(
+            ..truncating(
                 "leader-further-behind",
                 "A leader lacks slots, and the others decide and truncate more while it catches up.",
             )
@@ -253,7 +224,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             learners: vec![2],
             prefix: vec![elect(), Play::AdmitUnheard(3, vec![2])],
-            clients: vec![session(2, 1)],
+            clients: vec![in_session(2)],
             ..waits(
                 "opening-past-a-snapshot",
                 "A node receives a snapshot that covers the slot in which its own session was opened.",
@@ -261,7 +232,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             prefix: vec![elect(), Play::Admit(3), Play::AdmitUnheard(3, vec![2])],
-            clients: vec![session(2, 1)],
+            clients: vec![in_session(2)],
             witnesses: vec![Witness::CommandDone, Witness::Installed],
             ..waits(
                 "answer-past-a-snapshot",
@@ -276,8 +247,8 @@ pub(super) fn scopes() -> Vec<Scope> {
             slots: 6,
             prefix: vec![elect(), Play::Admit(3), Play::AdmitUnheard(3, vec![2]), Play::AdmitUnheard(4, vec![2])],
             clients: vec![
-                Client::Script(vec![command(1, "a", &[2]), item(Want::Command(put(2, "j", "b", None)), &[2])]),
-                Client::Script(vec![item(Want::Session, &[0])]),
+                script([command(1, "a", &[2]), item(Want::Command(put(2, "j", "b", None)), &[2])]),
+                script([session(0)]),
             ],
             ..waits(
                 "session-lost-past-a-snapshot",
@@ -285,14 +256,12 @@ pub(super) fn scopes() -> Vec<Scope> {
             )
         },
         Scope {
-            slots: 3,
             options: Options { snapshot_every: 2, tail: 1, window: 2, ..options() },
             clients: vec![Client::Source(vec![for_leader(0, &[1, 2, 3]), for_leader(1, &[4])])],
             ..tail("tail", "A snapshot is taken after every second slot, and one slot of the log before it is kept.")
         },
         // An operation takes 90 bytes.
         Scope {
-            slots: 3,
             options: Options { tail: 9, tail_bytes: 100, ..always() },
             clients: vec![Client::Source(vec![for_leader(0, &[1, 2, 3])])],
             ..tail(
@@ -302,34 +271,25 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         // Node 0 leads alone, and learners receive its snapshots.
         Scope {
-            replicas: 2,
-            elections: vec![0, 0],
             slots: 3,
             learners: vec![1],
             // A reply to two long writes is larger, and all other items together are smaller.
             options: Options { snapshot_every: 3, batch_max: 2, bytes_max: 3 * LONG / 2, ..options() },
-            prefix: vec![elect()],
-            clients: vec![
-                Client::Script(vec![item(Want::Command(two_long_writes(1)), &[0])]),
-                Client::Script(vec![command(2, "b", &[0])]),
-            ],
+            clients: vec![script([item(Want::Command(two_long_writes(1)), &[0])]), writer(2, 0)],
             witnesses: vec![Witness::CommandDone, Witness::Installed],
-            ..quiet(
+            ..pair(
                 "replies-cut",
                 "A snapshot is cut between two replies of one session, and one of them is to two writes.",
             )
         },
         Scope {
-            replicas: 2,
-            elections: vec![0, 0],
             slots: 3,
             learners: vec![1],
             options: Options { tail: 1, ..always() },
             differing: vec![(1, Options { snapshot_every: 4, ..always() })],
-            prefix: vec![elect()],
             clients: vec![Client::Source(vec![for_leader(0, &[1, 2, 3])])],
             witnesses: vec![Witness::Chosen, Witness::AllApplied, Witness::Installed],
-            ..quiet(
+            ..pair(
                 "snapshots-at-other-slots",
                 "A node receives snapshots of slots at which it takes none itself, also after it has passed them.",
             )
@@ -338,10 +298,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             slots: 5,
             prefix: vec![elect(), Play::Admit(3), Play::AdmitUnheard(3, vec![2]), Play::AdmitUnheard(4, vec![2])],
-            clients: vec![
-                Client::Script(vec![command(1, "a", &[2]), command(2, "b", &[2])]),
-                Client::Script(vec![command(3, "c", &[2])]),
-            ],
+            clients: vec![script([command(1, "a", &[2]), command(2, "b", &[2])]), writer(3, 2)],
             witnesses: vec![Witness::CommandDone, Witness::ScriptDone, Witness::Installed],
             ..waits(
                 "two-answers-past-a-snapshot",

@@ -15,13 +15,14 @@ pub use machine::{Question, RaisedStore};
 use super::standalone::requests::{call, call_by, delete, first_token, get, if_exists, put, put_leased, set_user, txn};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{ClientOf, ItemOf, WantOf};
-use crate::scopes::catalogue::{base, elect, item, options};
+use crate::scopes::blocks::{elect_without, quiet};
+use crate::scopes::catalogue::{elect, item, options};
 use crate::scopes::prefix::Play;
 use crate::scopes::run::Search;
 use crate::scopes::witness::Witness::{CommandDone, Installed, ReadAnswered, Recovered, RetryAnswered};
 use crate::scopes::{Losses, ScopeOf};
 use paxos_model::mvcc::{Caller, Command, Expiry, KeyRange, Maintenance, Range, Read, Request, TokenChange, Txn};
-use paxos_model::replica::{Options, Timer};
+use paxos_model::replica::Options;
 
 type Scope = ScopeOf<RaisedStore>;
 type Item = ItemOf<RaisedStore>;
@@ -129,15 +130,13 @@ impl Feature {
         let read = item(WantOf::Read(self.question.clone()), &[reader]);
         Scope {
             elections: vec![0, 0, 0],
-            restarts: Some(0),
-            restarting: Vec::new(),
             rounds: 1 + u64::from(self.earlier_question.is_some()),
             // Two sessions, four commands, and one slot to spare.
             slots: 7,
             prefix: [vec![elect()], vec![Play::Admit(CLIENT); setup.len()]].concat(),
             clients: vec![ClientOf::Script([setup, commands, vec![read]].concat())],
             witnesses: vec![CommandDone, ReadAnswered],
-            ..base(self.names[index], description)
+            ..quiet(self.names[index], description)
         }
     }
 
@@ -166,29 +165,17 @@ impl Feature {
 
     fn restart(&self) -> Scope {
         let description = "The store gets two commands and a read, and the follower that answers may restart.";
-        Scope {
-            restarts: Some(1),
-            restarting: vec![1],
-            losses: Losses::HeartbeatsToThird,
-            ..self.at_leader(1, description, 1)
-        }
+        Scope { losses: Losses::HeartbeatsToThird, ..self.at_leader(1, description, 1).with_restart(&[1]) }
     }
 
     fn snapshot(&self) -> Scope {
         let description = "A follower receives the store in chunks, may restart, and answers a read from it.";
         let missed = vec![Play::AdmitWithout(CLIENT, vec![2]); self.setup(2, 0).len() + 1];
         Scope {
-            restarts: Some(1),
-            restarting: vec![2],
             options: Options { snapshot_every: 1, bytes_max: 400, ..options() },
-            prefix: [
-                vec![Play::FireWithout(0, Timer::Election, vec![2])],
-                missed,
-                vec![Play::AdmitUnheard(CLIENT, vec![2])],
-            ]
-            .concat(),
+            prefix: [vec![elect_without(0, &[2])], missed, vec![Play::AdmitUnheard(CLIENT, vec![2])]].concat(),
             witnesses: vec![Installed, ReadAnswered],
-            ..self.at_leader(2, description, 2)
+            ..self.at_leader(2, description, 2).with_restart(&[2])
         }
     }
 
