@@ -8,10 +8,11 @@
 use super::judged::Judged;
 use super::seen::Seen;
 use crate::display;
+use crate::scopes::cluster;
 use paxos_model::replica::message::{Message, MessageOf};
 use paxos_model::replica::{Replica, State};
 use paxos_model::trace::{Input, step};
-use stateright::actor::{Command, Id};
+use stateright::actor::Id;
 
 /// How the replica treats the same message differently the second time.
 pub fn answered_otherwise<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
@@ -27,14 +28,7 @@ pub fn answered_otherwise<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>, a
     }
     let to_sender = |(dst, message): &(Id, MessageOf<S>)| (*dst == src).then(|| message.clone());
     let first: Vec<MessageOf<S>> = seen.sends.iter().filter_map(to_sender).collect();
-    let again: Vec<MessageOf<S>> = second
-        .outputs
-        .into_iter()
-        .filter_map(|output| match output {
-            Command::Send(dst, message) if dst == src => Some(message),
-            _ => None,
-        })
-        .collect();
+    let again: Vec<MessageOf<S>> = cluster::split(second.outputs, |_, _| {}).1.iter().filter_map(to_sender).collect();
     let answers = |all: &[MessageOf<S>]| display::listed(all, display::message::<S>);
     (first != again)
         .then(|| format!("answers {} with {}, and the second time with {}", told(), answers(&first), answers(&again)))

@@ -414,7 +414,7 @@ impl<M: Specified> Judge<M> {
 }
 
 /// The operation as the history sees it. Sessions and local reads are judged by other rules.
-fn operation<M: Specified>(item: &ItemOf<M>) -> Option<OpOf<M>> {
+pub(crate) fn operation<M: Specified>(item: &ItemOf<M>) -> Option<OpOf<M>> {
     match &item.want {
         WantOf::Command(command) | WantOf::Named(_, command) => Some(OpOf::Command(command.command.clone())),
         WantOf::Read(query) => Some(OpOf::Query(query.clone())),

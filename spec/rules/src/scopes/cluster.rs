@@ -5,7 +5,7 @@ use paxos_model::machine::StateMachine;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Message, MessageOf, OutcomeOf};
 use paxos_model::replica::{Replica, State, Timer};
-use paxos_model::trace::Input;
+use paxos_model::trace::{self, Input};
 use stateright::actor::{Actor, Command as Output, Id, Out};
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
@@ -38,16 +38,48 @@ pub(crate) fn step<'a, S: StateMachine>(
         Input::Timeout(timer) => replica.on_timeout(node, &mut state, &timer, &mut out),
         Input::Start => unreachable!("a start needs the disk"),
     }
-    let mut stepped = Stepped { state, saved: None, sends: Vec::new(), will_flush: false };
-    for output in out {
+    let mut will_flush = false;
+    let (saved, sends) = split(out, |timer, is_set| will_flush |= is_set && timer == Timer::Flush);
+    Stepped { state, saved, sends, will_flush }
+}
+
+/// The last save and the messages of a step. `on_timer` learns if a timer is set or cancelled.
+pub(crate) fn split<M, R, S>(
+    outputs: impl IntoIterator<Item = Output<M, Timer, R, S>>,
+    mut on_timer: impl FnMut(Timer, bool),
+) -> (Option<S>, Vec<(Id, M)>) {
+    let (mut saved, mut sends) = (None, Vec::new());
+    for output in outputs {
         match output {
-            Output::Save(durable) => stepped.saved = Some(durable),
-            Output::Send(dst, message) => stepped.sends.push((dst, message)),
-            Output::SetTimer(timer, _) => stepped.will_flush |= timer == Timer::Flush,
-            Output::CancelTimer(_) | Output::ChooseRandom(..) => {}
+            Output::Save(durable) => saved = Some(durable),
+            Output::Send(dst, message) => sends.push((dst, message)),
+            Output::SetTimer(timer, _) => on_timer(timer, true),
+            Output::CancelTimer(timer) => on_timer(timer, false),
+            Output::ChooseRandom(..) => {}
         }
     }
-    stepped
+    (saved, sends)
+}
+
+/// One step or restart of a host that keeps its disk and its timers. Returns its messages, whether
+/// it has saved, and whether it has a new state.
+pub(crate) fn advance<A: Actor<Timer = Timer>>(
+    (actor, host): (&A, usize),
+    (state, stored, timers): (&mut A::State, &mut Option<A::Storage>, &mut BTreeSet<Timer>),
+    input: &Input<A::Msg, Timer>,
+    mut on_set: impl FnMut(&Timer),
+) -> (Vec<(Id, A::Msg)>, bool, bool) {
+    let taken = trace::step(actor, host.into(), Some(state), stored, input);
+    match input {
+        Input::Start => timers.clear(),
+        Input::Timeout(timer) => _ = timers.remove(timer),
+        Input::Deliver { .. } => {}
+    }
+    let (saved, sends) = split(taken.outputs, |timer, is_set| {
+        timers.remove(&timer);
+        timers.extend(is_set.then_some(timer).inspect(&mut on_set));
+    });
+    (sends, saved.map(|it| *stored = Some(it)).is_some(), taken.state.map(|it| *state = it).is_some())
 }
 
 /// What is left to do.

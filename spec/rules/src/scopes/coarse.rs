@@ -3,10 +3,9 @@
 use super::identity::Findings;
 use super::run::RunOptions;
 use super::space::{Check, Next, Outcome, Space, SpaceModel, salted};
-use crate::engine::{NO_PANIC, now, panic_text, resident_bytes};
-use crate::verdict::{
-    Counterexample, PropertyReport, ScopeReport, ScopeRun, StepKind, StoryStep, Verdict, collision_odds,
-};
+use super::standalone::Found;
+use crate::engine::{NO_PANIC, now, panic_text};
+use crate::verdict::{Counterexample, PropertyReport, ScopeReport, ScopeRun, StepKind, StoryStep, Verdict};
 use std::any::Any;
 use std::borrow::Cow;
 use std::fmt::{Debug, Display};
@@ -164,6 +163,17 @@ impl<W: Coarse> Space for Worlds<W> {
     }
 }
 
+/// The search of an [`Alone`](super::standalone::Alone) whose world has no seats.
+pub(crate) fn explore<W: Coarse + Send + Sync>(
+    script: Vec<W::Action>,
+    moves: Vec<(u8, Vec<W::Action>)>,
+    recovering: Vec<usize>,
+    witnesses: &[&'static str],
+) -> Found {
+    let (name, description, seats, witnesses) = ("", "", Vec::new(), witnesses.to_vec());
+    CoarseScope::<W> { name, description, default: true, seats, script, moves, recovering, witnesses }.model().found()
+}
+
 /// What `run` finds. A panic is a violation.
 #[doc(hidden)]
 pub fn caught(run: impl FnOnce() -> Findings) -> Findings {
@@ -250,19 +260,10 @@ impl<W: Coarse> CoarseScope<W> {
         };
         let names = self.properties().into_iter().chain(self.witnesses.iter().copied());
         let report = ScopeReport {
-            name: self.name.into(),
-            description: self.description.into(),
-            bounds: self.bounds(),
             exhausted,
             why_incomplete: (!exhausted).then(|| why_incomplete.into()),
-            unique_states: found.unique as u64,
-            generated_states: found.generated as u64,
-            depth: found.depth as u64,
-            seconds,
-            states_per_second: found.generated as f64 / seconds.max(f64::MIN_POSITIVE),
-            peak_memory_bytes: resident_bytes(),
-            collision_odds: collision_odds(found.unique as u64),
             properties: names.map(|name| PropertyReport { name: name.into(), verdict: verdict(&name) }).collect(),
+            ..found.report(self.name, self.description, self.bounds(), seconds)
         };
         let (steps, _) = found.broken.unwrap_or_default();
         let example = |(property, why): (&&str, &String)| {

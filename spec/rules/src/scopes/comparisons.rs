@@ -10,6 +10,7 @@ mod ranges;
 
 use super::cluster;
 use super::fields;
+use super::probe::started;
 use super::standalone::scope::{Alone, Found};
 use crate::display;
 use crate::properties::audit::Audit;
@@ -19,12 +20,11 @@ use crate::scopes::space::{Check, Next, Space, SpaceModel, Start, salted};
 use paxos_model::kv::{StoreKey, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Replica, State, Timer};
-use paxos_model::trace::{Input, step};
+use paxos_model::trace::Input;
 use stateright::actor::Id;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -59,16 +59,16 @@ struct Now {
     has_lost: bool,
 }
 
-fn stored(held: Held, settings: &Settings) -> Durable<Audit> {
+fn snapshot(held: Held, settings: &Settings) -> Executor<Audit> {
     if held == Held::Nothing {
-        return Durable::default();
+        return Executor::default();
     }
     let mut snapshot =
         Executor::<Audit> { applied: 1, settings: Some(Arc::new(settings.clone())), ..Executor::default() };
     let val = if held == Held::Another { "b" } else { "a" };
     let key = crate::properties::audit::AuditKey::Kv(StoreKey::Key("k".into()));
     snapshot.machine.put(key, crate::properties::audit::Item::Kv(Versioned { val: val.into(), ver: 1 }));
-    Durable { decided: 1, snapshot, ..Durable::default() }
+    snapshot
 }
 
 fn elects(message: &Msg) -> bool {
@@ -91,10 +91,7 @@ impl Now {
     /// The replicas hold these states, and node 0 leads.
     fn begin(replica: &Replica<Audit>, held: &[Held]) -> Start<Now> {
         let settings = &Settings::of_file(replica.configurations.at(0), &replica.options);
-        let start = |(node, held): (usize, &Held)| {
-            let stored = Some(Arc::new(stored(*held, settings)));
-            step(replica, node.into(), None, &stored, &Input::Start).state.expect("a replica that started has a state")
-        };
+        let start = |(node, held): (usize, &Held)| started(replica, node, snapshot(*held, settings));
         let states = held.iter().enumerate().map(start).collect();
         let holdings = display::listed(held.iter().enumerate(), |(node, held)| match held {
             Held::One => format!("node {node} holds k=a"),

@@ -8,8 +8,8 @@ use super::referee::{INDUCTIVE_INVARIANT, Referee, SUCCESSORS};
 use crate::engine::{self, Action, State, StepRecord};
 use crate::properties::audit::AuditOf;
 use crate::properties::founding::FOUNDED_IF_NEW;
-use crate::properties::judge::Rule;
-use crate::properties::participants::{ClientOf, ItemOf, ParticipantOf, WantOf};
+use crate::properties::judge::{Rule, operation};
+use crate::properties::participants::{ClientOf, ItemOf, ParticipantOf};
 use crate::properties::record::ProgressOf;
 use crate::properties::recovery::RECOVERY;
 use crate::properties::specified::Specified;
@@ -137,13 +137,5 @@ fn judged_items<M: Specified>(system: &SystemOf<M>) -> impl Iterator<Item = (Id,
     });
     let items =
         scripts.flat_map(|(client, items)| items.iter().enumerate().map(move |(index, item)| (client, index, item)));
-    items.filter(|(.., item)| match item.want {
-        WantOf::Command(_) | WantOf::Named(..) | WantOf::Read(_) => true,
-        WantOf::Session
-        | WantOf::Expire(_)
-        | WantOf::ExpireUnused(_)
-        | WantOf::RaiseLevel(_)
-        | WantOf::Members(..)
-        | WantOf::LocalRead(_) => false,
-    })
+    items.filter(|(.., item)| operation(item).is_some())
 }

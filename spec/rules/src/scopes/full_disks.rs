@@ -6,9 +6,9 @@
 //! at any time. This file does what a node's loop does with the rules, and decides nothing itself.
 
 use super::cluster::{self, InputOf, Network};
-use super::coarse::{Coarse, CoarseScope};
+use super::coarse::{self, Coarse};
 use super::identity::Findings;
-use super::standalone::Alone;
+use super::standalone::{Alone, Found};
 use crate::properties::effect::digest;
 use Step::{Ask, Elect, Fill, Restart, Run};
 use paxos_model::kv::{Command, Kv, Put, Query};
@@ -26,7 +26,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-const DELETE_IS_ANSWERED: &str = "delete-is-answered";
+pub(super) const DELETE_IS_ANSWERED: &str = "delete-is-answered";
 const HELD_SPACE_USED: &str = "sometimes a value is stored in the space that was held back";
 const VALUE_DROPPED: &str = "sometimes the leader drops a value for lack of credit";
 const VALUE_REFUSED: &str = "sometimes a node with space refuses a value for which no quorum has any";
@@ -53,7 +53,7 @@ pub(super) const SCOPES: [Alone; 3] = [
         property: DELETE_IS_ANSWERED,
         explore: || {
             let moves = vec![(3, vec![Fill(0), Fill(1), Fill(2)]), (2, vec![Ask(0), Ask(1)]), (2, vec![Run("012")])];
-            scope(moves, &[HELD_SPACE_USED, VALUE_DROPPED, VALUE_REFUSED, RETAINED_READ]).model().found()
+            explore(&[], moves, &[VALUE_REFUSED, RETAINED_READ])
         },
     },
     Alone {
@@ -62,11 +62,7 @@ pub(super) const SCOPES: [Alone; 3] = [
         bounds: "3 replicas, a scripted beginning, then 2 bursts of 3 values and 3 coarse steps with faults",
         default: true,
         property: DELETE_IS_ANSWERED,
-        explore: || {
-            let mut scope = scope(vec![(2, vec![Ask(0)]), (3, faults())], &[HELD_SPACE_USED, VALUE_DROPPED]);
-            scope.script.extend([Fill(1), Fill(2)]);
-            scope.model().found()
-        },
+        explore: || explore(&[Fill(1), Fill(2)], vec![(2, vec![Ask(0)]), (3, faults())], &[]),
     },
     Alone {
         name: "disks-fill-longer",
@@ -76,7 +72,7 @@ pub(super) const SCOPES: [Alone; 3] = [
         property: DELETE_IS_ANSWERED,
         explore: || {
             let moves = vec![(3, vec![Fill(0), Fill(1), Fill(2)]), (2, vec![Ask(0), Ask(1)]), (3, faults())];
-            scope(moves, &[HELD_SPACE_USED, VALUE_DROPPED]).model().found()
+            explore(&[], moves, &[])
         },
     },
 ];
@@ -85,10 +81,9 @@ fn faults() -> Vec<Step> {
     vec![Run("0"), Run("01"), Run("012"), Elect("12"), Restart(1)]
 }
 
-fn scope(moves: Vec<(u8, Vec<Step>)>, witnesses: &[&'static str]) -> CoarseScope<World> {
-    let (script, recovering) = (vec![Elect("012"), Step::Begin], (0..NODES).collect());
-    let (name, description, witnesses) = ("", "", witnesses.to_vec());
-    CoarseScope { name, description, default: true, seats: Vec::new(), script, moves, recovering, witnesses }
+fn explore(script: &[Step], moves: Vec<(u8, Vec<Step>)>, witnesses: &[&'static str]) -> Found {
+    let witnesses = [&[HELD_SPACE_USED, VALUE_DROPPED], witnesses].concat();
+    coarse::explore::<World>([&[Elect("012"), Step::Begin], script].concat(), moves, (0..NODES).collect(), &witnesses)
 }
 
 /// A group is written as its nodes.
@@ -139,10 +134,7 @@ impl Node {
 
     /// Returns false if there is no space for `value`.
     fn commit(&mut self, value: &Arc<Durable<Kv>>, found: &mut Findings) -> bool {
-        let has_value = |entry: &Entry<Command>| {
-            let is_value = |it: &Operation<Command>| matches!(it, Operation::InSession { act: Act::Apply(put), .. } if Kv::adds_data(put));
-            entry.operations().iter().any(is_value)
-        };
+        let has_value = |entry: &Entry<Command>| entry.operations().iter().any(is_value);
         let values = |value: &Durable<Kv>| value.log.values().filter(|entry| has_value(entry)).count() as u8;
         let added = values(value).saturating_sub(values(&self.stored));
         let is_new =
@@ -173,12 +165,20 @@ struct World {
     found: Findings,
 }
 
-fn write(val: &str) -> Request<Command, Query> {
-    let puts = vec![Put { key: "k".into(), val: val.into(), ver: None }];
+pub(super) fn is_value(operation: &Operation<Command>) -> bool {
+    matches!(operation, Operation::InSession { act: Act::Apply(put), .. } if Kv::adds_data(put))
+}
+
+pub(super) fn asking(request: Request<Command, Query>) -> InputOf<Kv> {
+    Input::Deliver { src: CLIENT.into(), msg: Message::Request { number: 0, timeout_ms: 1, request } }
+}
+
+pub(super) fn write(key: &str, val: &str) -> Request<Command, Query> {
+    let puts = vec![Put { key: key.into(), val: val.into(), ver: None }];
     Request::Write { session: None, act: Act::Apply(Command::Write { puts, atomic: false }) }
 }
 
-fn members(group: &str) -> Vec<usize> {
+pub(super) fn members(group: &str) -> Vec<usize> {
     group.bytes().map(|digit| usize::from(digit - b'0')).collect()
 }
 
@@ -257,17 +257,10 @@ impl World {
         }
     }
 
-    fn send(&mut self, at: usize, request: Request<Command, Query>) {
-        self.step(
-            at,
-            Input::Deliver { src: CLIENT.into(), msg: Message::Request { number: 0, timeout_ms: 1, request } },
-        );
-    }
-
     /// Whether `request` is answered while all nodes reach each other.
     fn serves(&mut self, at: usize, request: Request<Command, Query>) -> bool {
         self.answer = None;
-        self.send(at, request);
+        self.step(at, asking(request));
         self.deliver(&members("012"));
         if self.answer.is_none() {
             self.run(&members("012"));
@@ -281,7 +274,7 @@ impl World {
         reports.note(at.into(), grant.report);
         let has_space = !*is_full && grant.report.free > 0;
         if has_space && reports.free(&self.replica, state) > 0 {
-            self.send(at, write(&"v".repeat(VALUE_BYTES)));
+            self.step(at, asking(write("k", &"v".repeat(VALUE_BYTES))));
         } else if has_space {
             self.found.seen.insert(VALUE_REFUSED);
         }
@@ -295,7 +288,7 @@ impl World {
         if self.answer.is_some() {
             self.found.seen.insert(RETAINED_READ);
         } else if node.state.gateway.current {
-            self.send(at, Request::LocalRead(query));
+            self.step(at, asking(Request::LocalRead(query)));
         }
         let applied = match self.answer.take() {
             Some(Outcome::Answer { applied, .. }) => Some(applied),
@@ -312,9 +305,9 @@ impl World {
         ["012", "120", "201"].into_iter().map(members).any(|group| {
             let mut world = self.clone();
             world.elect(&group);
-            world.serves(group[0], write(""))
+            world.serves(group[0], write("k", ""))
                 && world.serves(group[0], Request::Read(Query::Get("k".into())))
-                && (!with_value || world.serves(group[0], write(&"v".repeat(VALUE_BYTES))))
+                && (!with_value || world.serves(group[0], write("k", &"v".repeat(VALUE_BYTES))))
         })
     }
 }
@@ -334,18 +327,9 @@ impl Coarse for World {
         let replica = Replica::<Kv>::new(Configuration::of_voters(NODES), options);
         let node = |at: usize| {
             let state = replica.on_start(Id::from(at), &None, &mut Out::new());
-            let (stored, grant, reports, retained) = Default::default();
-            let mut node = Node {
-                state,
-                stored,
-                grant,
-                reports,
-                retained,
-                free: AMPLE,
-                has_reserve: true,
-                is_full: false,
-                shown: None,
-            };
+            let (stored, grant, reports, retained, is_full, shown) = Default::default();
+            let mut node =
+                Node { state, stored, grant, reports, retained, free: AMPLE, has_reserve: true, is_full, shown };
             node.grant = Grant::at_start(&node.stored, node.room());
             node
         };
@@ -356,7 +340,7 @@ impl Coarse for World {
     fn apply(&mut self, step: &Step) -> Findings {
         match *step {
             Step::Begin => (0..NODES).for_each(|at| {
-                assert!(self.serves(at, write("")) && self.serves(at, Request::LocalRead(Query::Get("k".into()))));
+                assert!(self.serves(at, write("k", "")) && self.serves(at, Request::LocalRead(Query::Get("k".into()))));
                 self.nodes[at].shown = Some(0);
             }),
             Fill(at) if self.nodes[at].has_reserve => self.nodes[at].free = 0,

@@ -6,18 +6,18 @@
 //! decided entries.
 
 use super::cluster::{self, InputOf, Network};
-use super::coarse::{Coarse, CoarseScope};
+use super::coarse::{self, Coarse};
+use super::full_disks::{DELETE_IS_ANSWERED, asking, is_value, members, write};
 use super::identity::Findings;
 use super::standalone::Alone;
 use crate::properties::effect::digest;
 use Step::{Probe, Restart, Run, Write};
-use paxos_model::kv::{Command, Kv, Put};
-use paxos_model::machine::StateMachine;
+use paxos_model::kv::Kv;
 use paxos_model::replica::catching_up::has_skipped;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Message, MessageOf, Operation, Outcome, Request};
+use paxos_model::replica::message::{Message, MessageOf, Outcome};
 use paxos_model::replica::room::Allowance;
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::Input;
@@ -26,7 +26,6 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-const DELETE_IS_ANSWERED: &str = "delete-is-answered";
 const IN_MEMORY: &str = "sometimes a full node installs a snapshot without saving it";
 const LEAN: &str = "sometimes a save fits only without its decided entries";
 
@@ -45,20 +44,7 @@ pub(super) const SCOPES: [Alone; 1] = [Alone {
         let script = vec![Write(0, "v", "012"), Write(1, "v", "012")];
         let writes = vec![Write(2, "v", "01"), Write(2, "v", "012"), Write(0, "", "01")];
         let moves = vec![(3, writes), (1, vec![Restart]), (2, vec![Run, Probe])];
-        let (name, description, witnesses) = ("", "", vec![IN_MEMORY, LEAN]);
-        let recovering = vec![SMALL];
-        CoarseScope::<World> {
-            name,
-            description,
-            default: true,
-            seats: Vec::new(),
-            script,
-            moves,
-            recovering,
-            witnesses,
-        }
-        .model()
-        .found()
+        coarse::explore::<World>(script, moves, vec![SMALL], &[IN_MEMORY, LEAN])
     },
 }];
 
@@ -94,8 +80,7 @@ struct World {
 fn fits(value: &Durable<Kv>) -> bool {
     let keys =
         |state: &Executor<Kv>| KEYS.iter().filter(|key| !state.machine.get(&(**key).into()).val.is_empty()).count();
-    let is_value = |it: &&Operation<Command>| matches!(it, Operation::InSession { act: Act::Apply(put), .. } if Kv::adds_data(put));
-    let in_log = value.log.values().flat_map(|entry| entry.operations()).filter(is_value).count();
+    let in_log = value.log.values().flat_map(|entry| entry.operations()).filter(|it| is_value(it)).count();
     keys(&value.snapshot) + value.arriving.as_ref().map_or(0, |it| keys(&it.executor)) + in_log <= VALUES_MAX
 }
 
@@ -149,19 +134,13 @@ impl World {
     }
 
     fn ticks(&mut self, group: &str) -> bool {
-        let nodes = group.repeat(3).into_bytes().into_iter().map(|digit| usize::from(digit - b'0'));
+        let nodes = members(group).repeat(3).into_iter();
         nodes.fold(false, |is_done, at| self.run(group, at, Input::Timeout(Timer::Resend)) | is_done)
     }
 
     /// Writes at node 0, which leads. Returns whether the write is done.
     fn write(&mut self, key: usize, val: &str, group: &str) -> bool {
-        let puts = vec![Put { key: KEYS[key].into(), val: val.into(), ver: None }];
-        let request = Request::Write { session: None, act: Act::Apply(Command::Write { puts, atomic: false }) };
-        self.run(
-            group,
-            0,
-            Input::Deliver { src: 9.into(), msg: Message::Request { number: 0, timeout_ms: 1, request } },
-        ) || self.ticks(group)
+        self.run(group, 0, asking(write(KEYS[key], val))) || self.ticks(group)
     }
 
     /// A node that is ahead of its store asks whether its applied state fits. Any other one merely

@@ -1,8 +1,8 @@
 //! Drives one replica by hand, for scopes that list their situations and compare what the replica
 //! does in each with what it should do.
 
-use super::fields;
 use super::standalone::scope::{Found, time_is_up};
+use super::{cluster, fields};
 use crate::display;
 use crate::engine::panic_text;
 use crate::properties::audit::{Audit, Tagged};
@@ -16,7 +16,7 @@ use paxos_model::replica::room::Allowance;
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Replica, Role, State, Timer};
 use paxos_model::trace::{Input, step};
-use stateright::actor::{Command as Output, Id};
+use stateright::actor::Id;
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -115,25 +115,15 @@ impl<'a> Probe<'a> {
         if let Some(state) = taken.state {
             self.state = state;
         }
-        let mut sends = Vec::new();
         self.timers.clear();
-        for output in taken.outputs {
-            if let Output::SetTimer(timer, _) = &output {
-                self.timers.push(timer.clone());
-            }
-            match output {
-                Output::Send(dst, message) => sends.push((dst.into(), message)),
-                Output::SetTimer(Timer::Flush, _) => self.will_flush = true,
-                Output::CancelTimer(Timer::Flush) => self.will_flush = false,
-                Output::Save(stored) => {
-                    fields::note("Durable", || &stored);
-                    self.saved = Some(stored.decided);
-                }
-                Output::SetTimer(..) | Output::CancelTimer(_) | Output::ChooseRandom(..) => {}
-            }
-        }
+        let (saved, sends) = cluster::split(taken.outputs, |timer, is_set| {
+            self.will_flush = if timer == Timer::Flush { is_set } else { self.will_flush };
+            self.timers.extend(is_set.then_some(timer));
+        });
+        saved.iter().for_each(|stored| fields::note("Durable", || stored));
+        self.saved = saved.map(|stored| stored.decided).or(self.saved);
         sends.iter().for_each(|(_, sent)| fields::note("Message", || sent));
-        sends
+        sends.into_iter().map(|(dst, message)| (dst.into(), message)).collect()
     }
 
     pub(super) fn fire(&mut self, timer: Timer) -> Sends {
@@ -179,15 +169,18 @@ impl<'a> Probe<'a> {
             return Ok(());
         }
         let node = self.node;
-        let tell = |input: &Input<Msg, Timer>| match input {
-            Input::Start => format!("node {node} starts"),
-            Input::Timeout(timer) => format!("the {} timer of node {node} runs out", display::timer(timer)),
-            Input::Deliver { src, msg } => {
-                format!("{} from {} arrives at node {node}", display::message::<Audit>(msg), display::node(*src))
-            }
-        };
-        let path = [self.situation.to_owned()].into_iter().chain(self.inputs.iter().map(tell)).collect();
+        let path = [self.situation.to_owned()].into_iter().chain(self.inputs.iter().map(|it| tell(node, it))).collect();
         Err((path, format!("node {node}: {what}: {is:?}, but it should be {should:?}")))
+    }
+}
+
+pub(super) fn tell(node: usize, input: &Input<Msg, Timer>) -> String {
+    match input {
+        Input::Start => format!("node {node} restarts"),
+        Input::Timeout(timer) => format!("the {} timer of node {node} runs out", display::timer(timer)),
+        Input::Deliver { src, msg } => {
+            format!("{} from {} arrives at node {node}", display::message::<Audit>(msg), display::node(*src))
+        }
     }
 }
 

@@ -4,10 +4,11 @@
 
 use super::prefix::{BEGINNING, Broken, Play};
 use super::referee::Referee;
+use super::standalone::Found;
 use super::{Scope, ScopeOf, SystemOf, Variation, explanation, story};
 use crate::engine::{self, Action, DEAD_STAYS_DEAD, Limits, NO_PANIC, Outcome, Stop, Strategy};
 use crate::properties::specified::Specified;
-use crate::verdict::{Counterexample, PropertyReport, ScopeReport, ScopeRun, Verdict, collision_odds};
+use crate::verdict::{Counterexample, PropertyReport, ScopeReport, ScopeRun, Verdict};
 use stateright::Expectation;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -219,10 +220,8 @@ fn report<M: Specified>(scope: &ScopeOf<M>, system: &SystemOf<M>, outcome: &Outc
         Expectation::Sometimes => sometimes(predicate.name),
         Expectation::Always | Expectation::Eventually => always(predicate.name),
     });
+    let found = Found { unique: outcome.unique, generated: outcome.generated, depth: outcome.depth, broken: None };
     ScopeReport {
-        name: scope.name.into(),
-        description: scope.description.into(),
-        bounds: scope.bounds(),
         exhausted: outcome.exhausted,
         why_incomplete: outcome.stop.as_ref().map(|stop| match stop {
             Stop::Violation => "stopped at a violation".into(),
@@ -231,14 +230,10 @@ fn report<M: Specified>(scope: &ScopeOf<M>, system: &SystemOf<M>, outcome: &Outc
             Stop::Memory => "the memory limit was reached (see --memory-mib)".into(),
             Stop::Panic(said) => format!("the checker panicked: {said}"),
         }),
-        unique_states: outcome.unique as u64,
-        generated_states: outcome.generated as u64,
-        depth: outcome.depth as u64,
-        seconds: outcome.seconds,
         states_per_second: outcome.rate(),
         peak_memory_bytes: outcome.memory_max,
-        collision_odds: collision_odds(outcome.unique as u64),
         properties: rules.chain(predicates).collect(),
+        ..found.report(scope.name, scope.description, scope.bounds(), outcome.seconds)
     }
 }
 
@@ -260,19 +255,11 @@ fn spoilt<M: Specified>(scope: &ScopeOf<M>, broken: &Broken<M>, reductions: bool
         verdict: if violated(name) { Verdict::Violated } else { Verdict::Incomplete },
     });
     let report = ScopeReport {
-        name: scope.name.into(),
-        description: scope.description.into(),
-        bounds: scope.bounds(),
         exhausted: false,
         why_incomplete: Some("its scripted beginning violates a property".into()),
-        unique_states: 0,
-        generated_states: 0,
         depth: broken.steps.len() as u64,
-        seconds: 0.0,
-        states_per_second: 0.0,
-        peak_memory_bytes: engine::resident_bytes(),
-        collision_odds: 0.0,
         properties: properties.collect(),
+        ..Found::default().report(scope.name, scope.description, scope.bounds(), 0.0)
     };
     let steps = story::played(&scope.parties(), broken);
     let counterexamples = broken.properties.iter().map(|(property, why)| Counterexample {

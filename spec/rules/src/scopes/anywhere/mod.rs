@@ -28,8 +28,8 @@ mod messages;
 pub mod states;
 mod work;
 
-use super::display;
 use super::standalone::scope::{Alone, Found};
+use super::{cluster, display};
 use crate::properties::audit::Audit;
 use crate::properties::participants::{Msg, Stored};
 use crate::properties::refines::{self, Known};
@@ -45,7 +45,7 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::{self, Input};
-use stateright::actor::{Command as Output, Id};
+use stateright::actor::Id;
 use states::{Ballots, Bounds, NODES, locals};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -336,14 +336,8 @@ pub fn take(
     let Ok(step) = catch_unwind(AssertUnwindSafe(run)) else {
         return if is_allowed(configuration, &offered) { Err("it panics".into()) } else { Ok(false) };
     };
-    let (mut stored_now, mut sends) = (stored.clone(), Vec::new());
-    for output in step.outputs {
-        match output {
-            Output::Save(value) => stored_now = Some(value),
-            Output::Send(dst, msg) => sends.push((dst, msg)),
-            _ => {}
-        }
-    }
+    let (saved, sends) = cluster::split(step.outputs, |_, _| {});
+    let stored_now = saved.or_else(|| stored.clone());
     let after = step.state.as_ref().unwrap_or(state);
     let is_other = after != state || stored_now != *stored;
     if !is_other && sends.is_empty() {

@@ -5,14 +5,15 @@ use super::messages::{CLIENT, requests, round_of};
 use super::states::{Bounds, Local, NODES, with_queue};
 use crate::properties::audit::Audit;
 use crate::properties::transition::stored_or_empty;
+use crate::scopes::cluster;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::leader::Leader;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::{Replica, Role, State, Timer};
-use paxos_model::trace::{self, Input};
-use stateright::actor::{Command as Output, Id};
+use paxos_model::trace::Input;
+use stateright::actor::Id;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -87,16 +88,11 @@ fn asked(
     let fetch = vec![deliver(other, Message::Fetch { from: 0, arriving: None })];
     let mut all = Vec::new();
     for inputs in [asks, read, fetch] {
-        let (mut now, mut saved) = (state.clone(), Some(Arc::new(stored.clone())));
+        let (mut now, mut saved, mut timers) = (state.clone(), Some(Arc::new(stored.clone())), BTreeSet::new());
         for input in inputs.into_iter().chain([Input::Timeout(Timer::Flush)]) {
-            let run = || trace::step(replica, node, Some(&now), &saved, &input);
+            let run = || cluster::advance((replica, node.into()), (&mut now, &mut saved, &mut timers), &input, |_| {});
             // A step that panics here panics again in the exploration, which reports it.
-            let Ok(step) = catch_unwind(AssertUnwindSafe(run)) else { break };
-            now = step.state.unwrap_or(now);
-            saved = step.outputs.into_iter().fold(saved, |saved, output| match output {
-                Output::Save(value) => Some(value),
-                _ => saved,
-            });
+            let Ok(_) = catch_unwind(AssertUnwindSafe(run)) else { break };
         }
         if now != *state {
             all.push((now, (*stored_or_empty(&saved)).clone()));

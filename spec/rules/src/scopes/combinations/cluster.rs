@@ -2,21 +2,21 @@
 
 use super::features::NODES;
 use super::{INSTALLED, RESTARTED_AT_LEVEL_0};
-use crate::engine::{self, Random, Settings, System};
+use crate::engine::{Random, Settings, System};
 use crate::properties::audit::Audit;
 use crate::properties::effect::Effect;
 use crate::properties::judge::{Judge, Rule};
 use crate::properties::participants::{Msg, Participant};
 use crate::properties::progress::Links;
 use crate::properties::step::Seen;
-use crate::scopes::prefix::{Beginning, Broken, Played};
+use crate::scopes::prefix::{Beginning, Broken, Played, Seat};
 use crate::scopes::referee::Referee;
-use crate::scopes::{Scope, SystemOf, explanation};
+use crate::scopes::{Scope, SystemOf, cluster, explanation};
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::{State, Timer};
-use paxos_model::trace::{Input, step};
-use stateright::actor::{Command, Id};
+use paxos_model::trace::Input;
+use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A message with its sender and its receiver.
@@ -84,13 +84,7 @@ impl Cluster {
             Timer::Election => 4 + self.random.below(6) as u64,
             Timer::Deadline(_) => DEADLINE,
         };
-        self.due.insert((node, timer.clone()), self.round + rounds);
-        self.now.seats[node].timers.insert(timer);
-    }
-
-    fn cancel(&mut self, node: usize, timer: Timer) {
-        self.now.seats[node].timers.remove(&timer);
-        self.due.remove(&(node, timer));
+        self.due.insert((node, timer), self.round + rounds);
     }
 
     /// Fires the timers that are due.
@@ -113,25 +107,11 @@ impl Cluster {
             return Ok(());
         }
         let before = self.now.seats[node].clone();
-        match &input {
-            Input::Start => before.timers.iter().for_each(|timer| self.cancel(node, timer.clone())),
-            Input::Timeout(timer) => self.cancel(node, timer.clone()),
-            Input::Deliver { .. } => {}
-        }
-        let done = step(&self.parties[node], node.into(), Some(&before.state), &before.stored, &input);
-        let (mut sends, mut saved, changed) = (Vec::new(), false, done.state.is_some());
-        if let Some(state) = done.state {
-            self.now.seats[node].state = state;
-        }
-        for output in done.outputs {
-            match output {
-                Command::SetTimer(timer, _) => self.set(node, timer),
-                Command::CancelTimer(timer) => self.cancel(node, timer),
-                Command::Save(stored) => (self.now.seats[node].stored, saved) = (Some(stored), true),
-                Command::Send(dst, message) => sends.push((dst, message)),
-                Command::ChooseRandom(..) => {}
-            }
-        }
+        let (Seat { state, stored, timers }, mut set) = (&mut self.now.seats[node], Vec::new());
+        let (sends, saved, changed) =
+            cluster::advance((&self.parties[node], node), (state, stored, timers), &input, |it| set.push(it.clone()));
+        set.into_iter().for_each(|timer| self.set(node, timer));
+        self.due.retain(|(node, timer), _| self.now.seats[*node].timers.contains(timer));
         // Clients find their answers in the record.
         let to_nodes = sends.iter().filter(|(dst, _)| usize::from(*dst) < NODES);
         self.now.network.extend(to_nodes.map(|(dst, message)| (node.into(), *dst, message.clone())));
@@ -143,12 +123,7 @@ impl Cluster {
         }
         let broken = self.judge_step(&seen);
         self.now.steps.push(played);
-        let told = broken.into_iter().map(|(rule, why)| {
-            let effects = self.now.steps.iter().filter_map(Played::effect);
-            let values = (rule == Rule::Agreement).then(|| self.judge.disagreement(effects));
-            (rule.name(), values.flatten().unwrap_or(why))
-        });
-        verdict(told.collect())
+        verdict(self.now.explain(&self.judge, broken))
     }
 
     fn judge_step(&mut self, seen: &Seen<'_>) -> Vec<(Rule, String)> {
@@ -183,12 +158,9 @@ impl Cluster {
     }
 
     fn judge_in(&self, system: SystemOf<Kv>, late: &[Envelope]) -> Verdict {
-        let seats = self.now.seats.iter().cloned();
-        let system = system.beginning(engine::Beginning {
-            locals: seats.map(|seat| (seat.state, seat.stored, seat.timers.into_iter().collect())).collect(),
-            record: self.now.record.clone(),
-            network: [&self.now.network, late].concat(),
-        });
+        let (seats, record) = (self.now.seats.clone(), self.now.record.clone());
+        let now = Beginning { seats, record, network: [&self.now.network, late].concat(), steps: Vec::new() };
+        let system = system.beginning(now.into_engine());
         let violated = system.violated(system.start()).into_iter();
         verdict(violated.map(|name| (name, explanation::why(&system, &[], name))).collect())
     }

@@ -12,8 +12,8 @@ use crate::scopes::cluster::{self, Network};
 use paxos_model::replica::Timer;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Message;
-use paxos_model::trace::{Input, OutputOf, step};
-use stateright::actor::{Command as Output, Id};
+use paxos_model::trace::{Input, step};
+use stateright::actor::Id;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -101,14 +101,11 @@ impl<'a, M: Specified> Stage<'a, M> {
     }
 
     fn play(&mut self, play: &Play) -> Result<(), Box<Broken<M>>> {
-        self.cut.clear();
-        self.unheard.clear();
-        if let Play::FireWithout(_, _, cut) | Play::AdmitWithout(_, cut) = play {
-            self.cut.clone_from(cut);
-        }
-        if let Play::AdmitUnheard(_, unheard) = play {
-            self.unheard.clone_from(unheard);
-        }
+        (self.cut, self.unheard) = match play {
+            Play::FireWithout(_, _, cut) | Play::AdmitWithout(_, cut) => (cut.clone(), Vec::new()),
+            Play::AdmitUnheard(_, unheard) => (Vec::new(), unheard.clone()),
+            _ => Default::default(),
+        };
         match play {
             Play::Fire(node, timer) | Play::FireWithout(node, timer, _) | Play::FireWithLateFetch(node, timer, _) => {
                 if !self.now.seats[*node].timers.contains(timer) {
@@ -116,10 +113,10 @@ impl<'a, M: Specified> Stage<'a, M> {
                 }
                 self.step(*node, Input::Timeout(timer.clone()))?;
                 if let Play::FireWithLateFetch(_, _, to) = play {
-                    self.delay(|(src, dst, message)| {
-                        matches!(message, Message::Fetch { .. })
-                            && (usize::from(*src), usize::from(*dst)) == (*node, *to)
-                    });
+                    let is_late = |(src, dst, message): &mut (Id, Id, MsgOf<M>)| {
+                        matches!(message, Message::Fetch { .. }) && (*src, *dst) == ((*node).into(), (*to).into())
+                    };
+                    self.late.extend(self.now.network.extract_if(.., is_late));
                 }
             }
             Play::Admit(client) | Play::AdmitWithout(client, _) | Play::AdmitUnheard(client, _) => {
@@ -184,16 +181,12 @@ impl<'a, M: Specified> Stage<'a, M> {
             Box::new(Broken { properties: vec![(NO_PANIC, why)], steps: Vec::new() })
         })?;
         let state = started.state.expect("a started party has a state");
-        self.now.seats.push(Seat { state, stored: None, timers: BTreeSet::new() });
-        self.carry_out(index, started.outputs);
+        let mut timers = BTreeSet::new();
+        let on_timer = |timer, is_set| _ = if is_set { timers.insert(timer) } else { timers.remove(&timer) };
+        let (stored, sends) = cluster::split(started.outputs, on_timer);
+        self.now.seats.push(Seat { state, stored, timers });
+        self.now.network.extend(sends.into_iter().map(|(dst, message)| (index.into(), dst, message)));
         Ok(())
-    }
-
-    /// Holds messages back until the script has been played.
-    fn delay(&mut self, which: impl Fn(&(Id, Id, MsgOf<M>)) -> bool) {
-        let (late, others) = std::mem::take(&mut self.now.network).into_iter().partition(which);
-        self.now.network = others;
-        self.late.extend::<Vec<_>>(late);
     }
 
     /// Delivers messages until none is left to deliver. Messages from and to cut-off nodes are
@@ -231,14 +224,9 @@ impl<'a, M: Specified> Stage<'a, M> {
 
     fn step(&mut self, index: usize, input: Input<MsgOf<M>, Timer>) -> Result<(), Box<Broken<M>>> {
         let before = self.now.seats[index].clone();
-        if let Input::Timeout(timer) = &input {
-            self.now.seats[index].timers.remove(timer);
-        }
-        if input == Input::Start {
-            self.now.seats[index].timers.clear();
-        }
-        let run = || step(&self.parties[index], index.into(), Some(&before.state), &before.stored, &input);
-        let done = match catch_unwind(AssertUnwindSafe(run)) {
+        let Seat { state, stored, timers } = &mut self.now.seats[index];
+        let run = || cluster::advance((&self.parties[index], index), (state, stored, timers), &input, |_| {});
+        let (sends, saved, _) = match catch_unwind(AssertUnwindSafe(run)) {
             Ok(done) => done,
             Err(said) => {
                 let why = format!("a handler panicked: {}", panic_text(&*said));
@@ -247,10 +235,7 @@ impl<'a, M: Specified> Stage<'a, M> {
                 return Err(self.broken(vec![(NO_PANIC, why)]));
             }
         };
-        if let Some(state) = done.state {
-            self.now.seats[index].state = state;
-        }
-        let (sends, saved) = self.carry_out(index, done.outputs);
+        self.now.network.extend(sends.iter().map(|(dst, message)| (index.into(), *dst, message.clone())));
         let after = self.now.seats[index].clone();
         let mut broken = Vec::new();
         let played = Played { node: index, input, before, after, sends, saved };
@@ -261,13 +246,7 @@ impl<'a, M: Specified> Stage<'a, M> {
             self.now.record = record;
         }
         self.now.steps.push(played);
-        if let Some((_, why)) = broken.iter_mut().find(|(rule, _)| *rule == Rule::Agreement)
-            && let Some(told) = self.judge.disagreement(self.now.steps.iter().filter_map(Played::effect))
-        {
-            *why = told;
-        }
-        let broken = broken.into_iter().map(|(rule, why): (Rule, String)| (rule.name(), why));
-        let broken: Vec<_> = broken.collect();
+        let broken = self.now.explain(self.judge, broken);
         let is_sought = |(name, _): &(&str, String)| self.sought.is_none_or(|sought| sought == *name);
         if broken.iter().any(is_sought) { Err(self.broken(broken)) } else { Ok(()) }
     }
@@ -275,32 +254,14 @@ impl<'a, M: Specified> Stage<'a, M> {
     fn broken(&self, properties: Vec<(&'static str, String)>) -> Box<Broken<M>> {
         Box::new(Broken { properties, steps: self.now.steps.clone() })
     }
+}
 
-    /// Applies the outputs of a step of node `index`: sets and cancels timers, saves state, and
-    /// puts messages on the network. Returns the messages that were sent, and whether anything was
-    /// saved.
-    fn carry_out(&mut self, index: usize, outputs: Vec<OutputOf<ParticipantOf<M>>>) -> (Vec<(Id, MsgOf<M>)>, bool) {
-        let (mut sends, mut saved) = (Vec::new(), false);
-        let seat = &mut self.now.seats[index];
-        for output in outputs {
-            match output {
-                Output::SetTimer(timer, _) => {
-                    seat.timers.insert(timer);
-                }
-                Output::CancelTimer(timer) => {
-                    seat.timers.remove(&timer);
-                }
-                Output::Save(stored) => {
-                    seat.stored = Some(stored);
-                    saved = true;
-                }
-                Output::Send(dst, message) => {
-                    sends.push((dst, message.clone()));
-                    self.now.network.push((index.into(), dst, message));
-                }
-                Output::ChooseRandom(..) => {}
-            }
-        }
-        (sends, saved)
+impl<M: Specified> Beginning<M> {
+    /// Names the rules that the last step has broken. Explaining `agreement` takes all steps.
+    pub(crate) fn explain(&self, judge: &Judge<M>, broken: Vec<(Rule, String)>) -> Vec<(&'static str, String)> {
+        let values = || judge.disagreement(self.steps.iter().filter_map(Played::effect));
+        let explain =
+            |(rule, why): (Rule, _)| (rule.name(), (rule == Rule::Agreement).then(values).flatten().unwrap_or(why));
+        broken.into_iter().map(explain).collect()
     }
 }

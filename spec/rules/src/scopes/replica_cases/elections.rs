@@ -1,6 +1,6 @@
 //! Cases of elections, of handovers, and of messages that a replica must not believe.
 
-use super::{COMPLETE, Cluster, HORIZON, ballot, elected, fetches, heartbeat, read, to};
+use super::{COMPLETE, Case, Cluster, HORIZON, ballot, elected, fetches, heartbeat, read, to};
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{Broken, Nodes, Probe, openings};
 use paxos_model::replica::ballot::Ballot;
@@ -10,15 +10,7 @@ use paxos_model::replica::{NUMBER_MAX, Options, Timer};
 use stateright::actor::Id;
 use std::sync::Arc;
 
-pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    polls(cluster)?;
-    pre_votes(cluster)?;
-    acceptors(cluster)?;
-    candidates(cluster)?;
-    contacts(cluster)?;
-    handovers(cluster)?;
-    forgeries(cluster)
-}
+pub(super) const CASES: &[Case] = &[polls, pre_votes, acceptors, candidates, contacts, handovers, forgeries];
 
 fn polls(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = cluster.with(Options { pre_vote: true, ..cluster.options() });
@@ -54,8 +46,7 @@ fn pre_votes(cluster: &Cluster<'_>) -> Result<(), Broken> {
         if follows {
             node.deliver(1, heartbeat(1, 1));
         }
-        let sends = node.deliver(src, asks(src, round, Ballot::default()));
-        node.expect("its answer", to(&sends), should)?;
+        node.expect_kinds("its answer", (src, asks(src, round, Ballot::default())), should)?;
     }
     let mut node = cluster.start(0, cluster.raised(1), "slot 0 has raised the level");
     node.deliver(1, Message::Prepare { ballot: ballot(1) });
@@ -109,13 +100,11 @@ fn candidates(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let promise = |first, votes| Message::Promise { ballot: candidate.ballot(), first, votes };
     for (first, should) in [(1, vec![]), (2, vec![(1, "Fetch")])] {
         let (mut node, vote) = (candidate.clone(), Vote { slot: 1 + HORIZON, ballot: ballot(2), entry: Entry::Noop });
-        let sends = node.deliver(1, promise(first, vec![vote]));
-        node.expect("what it asks for, beyond its horizon", to(&sends), should)?;
+        node.expect_kinds("what it asks for, beyond its horizon", (1, promise(first, vec![vote])), should)?;
     }
     let mut node = candidate.clone();
     for (src, should) in [(1, vec![(1, "Fetch")]), (1, vec![]), (2, vec![(1, "Fetch")])] {
-        let sends = node.deliver(src, promise(2, Vec::new()));
-        node.expect("what it asks for", to(&sends), should)?;
+        node.expect_kinds("what it asks for", (src, promise(2, Vec::new())), should)?;
     }
     let sends = node.deliver(1, Message::Decided { from: 1, entries: vec![Entry::Noop] });
     let announced = vec![(1, "Fetch"), (1, "Heartbeat"), (2, "Heartbeat"), (3, "Heartbeat")];

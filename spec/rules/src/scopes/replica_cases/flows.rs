@@ -2,7 +2,7 @@
 
 use super::requests::{CLIENT, follower, forwarded, named_write};
 use super::transfers::{chunk, decide, fetch, options, sender};
-use super::{Cluster, ballot, elected, heartbeat, read, to};
+use super::{Case, Cluster, ballot, elected, heartbeat, read, to};
 use crate::properties::audit::Audit;
 use crate::scopes::probe::{Broken, Probe, Sends, naming, openings, proposes};
 use paxos_model::replica::backoff::Backoff;
@@ -11,9 +11,7 @@ use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionI
 use paxos_model::replica::{Options, Timer};
 use std::time::Duration;
 
-pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    [routes, repeats, proposals, windows, patience, backoff].into_iter().try_for_each(|each| each(cluster))
-}
+pub(super) const CASES: &[Case] = &[routes, repeats, proposals, windows, patience, backoff];
 
 fn fire(node: &mut Probe<'_>, timer: Timer, flow: Flow) -> Sends {
     node.allowance.flow = Some(flow);

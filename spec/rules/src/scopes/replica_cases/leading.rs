@@ -1,6 +1,6 @@
 //! Cases of what a leader proposes and confirms, and of how the others learn the decisions.
 
-use super::{Cluster, ballot, elected, heartbeat, read, to};
+use super::{Case, Cluster, ballot, elected, heartbeat, read, to};
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{Broken, Sends, applied, configuration, naming, openings, operation};
 use paxos_model::replica::ballot::Ballot;
@@ -8,13 +8,7 @@ use paxos_model::replica::message::{Entry, Message, ReadId, Vote};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Role, Timer};
 
-pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    batches(cluster)?;
-    votes(cluster)?;
-    reads(cluster)?;
-    heartbeats(cluster)?;
-    decisions(cluster)
-}
+pub(super) const CASES: &[Case] = &[batches, votes, reads, heartbeats, decisions];
 
 const HEARTBEATS: [(usize, &str); 3] = [(1, "Heartbeat"), (2, "Heartbeat"), (3, "Heartbeat")];
 
@@ -56,16 +50,14 @@ fn votes(cluster: &Cluster<'_>) -> Result<(), Broken> {
         leader.deliver(1, forward(count));
         let sends = leader.flush();
         leader.expect("what it sends", to(&sends), vec![(0, "Accept"), (1, "Accept"), (2, "Accept")])?;
-        let sends = leader.deliver(1, vote.clone());
-        leader.expect("what it sends", to(&sends), vec![])?;
+        leader.expect_kinds("what it sends", (1, vote.clone()), vec![])?;
         let sends = leader.fire(Timer::Resend);
         leader.expect(
             "what it sends again",
             to(&sends),
             [&HEARTBEATS[..], &[(0, "Accept"), (2, "Accept")]].concat(),
         )?;
-        let sends = leader.deliver(2, vote);
-        leader.expect("what it sends", to(&sends), HEARTBEATS.into())?;
+        leader.expect_kinds("what it sends", (2, vote), HEARTBEATS.into())?;
         leader.expect("whether it has more to propose", leader.will_flush, waits)?;
         leader.flush();
         leader.deliver(1, forward(2));
@@ -95,8 +87,7 @@ fn reads(cluster: &Cluster<'_>) -> Result<(), Broken> {
         let sends = leader.flush();
         leader.expect("what it sends", to(&sends), should)?;
     }
-    let sends = leader.deliver(2, ack(1));
-    leader.expect("what it sends", to(&sends), vec![(1, "ReadSlot")])?;
+    leader.expect_kinds("what it sends", (2, ack(1)), vec![(1, "ReadSlot")])?;
     let sends = leader.flush();
     leader.expect("what it sends", to(&sends), HEARTBEATS.into())?;
     let sends = leader.deliver(2, ack(2));
@@ -115,8 +106,7 @@ fn heartbeats(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for (src, decided, should) in [(3, 2, vec![(3, "Fetch")]), (3, 1, vec![]), (1, 2, vec![])] {
         let mut node = cluster.start(0, cluster.raised(1), "slot 0 is decided; node 3 is a learner");
         node.deliver(2, Message::Prepare { ballot: Ballot { round: 9, node: 2.into() } });
-        let sends = node.deliver(src, heartbeat(src, decided));
-        node.expect("its answer to a lower ballot", to(&sends), should)?;
+        node.expect_kinds("its answer to a lower ballot", (src, heartbeat(src, decided)), should)?;
     }
     let mut node = cluster.empty(&cluster.listed, 0, "a read waits for a leader");
     node.deliver(9, read(1));
@@ -139,8 +129,7 @@ fn heartbeats(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for (decided, should) in
         [(0, vec![acknowledged, (1, "Decided")]), (1, vec![acknowledged]), (2, vec![acknowledged, (1, "Fetch")])]
     {
-        let sends = node.deliver(1, heartbeat(1, decided));
-        node.expect("what it sends", to(&sends), should)?;
+        node.expect_kinds("what it sends", (1, heartbeat(1, decided)), should)?;
     }
     Ok(())
 }
@@ -153,8 +142,7 @@ fn decisions(cluster: &Cluster<'_>) -> Result<(), Broken> {
         node.expect("whether it asks for more", !sends.is_empty(), fetches)?;
     }
     for (src, from, should) in [(1, 0, vec![(1, decided(0, 2))]), (1, 2, Sends::new()), (0, 0, Sends::new())] {
-        let sends = node.deliver(src, Message::Fetch { from, arriving: None });
-        node.expect("its answer", sends, should)?;
+        node.expect_sends("its answer", (src, Message::Fetch { from, arriving: None }), should)?;
     }
     let [other, proposed] = [1, 2].map(|count| Entry::Batch(openings(count).collect()));
     for (entry, next_is_chosen, leads) in

@@ -1,8 +1,8 @@
 //! Cases of the feature level at which a cluster is founded, and of raising it.
 
-use super::{Cluster, elected};
+use super::{Case, Cluster, elected};
 use crate::properties::audit::Tagged;
-use crate::scopes::probe::{Broken, Probe, configuration, openings, operation, receivers};
+use crate::scopes::probe::{Broken, Probe, configuration, operation, receivers};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::Timer;
 use paxos_model::replica::ballot::Ballot;
@@ -13,11 +13,7 @@ use paxos_model::replica::operation::{OperationId, SessionId};
 use paxos_model::replica::settings::Settings;
 use std::sync::Arc;
 
-pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    founders(cluster)?;
-    members_asked(cluster)?;
-    machine_told(cluster)
-}
+pub(super) const CASES: &[Case] = &[founders, members_asked, machine_told];
 
 /// A cluster is founded at the lowest level that a founder wants. A vote is no such wish.
 fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
@@ -64,8 +60,7 @@ fn mark(level: u32) -> Vote<Tagged> {
 
 /// At level 0 the leader's file has the members, whatever the file of the asking node says.
 fn members_asked(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    let mut plain = Executor::default();
-    plain.apply(0, &Entry::Batch(openings(1).collect()), cluster.settings.latest());
+    let plain = cluster.with_sessions(1);
     let mut leader =
         elected(cluster.start(0, plain, "the cluster is at level 0, and a raise names only nodes 0 and 1"));
     let fewer = Settings::of_file(&configuration(&[0, 1], &[]), &cluster.listed.options);

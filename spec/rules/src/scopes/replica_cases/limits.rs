@@ -1,7 +1,7 @@
 //! Cases of the replica's constants, each at its real value and from both sides. The numbers are
 //! spelt out, so that a change of a constant fails here.
 
-use super::{Cluster, ballot, elected};
+use super::{Case, Cluster, ballot, elected};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use crate::scopes::fields;
@@ -14,13 +14,7 @@ use paxos_model::replica::{Options, Replica, Timer};
 use paxos_model::trace::{Input, step};
 use stateright::actor::Command as Output;
 
-pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    highest_numbers(cluster)?;
-    incarnations(cluster)?;
-    deadlines(cluster)?;
-    pauses(cluster)?;
-    sizes(cluster)
-}
+pub(super) const CASES: &[Case] = &[highest_numbers, incarnations, deadlines, pauses, sizes];
 
 fn with_options(cluster: &Cluster<'_>, change: impl FnOnce(&mut Options)) -> Replica<Audit> {
     cluster.tally.situation();

@@ -1,19 +1,13 @@
 //! Cases of members that change, and of nodes that join.
 
-use super::{COMPLETE, Cluster, ballot, elected, fetches, has};
+use super::{COMPLETE, Case, Cluster, ballot, elected, fetches, has};
 use crate::scopes::probe::{Broken, Probe, configuration, naming, openings, operation, proposes};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Entry, Message};
 use paxos_model::replica::{Role, Timer};
 use std::sync::Arc;
 
-pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    non_voters(cluster)?;
-    candidates(cluster)?;
-    leaders(cluster)?;
-    strangers(cluster)?;
-    joiners(cluster)
-}
+pub(super) const CASES: &[Case] = &[non_voters, candidates, leaders, strangers, joiners];
 
 fn non_voters(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for (node, snapshot, has_promised, tells) in [
@@ -101,8 +95,7 @@ fn leaders(cluster: &Cluster<'_>) -> Result<(), Broken> {
 /// At level 0, a node that the file does not list may only show that the level was raised.
 fn strangers(cluster: &Cluster<'_>) -> Result<(), Broken> {
     const STRANGER: usize = 4;
-    let mut plain = Executor::default();
-    plain.apply(0, &Entry::Batch(openings(1).collect()), cluster.settings.latest());
+    let plain = cluster.with_sessions(1);
     let node = cluster.start(0, plain.clone(), "the cluster is at level 0, and its file does not list node 4");
     let raise = Entry::Batch([operation(1, Act::RaiseLevel(cluster.settings.clone().into()))].into());
     let part = |pieces| Message::Part { slot: 5, after: None, pieces, last: true };
@@ -135,8 +128,7 @@ fn joiners(cluster: &Cluster<'_>) -> Result<(), Broken> {
         let sends = node.clone().deliver(dst, Message::Fetch { from: 0, arriving: None });
         sends.iter().find_map(|(_, message)| if let Message::Part { slot, .. } = message { Some(*slot) } else { None })
     };
-    let mut plain = Executor::default();
-    plain.apply(0, &Entry::Batch(openings(1).collect()), cluster.settings.latest());
+    let plain = cluster.with_sessions(1);
     let mut node = cluster.start(0, plain, "node 0 has a snapshot of level 0, and its file does not list node 4");
     let raise = Entry::Batch([operation(1, Act::RaiseLevel(cluster.settings.clone().into()))].into());
     node.deliver(1, Message::Decided { from: 1, entries: vec![raise] });

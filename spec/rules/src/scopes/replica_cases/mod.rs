@@ -18,7 +18,7 @@ mod stores;
 mod threes;
 mod transfers;
 
-use super::probe::{Broken, Probe, Sends, Tally, applied, configuration, naming, receivers};
+use super::probe::{Broken, Probe, Sends, Tally, applied, configuration, naming, openings, receivers};
 use super::standalone::Alone;
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
@@ -26,7 +26,7 @@ use paxos_model::kv::Query;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Message, Request};
+use paxos_model::replica::message::{Entry, Message, Request};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Replica, Timer};
 
@@ -42,6 +42,8 @@ pub(super) const SCOPE: Alone = Alone {
 const HORIZON: Slot = 3;
 /// The number of decided slots with which a change in slot 1 is complete.
 const COMPLETE: Slot = 2 + 2 * HORIZON;
+
+type Case = fn(&Cluster<'_>) -> Result<(), Broken>;
 
 /// The replicas of a cluster whose file has the voters 0 to 2 and the learner 3.
 struct Cluster<'a> {
@@ -73,6 +75,13 @@ impl Cluster<'_> {
         Replica::new(self.listed.configurations.at(0).clone(), options)
     }
 
+    /// The state at level 0 after a slot that opens `count` sessions.
+    fn with_sessions(&self, count: usize) -> Executor<Audit> {
+        let mut executor = Executor::default();
+        executor.apply(0, &Entry::Batch(openings(count).collect()), self.settings.latest());
+        executor
+    }
+
     /// The state after `slots` slots, of which the first raises the level.
     fn raised(&self, slots: Slot) -> Executor<Audit> {
         applied(&self.settings, None, slots)
@@ -81,6 +90,20 @@ impl Cluster<'_> {
     /// The same, if slot 1 changes the members.
     fn changed(&self, voters: &[usize], learners: &[usize], slots: Slot) -> Executor<Audit> {
         applied(&self.settings, Some(naming(1, &configuration(voters, learners))), slots)
+    }
+}
+
+impl Probe<'_> {
+    /// Delivers a message, and fails unless the replica sends just these.
+    fn expect_sends(&mut self, what: &str, (src, msg): (usize, Msg), should: Sends) -> Result<(), Broken> {
+        let sends = self.deliver(src, msg);
+        self.expect(what, sends, should)
+    }
+
+    /// The same for the receivers and kinds of the messages.
+    fn expect_kinds(&mut self, what: &str, (src, msg): (usize, Msg), should: Vec<(usize, &str)>) -> Result<(), Broken> {
+        let sends = self.deliver(src, msg);
+        self.expect(what, to(&sends), should)
     }
 }
 
@@ -121,17 +144,9 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     let settings = Settings { window: 2, horizon: HORIZON, ..Settings::of_file(&file, &options) };
     let joining = Replica::new(Configuration::of_voters(0), options.clone());
     let cluster = Cluster { tally, listed: Replica::new(file, options), joining, settings };
-    limits::cases(&cluster)?;
-    request_fields::cases(&cluster)?;
-    threes::cases(&cluster)?;
-    members::cases(&cluster)?;
-    stores::cases(&cluster)?;
-    levels::cases(&cluster)?;
-    elections::cases(&cluster)?;
-    leading::cases(&cluster)?;
-    requests::cases(&cluster)?;
-    transfers::cases(&cluster)?;
+    let run = |files: &[&[Case]]| files.concat().iter().try_for_each(|case| case(&cluster));
+    run(&[limits::CASES, request_fields::CASES, threes::CASES, members::CASES, stores::CASES, levels::CASES])?;
+    run(&[elections::CASES, leading::CASES, requests::CASES, transfers::CASES])?;
     room::cases(tally)?;
-    sizes::cases(&cluster)?;
-    flows::cases(&cluster)
+    run(&[sizes::CASES, flows::CASES])
 }

@@ -1,6 +1,6 @@
 //! Cases of requests that differ in a field which has one value in each search.
 
-use super::{Cluster, elected};
+use super::{Case, Cluster, elected};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::Msg;
 use crate::properties::specified::Specified;
@@ -15,11 +15,7 @@ use paxos_model::replica::message::{
 
 const CLIENT: usize = 9;
 
-pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    origins(cluster)?;
-    reads(cluster)?;
-    sessions(cluster)
-}
+pub(super) const CASES: &[Case] = &[origins, reads, sessions];
 
 fn request(number: u64, request: Request<Tagged, Query>) -> Msg {
     Message::Request { number, timeout_ms: 1000, request }

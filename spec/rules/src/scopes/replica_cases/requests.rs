@@ -1,6 +1,6 @@
 //! Cases of the requests of a node's clients, and of their way to the leader.
 
-use super::{Cluster, elected, heartbeat, read, to};
+use super::{Case, Cluster, elected, heartbeat, read, to};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{Broken, Probe, Sends, configuration, openings, operation};
@@ -12,15 +12,7 @@ use paxos_model::replica::message::{
 use paxos_model::replica::{Options, Replica, Timer};
 use std::sync::Arc;
 
-pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    writes(cluster)?;
-    reads(cluster)?;
-    resends(cluster)?;
-    relays(cluster)?;
-    incarnations(cluster)?;
-    own_sessions(cluster)?;
-    passed_over(cluster)
-}
+pub(super) const CASES: &[Case] = &[writes, reads, resends, relays, incarnations, own_sessions, passed_over];
 
 pub(super) const CLIENT: usize = 9;
 
@@ -202,8 +194,7 @@ fn relays(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = follower(cluster, &cluster.listed);
     for message in kinds {
         for (src, relayed, should) in [(2, false, vec![(1, message(true))]), (2, true, vec![]), (1, false, vec![])] {
-            let sends = node.deliver(src, message(relayed));
-            node.expect("what it relays", sends, should)?;
+            node.expect_sends("what it relays", (src, message(relayed)), should)?;
         }
     }
     Ok(())

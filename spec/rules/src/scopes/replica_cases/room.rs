@@ -1,5 +1,6 @@
 //! Credits, reports and what a leader proposes on them, on both sides of each bound.
 
+use crate::scopes::cluster;
 use crate::scopes::probe::{Broken, Tally};
 use paxos_model::kv::{Command, Kv, Put, Query};
 use paxos_model::replica::ballot::{Ballot, Slot};
@@ -14,7 +15,8 @@ use paxos_model::replica::room::{Allowance, Credit, Grant, Report, Reports, Room
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
-use stateright::actor::{Actor, Command as Output, Id, Out};
+use paxos_model::trace::Input;
+use stateright::actor::{Actor, Id, Out};
 use std::borrow::Cow;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -80,7 +82,7 @@ impl Node {
 
     fn leading(stored: Durable<Kv>) -> Node {
         let mut node = Node::of(stored);
-        node.fire(&Timer::Election, Allowance::default());
+        node.fire(Timer::Election, Allowance::default());
         let (ballot, first) = (node.state.durable.promised, node.state.durable.decided);
         for src in 0..2 {
             node.deliver(src, Message::Promise { ballot, first, votes: Vec::new() });
@@ -89,18 +91,16 @@ impl Node {
     }
 
     fn deliver(&mut self, src: usize, message: paxos_model::replica::message::MessageOf<Kv>) {
-        let mut state = Cow::Borrowed(&self.state);
-        self.replica.on_msg(0.into(), &mut state, src.into(), message, &mut Out::new());
-        self.state = state.into_owned();
+        let input = Input::Deliver { src: src.into(), msg: message };
+        self.state = cluster::step(&self.replica, 0.into(), Cow::Borrowed(&self.state), input).state.into_owned();
     }
 
     /// Returns whether the step saves.
-    fn fire(&mut self, timer: &Timer, allowance: Allowance) -> bool {
+    fn fire(&mut self, timer: Timer, allowance: Allowance) -> bool {
         self.replica.allow(allowance);
-        let (mut state, mut out) = (Cow::Borrowed(&self.state), Out::new());
-        self.replica.on_timeout(0.into(), &mut state, timer, &mut out);
-        self.state = state.into_owned();
-        out.iter().any(|output| matches!(output, Output::Save(_)))
+        let stepped = cluster::step(&self.replica, 0.into(), Cow::Owned(self.state.clone()), Input::Timeout(timer));
+        self.state = stepped.state.into_owned();
+        stepped.saved.is_some()
     }
 
     /// Queues a write for each of `vals`, and flushes with `credit`. Returns the number of
@@ -109,7 +109,7 @@ impl Node {
         let Role::Leading(leader) = &self.state.role else { return Default::default() };
         let operations = (10 + leader.known.len() as u64..).zip(vals).map(|(number, val)| write(number, val)).collect();
         self.deliver(1, Message::Forward { operations, relayed: false });
-        self.fire(&Timer::Flush, Allowance { credit: Some(credit), ..Allowance::default() });
+        self.fire(Timer::Flush, Allowance { credit: Some(credit), ..Allowance::default() });
         let Role::Leading(leader) = &self.state.role else { return Default::default() };
         (
             leader.proposals.values().map(|it| it.entry.operations().len()).collect(),
@@ -228,7 +228,7 @@ fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
     replica.allow(Allowance { credit: Some(1), ..Allowance::default() });
     c.expect("the allowance that a judge sees", replica.allowance().credit, Some(1))?;
     let saves = [(false, false), (true, false), (true, true)].map(|(saves_decisions, is_full)| {
-        Node::of(stored(0, 2)).fire(&Timer::Resend, Allowance { saves_decisions, is_full, ..Allowance::default() })
+        Node::of(stored(0, 2)).fire(Timer::Resend, Allowance { saves_decisions, is_full, ..Allowance::default() })
     });
     c.expect("a voter saves on a tick only if it is told to, and is not full", saves, [false, true, false])?;
     let arriving = |applied: Slot| {
@@ -257,7 +257,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     let exhausted = Allowance { lacks_memory: true, ..Allowance::default() };
     let mut leader = Node::leading(stored(0, 2));
     leader.deliver(1, Message::Forward { operations: [write(1, ""), write(2, "v")].into(), relayed: false });
-    leader.fire(&Timer::Flush, Allowance { credit: Some(u64::MAX), ..exhausted });
+    leader.fire(Timer::Flush, Allowance { credit: Some(u64::MAX), ..exhausted });
     let sent = match &leader.state.role {
         Role::Leading(leader) => Vec::from_iter(leader.proposals.values().map(|it| it.entry.clone())),
         _ => Vec::new(),
@@ -267,7 +267,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
         let mut sender = Node::of(stored(2, 2));
         sender.deliver(1, Message::Fetch { from: 0, arriving: None });
         let is_kept = |_: &u32| {
-            sender.fire(&Timer::Resend, allowance);
+            sender.fire(Timer::Resend, allowance);
             !sender.state.serving.is_empty()
         };
         (0..99).take_while(is_kept).count()
@@ -276,7 +276,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     let snapshots = [(false, false, 0), (true, true, 0), (true, false, 2), (true, false, 0)].map(
         |(takes_snapshot, is_full, first)| {
             let mut node = Node::of(stored(first, 2));
-            let saves = node.fire(&Timer::Resend, Allowance { takes_snapshot, is_full, ..Allowance::default() });
+            let saves = node.fire(Timer::Resend, Allowance { takes_snapshot, is_full, ..Allowance::default() });
             (saves, node.state.durable.snapshot.applied)
         },
     );

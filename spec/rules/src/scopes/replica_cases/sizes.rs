@@ -2,7 +2,7 @@
 //! bytes, and the validation of options.
 
 use super::levels::LevelsTold;
-use super::{Cluster, ballot};
+use super::{Case, Cluster, ballot};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{Broken, configuration, naming, openings, operation};
@@ -18,12 +18,7 @@ use paxos_model::replica::registration::{Promotion, Registration, TEXT_MAX};
 use paxos_model::replica::settings::{Change, Settings};
 use std::time::Duration;
 
-pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    levels(cluster)?;
-    sizes(cluster)?;
-    numbers(cluster)?;
-    options(cluster)
-}
+pub(super) const CASES: &[Case] = &[levels, sizes, numbers, options];
 
 fn levels(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.empty(&cluster.listed, 0, "a node must know which release can read an entry or a message");

@@ -1,6 +1,6 @@
 //! Cases of stores that are founded, compared and recovered, and of settings that arrive as bytes.
 
-use super::{COMPLETE, Cluster, ballot, elected, has};
+use super::{COMPLETE, Case, Cluster, ballot, elected, has};
 use crate::properties::audit::{Audit, Tagged};
 use crate::scopes::probe::{Broken, Nodes, configuration, openings, operation, receivers};
 use paxos_model::kv::{Command, Put};
@@ -18,14 +18,7 @@ use paxos_model::replica::snapshot_items::SnapshotKey;
 use stateright::actor::Id;
 use std::sync::Arc;
 
-pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    founders(cluster)?;
-    learners(cluster)?;
-    comparisons(cluster)?;
-    ranges(cluster)?;
-    recovery(cluster)?;
-    settings(cluster)
-}
+pub(super) const CASES: &[Case] = &[founders, learners, comparisons, ranges, recovery, settings];
 
 fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut founder = cluster.start(0, Executor::default(), "node 0 has a store for a new cluster");

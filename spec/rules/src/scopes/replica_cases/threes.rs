@@ -1,16 +1,13 @@
 //! Cases with three votes, entries or sessions. The searches have two at most, so none of theirs is
 //! in the middle.
 
-use super::{Cluster, ballot};
+use super::{Case, Cluster, ballot};
 use crate::scopes::probe::{Broken, openings, operation};
 use paxos_model::replica::Timer;
 use paxos_model::replica::message::{Act, Entry, Message, SessionId, Vote};
 use paxos_model::replica::settings::Change;
 
-pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    entries(cluster)?;
-    sessions(cluster)
-}
+pub(super) const CASES: &[Case] = &[entries, sessions];
 
 fn entries(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.start(0, cluster.raised(1), "node 1 has proposed three entries, in the slots 1 to 3");
@@ -37,8 +34,7 @@ fn entries(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
     let (mut learner, decided) = (node, Message::Decided { from: 1, entries });
     learner.deliver(1, decided.clone());
-    let sends = learner.deliver(2, Message::Fetch { from: 1, arriving: None });
-    learner.expect("its answer", sends, vec![(2, decided)])
+    learner.expect_sends("its answer", (2, Message::Fetch { from: 1, arriving: None }), vec![(2, decided)])
 }
 
 fn sessions(cluster: &Cluster<'_>) -> Result<(), Broken> {

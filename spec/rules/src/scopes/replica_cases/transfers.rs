@@ -1,6 +1,6 @@
 //! Cases of snapshots that are sent and received.
 
-use super::{Cluster, ballot, elected, fetches, has, heartbeat, to};
+use super::{Case, Cluster, ballot, elected, fetches, has, heartbeat};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{Broken, Probe, Sends, openings, receivers};
@@ -10,20 +10,11 @@ use paxos_model::replica::message::{Arrived, Entry, Message, SessionId};
 use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
 use paxos_model::replica::{Options, Replica, Timer};
 
-pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    pauses(cluster)?;
-    progress(cluster)?;
-    kept(cluster)?;
-    later_snapshots(cluster)?;
-    chunks(cluster)?;
-    installs(cluster)
-}
+pub(super) const CASES: &[Case] = &[pauses, progress, kept, later_snapshots, chunks, installs];
 
 /// A snapshot of four sessions, each an item of 64 bytes.
 fn snapshot(cluster: &Cluster<'_>, slot: Slot) -> Executor<Audit> {
-    let mut executor = Executor::default();
-    executor.apply(0, &Entry::Batch(openings(4).collect()), cluster.settings.latest());
-    Executor { applied: slot, ..executor }
+    Executor { applied: slot, ..cluster.with_sessions(4) }
 }
 
 /// The key of the last item of the first chunk.
@@ -59,8 +50,7 @@ pub(super) fn decide(node: &mut Probe<'_>, count: usize) {
 fn pauses(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = cluster.with(options(cluster));
     let mut node = sender(cluster, &replica);
-    let sends = node.deliver(1, fetch(0, None));
-    node.expect("its answer", sends, vec![(1, chunk(cluster, 3, false))])?;
+    node.expect_sends("its answer", (1, fetch(0, None)), vec![(1, chunk(cluster, 3, false))])?;
     let answers = |_: &u32| {
         node.fire(Timer::Resend);
         !node.deliver(1, fetch(0, None)).is_empty()
@@ -161,8 +151,7 @@ fn chunks(cluster: &Cluster<'_>) -> Result<(), Broken> {
         receiver.expect("whether it keeps the chunk, and its sender", is, (is_arriving, is_arriving))?;
     }
     let mut leader = elected(empty);
-    let sends = leader.deliver(1, chunk(cluster, 6, true));
-    leader.expect("its answer to a chunk that is not the first", to(&sends), vec![])?;
+    leader.expect_kinds("its answer to a chunk that is not the first", (1, chunk(cluster, 6, true)), vec![])?;
     for (ticks, src, slot, asks) in [(0, 1, 6, true), (0, 1, 6, false), (1, 2, 3, false), (0, 1, 6, true)] {
         (0..ticks).for_each(|_| drop(leader.fire(Timer::Resend)));
         let sends = leader.deliver(src, chunk(cluster, slot, false));
@@ -188,8 +177,7 @@ fn installs(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let durable = &node.state.durable;
     let slots: Vec<Slot> = durable.accepted.keys().chain(durable.log.keys()).copied().collect();
     node.expect("the slots of its votes and of its log", slots, vec![3, 3])?;
-    let sends = node.deliver(1, chunk(cluster, 3, false));
-    node.expect("its answer", to(&sends), vec![])?;
+    node.expect_kinds("its answer", (1, chunk(cluster, 3, false)), vec![])?;
     let sends = node.deliver(1, heartbeat(1, 9));
     node.expect("whether it asks for more", has(&sends, fetches), true)?;
 

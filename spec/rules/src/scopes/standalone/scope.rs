@@ -107,32 +107,35 @@ impl Alone {
         let (start, options) = (now(), options.clone());
         let deadline = time.and_then(|time| start.checked_add(time));
         let (found, context) = self.explore_in(Context { options, deadline, ..Context::default() });
-        let (mut report, counterexample) = self.report(&found, start.elapsed().as_secs_f64(), resident_bytes());
-        if context.is_stopped && counterexample.is_none() {
+        let mut report = found.report(self.name, self.description, self.bounds.into(), start.elapsed().as_secs_f64());
+        let mut verdict = if found.broken.is_some() { Verdict::Violated } else { Verdict::Holds };
+        if context.is_stopped && found.broken.is_none() {
             report.exhausted = false;
             report.why_incomplete = Some("the time was up".into());
-            report.properties.iter_mut().for_each(|property| property.verdict = Verdict::Incomplete);
+            verdict = Verdict::Incomplete;
         }
-        (report, counterexample)
+        report.properties.push(PropertyReport { name: self.property.into(), verdict });
+        (report, found.broken.map(|(path, why)| story(self.name, self.property, &path, &why)))
     }
+}
 
-    fn report(&self, found: &Found, seconds: f64, peak_memory_bytes: u64) -> (ScopeReport, Option<Counterexample>) {
-        let verdict = if found.broken.is_some() { Verdict::Violated } else { Verdict::Holds };
-        let report = ScopeReport {
-            name: self.name.into(),
-            description: self.description.into(),
-            bounds: self.bounds.into(),
-            exhausted: found.broken.is_none(),
-            why_incomplete: found.broken.as_ref().map(|_| "stopped at a violation".into()),
-            unique_states: found.unique as u64,
-            generated_states: found.generated as u64,
-            depth: found.depth as u64,
+impl Found {
+    /// The report of a search that has run to its end or to a violation, without its properties.
+    pub(crate) fn report(&self, name: &str, description: &str, bounds: String, seconds: f64) -> ScopeReport {
+        ScopeReport {
+            name: name.into(),
+            description: description.into(),
+            bounds,
+            exhausted: self.broken.is_none(),
+            why_incomplete: self.broken.as_ref().map(|_| "stopped at a violation".into()),
+            unique_states: self.unique as u64,
+            generated_states: self.generated as u64,
+            depth: self.depth as u64,
             seconds,
-            states_per_second: found.generated as f64 / seconds.max(f64::MIN_POSITIVE),
-            peak_memory_bytes,
-            collision_odds: collision_odds(found.unique as u64),
-            properties: vec![PropertyReport { name: self.property.into(), verdict }],
-        };
-        (report, found.broken.as_ref().map(|(path, why)| story(self.name, self.property, path, why)))
+            states_per_second: self.generated as f64 / seconds.max(f64::MIN_POSITIVE),
+            peak_memory_bytes: resident_bytes(),
+            collision_odds: collision_odds(self.unique as u64),
+            properties: Vec::new(),
+        }
     }
 }

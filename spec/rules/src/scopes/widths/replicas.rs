@@ -1,12 +1,11 @@
 //! Seeded runs of three voters and a learner, with every kind of request and message.
 
 use super::{Draw, WIDE, compare};
-use crate::display;
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::{Msg, Stored};
 use crate::properties::specified::Specified;
-use crate::scopes::fields;
-use crate::scopes::probe::{Broken, Tally, configuration, naming};
+use crate::scopes::probe::{Broken, Tally, configuration, naming, tell};
+use crate::scopes::{cluster, fields};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::client_requests::NodeSession;
@@ -16,7 +15,7 @@ use paxos_model::replica::message::{Act, Message, OperationId, Request};
 use paxos_model::replica::settings::{Change, Settings};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::{Input, step};
-use stateright::actor::{Command as Output, Id};
+use stateright::actor::Id;
 use std::collections::BTreeSet;
 
 const RUNS: u64 = 24;
@@ -36,20 +35,10 @@ pub(super) fn runs(tally: &Tally) -> Result<(), Broken> {
             tally.step(path.len());
             let [first, second] = inputs;
             compare(&[narrow.take(first), wide.take(second)])
-                .map_err(|why| (path.iter().map(tell).collect(), format!("in run {run}, {why}")))?;
+                .map_err(|why| (path.iter().map(|it| tell(it.0, &it.1)).collect(), format!("in run {run}, {why}")))?;
         }
     }
     Ok(())
-}
-
-fn tell((node, input): &(usize, Input<Msg, Timer>)) -> String {
-    match input {
-        Input::Start => format!("node {node} restarts"),
-        Input::Timeout(timer) => format!("the {} timer of node {node} runs out", display::timer(timer)),
-        Input::Deliver { src, msg } => {
-            format!("{} from {} arrives at node {node}", display::message::<Audit>(msg), display::node(*src))
-        }
-    }
 }
 
 #[derive(Debug, Hash)]
@@ -162,26 +151,10 @@ impl Cluster {
 
     /// Returns the node after the step, and what it has sent.
     fn take(&mut self, (index, input): (usize, Input<Msg, Timer>)) -> (&Node, Vec<(Id, Msg)>) {
-        let (node, mut sends) = (&mut self.nodes[index], Vec::new());
+        let node = &mut self.nodes[index];
         skip_ahead(&mut node.state, self.draw.middle - 2);
-        match &input {
-            Input::Start => node.timers.clear(),
-            Input::Timeout(timer) => _ = node.timers.remove(timer),
-            Input::Deliver { .. } => {}
-        }
-        let taken = step(&self.replica, index.into(), Some(&node.state), &node.stored, &input);
-        if let Some(state) = taken.state {
-            node.state = state;
-        }
-        for output in taken.outputs {
-            match output {
-                Output::Send(dst, message) => sends.push((dst, message)),
-                Output::SetTimer(timer, _) => _ = node.timers.insert(timer),
-                Output::CancelTimer(timer) => _ = node.timers.remove(&timer),
-                Output::Save(stored) => node.stored = Some(stored),
-                Output::ChooseRandom(..) => {}
-            }
-        }
+        let Node { state, stored, timers } = node;
+        let (sends, ..) = cluster::advance((&self.replica, index), (state, stored, timers), &input, |_| {});
         // The saved states are many, and much alike.
         if self.draw.middle == WIDE && (node.state.durable.arriving.is_some() || matches!(input, Input::Start)) {
             fields::note("Durable", || &node.stored);
