@@ -79,7 +79,7 @@ fn compare(rounds: usize) -> Result<(), String> {
         theirs[round - 1].print("stateright, examples/paxos.rs check 3");
         ours.push(run_scope(threads)?);
         ours[round - 1].print(&format!("ours, {SCOPE}"));
-        dev.push(run_check(root, &check, threads)?);
+        dev.push(run_check(&check, threads)?);
         dev[round - 1].print("ours, as `cargo run --bin check`");
     }
     let ratios = |ours: &[Measured]| {
@@ -114,13 +114,9 @@ fn run_scope(threads: usize) -> Result<Measured, String> {
 }
 
 /// Exhausts the scope with `check`, which is built as `cargo run` builds it.
-fn run_check(root: &Path, check: &Path, threads: usize) -> Result<Measured, String> {
-    let file = root.join("target/bench-stateright/check.json");
-    let mut command = Command::new(check);
-    command.args([SCOPE, "--threads", &threads.to_string(), "--json"]).arg(&file);
-    output(&mut command)?;
-    let text = fs::read(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-    let report: RunReport = serde_json::from_slice(&text).map_err(|error| format!("the report: {error}"))?;
+fn run_check(check: &Path, threads: usize) -> Result<Measured, String> {
+    let text = output(Command::new(check).args([SCOPE, "--threads", &threads.to_string(), "--json", "-"]))?;
+    let report: RunReport = serde_json::from_str(&text).map_err(|error| format!("the report: {error}"))?;
     let scope = report.scopes.first().ok_or("the report has no scope")?;
     Ok(Measured { generated: scope.generated_states, unique: scope.unique_states, seconds: scope.seconds })
 }
@@ -165,7 +161,8 @@ fn build_example(root: &Path) -> Result<PathBuf, String> {
     let source = Path::new(text("manifest_path")?).parent().ok_or("stateright has no directory")?;
     println!("stateright {}, from {}", text("version")?, text("source")?);
     let copy = root.join("target/bench-stateright").join(text("version")?);
-    copy_directory(source, &copy).map_err(|error| format!("cannot copy {}: {error}", source.display()))?;
+    fs::create_dir_all(&copy).map_err(|error| format!("cannot make {}: {error}", copy.display()))?;
+    output(Command::new("cp").arg("-R").arg(source.join(".")).arg(&copy))?;
     // The copy lies inside this workspace, and must not belong to it.
     let manifest = copy.join("Cargo.toml");
     let declared = fs::read_to_string(&manifest).map_err(|error| format!("{}: {error}", manifest.display()))?;
@@ -175,20 +172,6 @@ fn build_example(root: &Path) -> Result<PathBuf, String> {
     command.current_dir(&copy).args(["build", "--release", "--locked", "--example", "paxos", "--target-dir"]);
     output(command.arg(&target))?;
     Ok(target.join("release/examples/paxos"))
-}
-
-fn copy_directory(from: &Path, to: &Path) -> std::io::Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy_directory(&entry.path(), &target)?;
-        } else {
-            fs::copy(entry.path(), target)?;
-        }
-    }
-    Ok(())
 }
 
 fn cargo() -> Command {

@@ -14,7 +14,7 @@
 //! Mistakes in the arguments are reported in one line, before any long work begins.
 
 mod arguments;
-mod bounds;
+pub(crate) mod bounds;
 pub(crate) mod catalogue;
 mod check;
 mod combinations;
@@ -26,7 +26,7 @@ mod original;
 mod own;
 mod relevance;
 mod replay;
-mod runs;
+pub(crate) mod runs;
 
 pub use arguments::SUBCOMMANDS;
 pub use catalogue::{Catalogue, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
@@ -64,40 +64,44 @@ pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
             _ => (),
         }
     }
-    ExitCode::from(run(catalogue, arguments, &mut console))
+    ExitCode::from(run(catalogue, &arguments, &mut console))
 }
 
 /// Runs `check` with `arguments`, of which the first is the program's name. Returns the exit
 /// status.
-pub(crate) fn run(
-    catalogue: &dyn Catalogue,
-    arguments: impl IntoIterator<Item = OsString>,
-    console: &mut Console<'_>,
-) -> u8 {
-    let parsed = match Arguments::try_parse_from(arguments) {
+fn run(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Console<'_>) -> u8 {
+    dispatch(catalogue, arguments, console).unwrap_or_else(|error| {
+        let _ = writeln!(console.err, "check: {error}");
+        2
+    })
+}
+
+fn dispatch(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Console<'_>) -> Result<u8, String> {
+    let misused = |error: clap::Error| format!("{}; `check --help` shows the usage", one_line(&error.to_string()));
+    let mut parsed = match Arguments::try_parse_from(arguments) {
         Ok(parsed) => parsed,
         Err(error) if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
             console.say(error.to_string().trim_end());
-            return 0;
+            return Ok(0);
         }
-        Err(error) => {
-            let _ = writeln!(console.err, "check: {}; `check --help` shows the usage", one_line(&error.to_string()));
-            return 2;
-        }
+        Err(error) => return Err(misused(error)),
     };
+    if let Some(Command::Run(own)) = &mut parsed.command
+        && let Some(file) = &own.file
+    {
+        (own.bounds, own.events) = bounds::read(file).map_err(|why| format!("{}: {why}", file.display()))?;
+        // Options count more than the lines of the file.
+        parsed.try_update_from(arguments).map_err(misused)?;
+    }
     let is_of_sources = matches!(
         parsed.command,
         Some(Command::Original | Command::Mutants { .. } | Command::Simulate { scope: None, .. })
     ) || parsed.check.record
         || parsed.check.verify;
     if is_of_sources && !catalogue.is_recorded() {
-        let _ = writeln!(
-            console.err,
-            "check: that is about the sources of the key-value store, and not about this machine"
-        );
-        return 2;
+        return Err("that is about the sources of the key-value store, and not about this machine".into());
     }
-    let outcome = match parsed.command {
+    match parsed.command {
         None => check::run(catalogue, &parsed.check, console),
         Some(Command::Explore { write: Some(directory), .. }) => explore::write_gallery(catalogue, &directory, console),
         Some(Command::Explore { scope, address, .. }) => {
@@ -124,11 +128,7 @@ pub(crate) fn run(
             crate::mutants::simulated::run(catalogue, &names, console)
         }
         Some(Command::Mutants { names, write, .. }) => crate::mutants::run(catalogue, &names, write, console),
-    };
-    outcome.unwrap_or_else(|error| {
-        let _ = writeln!(console.err, "check: {error}");
-        2
-    })
+    }
 }
 
 /// The argument parser's message on one line, without the usage that follows it.
@@ -141,4 +141,4 @@ fn one_line(message: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -29,18 +29,11 @@ pub use matrix::{BEGIN, END, Row, Seconds};
 pub use mutant::{DIRECTORY, Mutant};
 
 use crate::{
-    cli::{catalogue::Catalogue, console::Console, nearest::unknown},
-    report::{RunReport, Verdict, files},
+    cli::{catalogue::Catalogue, console::Console, nearest::unknown, runs::in_parallel},
+    engine::now,
+    report::{RunReport, Verdict, files, having},
 };
-use std::{
-    fs,
-    path::Path,
-    sync::{
-        atomic::{AtomicUsize, Ordering},
-        mpsc,
-    },
-    time::Instant,
-};
+use std::{fs, path::Path, sync::mpsc::Sender};
 use workshop::{Program, Workshop};
 
 /// The maximum number of mutants that are checked in parallel. Each check takes memory, and most
@@ -71,29 +64,17 @@ pub(crate) fn run(
     let built = programs::build(&workshop, &chosen, &control, console)?;
     workshop.close()?;
     let mut rows: Vec<Option<Row>> = chosen.iter().map(|_| None).collect();
-    let next = AtomicUsize::new(0);
     let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(CHECKS_MAX)).min(chosen.len());
-    std::thread::scope(|scope| {
-        let (sender, ended) = mpsc::channel();
-        for _ in 0..threads {
-            let (sender, next, chosen, small, built) = (sender.clone(), &next, &chosen, &small, &built);
-            let workshop = &workshop;
-            scope.spawn(move || {
-                loop {
-                    let place = next.fetch_add(1, Ordering::Relaxed);
-                    let Some((mutant, built)) = chosen.get(place).zip(built.get(place)) else { return };
-                    let small = small.contains(&mutant.scope.as_str());
-                    let mut row = Row::new(mutant);
-                    row.seconds.build = built.seconds;
-                    let program = built.program.as_ref().map_err(String::clone);
-                    row.failure = program.and_then(|program| refute(workshop, program, mutant, small, &mut row)).err();
-                    if sender.send((place, row)).is_err() {
-                        return;
-                    }
-                }
-            });
-        }
-        drop(sender);
+    let work = |place: usize, ended: &Sender<_>| {
+        let (mutant, built) = chosen.get(place).zip(built.get(place))?;
+        let small = small.contains(&mutant.scope.as_str());
+        let mut row = Row::new(mutant);
+        row.seconds.build = built.seconds;
+        let program = built.program.as_ref().map_err(String::clone);
+        row.failure = program.and_then(|program| refute(&workshop, program, mutant, small, &mut row)).err();
+        ended.send((place, row)).ok()
+    };
+    in_parallel(threads, work, |ended| {
         for (count, (place, row)) in ended.into_iter().enumerate() {
             let _ = writeln!(console.err, "[{}/{}] {}: {}", count + 1, chosen.len(), row.mutant, row.outcome());
             rows[place] = Some(row);
@@ -153,11 +134,6 @@ fn refute(workshop: &Workshop, program: &Program, mutant: &Mutant, small: bool, 
     Ok(())
 }
 
-#[allow(clippy::disallowed_methods, reason = "how long a mutant takes is printed")]
-fn now() -> Instant {
-    Instant::now()
-}
-
 /// Records in `row` the first violation that `run`, a search of the default scopes, has found.
 fn first_violation(run: &RunReport, row: &mut Row) -> Result<(), String> {
     let Some(example) = run.counterexamples.first() else {
@@ -179,8 +155,7 @@ fn judge(run: &RunReport, mutant: &Mutant) -> Result<(usize, u64), String> {
     let Some(scope) = run.scopes.iter().find(|scope| scope.name == mutant.scope) else {
         return Err(format!("the report has no scope `{}`", mutant.scope));
     };
-    let violated: Vec<&str> =
-        scope.properties.iter().filter(|p| p.verdict == Verdict::Violated).map(|p| p.name.as_str()).collect();
+    let violated: Vec<&str> = having(scope, Verdict::Violated).collect();
     if violated.contains(&mutant.property.as_str()) && run.exit_status == 1 {
         let example = run.counterexamples.iter().find(|example| example.property == mutant.property);
         return Ok((example.map_or(0, |example| example.steps), scope.unique_states));

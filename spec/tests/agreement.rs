@@ -23,7 +23,7 @@ fn value(tag: u8) -> Entry<Tagged> {
     Entry::Batch([Operation::InSession { id, by_node: false, acknowledged_below: 1, act }].into())
 }
 
-fn ballot(round: u64) -> Ballot {
+pub(crate) fn ballot(round: u64) -> Ballot {
     Ballot { round, node: Id::from(0) }
 }
 

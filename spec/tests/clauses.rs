@@ -17,7 +17,7 @@ use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::Path;
 
-fn read(path: &str) -> String {
+pub(crate) fn read(path: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tla").join(path);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }

@@ -32,11 +32,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             ghost: universe.intern_record(beginning.record),
             ..(*self.start).clone()
         };
-        for (node, (actor, stored, timers)) in beginning.locals.into_iter().enumerate() {
-            state.locals.push(universe.intern_node(node, actor, stored, timers));
+        for (node, (actor, stored, mut timers)) in beginning.locals.into_iter().enumerate() {
+            timers.sort();
+            let timers: Vec<u32> = timers.into_iter().map(|timer| universe.timers.intern(timer)).collect();
+            state.locals.push(universe.intern_local(node, actor, stored, &timers));
         }
         for (src, dst, msg) in beginning.network {
-            insert(&universe, &mut state.network, universe.intern_message(src, dst, msg));
+            insert(&universe, &mut state.network, universe.intern_envelope(src, dst, msg));
         }
         if universe.settings.reduce {
             state.broken |= universe.prune(&mut state, std::iter::empty());

@@ -14,6 +14,7 @@ use std::hash::Hash;
 ///
 /// The result of every method must depend on its arguments alone, because the engine caches results
 /// instead of calling again.
+#[allow(unused_variables, reason = "the names document the arguments that a default ignores")]
 pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// The record of history. It is a part of every state, so a small record means few states.
     type Record: Clone + Eq + Hash + Debug + Send + Sync + 'static;
@@ -52,13 +53,11 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// The engine normally removes messages that have no effect from the network. It keeps a
     /// message whose delivery breaks one of these rules, so that the search finds the violation.
     fn breaks(&self, step: &StepView<'_, A>) -> u32 {
-        let _ = step;
         0
     }
 
     /// Whether a step is within bounds, and which allowance it uses up.
     fn cost(&self, step: &StepView<'_, A>) -> Cost {
-        let _ = step;
         Cost::Free
     }
 
@@ -75,37 +74,31 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// Whether the predicate at `index` in [`Ghost::predicates`] holds. It may only look at the
     /// components that it declared in [`Predicate::depends`].
     fn evaluate(&self, index: usize, view: &View<'_, A, Self>) -> bool {
-        let _ = (index, view);
         true
     }
 
     /// Whether a predicate that depends on [`Depends::Each`] node by itself holds at this node.
     fn evaluate_at(&self, index: usize, local: &Local<A>) -> bool {
-        let _ = (index, local);
         true
     }
 
     /// The facts that a node shows.
     fn facts_of_node(&self, node: usize, state: &A::State, stored: &Option<A::Storage>) -> Vec<TopicFactsOf<A, Self>> {
-        let _ = (node, state, stored);
         Vec::new()
     }
 
     /// The facts that a message in flight shows.
     fn facts_of_message(&self, src: Id, message: &A::Msg) -> Vec<TopicFactsOf<A, Self>> {
-        let _ = (src, message);
         Vec::new()
     }
 
     /// The facts that the record shows. On each topic, at most one of them may be [`Part::Given`].
     fn facts_of_record(&self, record: &Self::Record) -> Vec<TopicFactsOf<A, Self>> {
-        let _ = record;
         Vec::new()
     }
 
     /// Returns the numbers of the conditions that `record` meets: see [`TopicFacts::hinge`].
     fn hinges(&self, record: &Self::Record) -> Vec<u64> {
-        let _ = record;
         Vec::new()
     }
 
@@ -118,7 +111,6 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// The engine asks only about conditional facts (see `TopicFacts::hinge`), and only when their
     /// condition holds.
     fn bears(&self, shown: &TopicFactsOf<A, Self>, given: &Self::Facts) -> bool {
-        let _ = (shown, given);
         true
     }
 
@@ -137,7 +129,6 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         topic: Self::Topic,
         facts: impl Iterator<Item = &'a Self::Facts>,
     ) -> bool {
-        let _ = (index, topic, facts);
         true
     }
 
@@ -234,11 +225,12 @@ impl<R> Default for Observed<R> {
 }
 
 /// How a step counts against the bounds of the system.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Cost {
     /// The step is out of bounds: it is not taken.
     Forbidden,
     /// The step uses no allowance.
+    #[default]
     Free,
     /// The step counts against the limit with this index in
     /// [`Settings::caps`](crate::Settings::caps). The step is out of bounds if earlier steps on its

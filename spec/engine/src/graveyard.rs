@@ -27,31 +27,16 @@ use crate::universe::{Numbers, Universe};
 use crate::{Ghost, Subject};
 use actor_step::Input;
 use rustc_hash::FxHashMap;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU8, Ordering};
-
-/// A flag in `Step::marks`, for steps that change a node's local state. It is set once the
-/// graveyard has checked whether the messages that were dead before the step are still dead after
-/// it.
-const TAKEN: u8 = 1;
-/// A message came back to life when the step was first followed.
-const TAKEN_WRONGLY: u8 = 2;
-/// The step is the delivery of a message that was judged dead in this local state.
-const BURIED: u8 = 4;
-/// That message came back to life in a local state that was already known to follow.
-const BURIED_WRONGLY: u8 = 8;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// How many violations are described in words.
 const DESCRIBED_MAX: usize = 16;
 
 /// The dead messages and the local steps of a check.
-#[derive(Default)]
-pub(crate) struct Graveyard {
-    known: Mutex<Burials>,
-}
+pub(crate) type Graveyard = Mutex<Burials>;
 
 #[derive(Default)]
-struct Burials {
+pub(crate) struct Burials {
     /// Maps a local state to the messages that are dead in it. Each message maps to the sorted list
     /// of replies that its delivery may send without harm (its known outputs).
     graves: FxHashMap<u32, FxHashMap<u32, Numbers>>,
@@ -69,29 +54,11 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// been explored since. So replaying a path finds the same violation at the same step.
     #[inline]
     pub(crate) fn bury(&self, local: u32, message: u32) -> bool {
-        let marks = &self.step(self.step_of(local, message)).marks;
-        let seen = marks.load(Ordering::Acquire);
-        if seen & BURIED != 0 { seen & BURIED_WRONGLY != 0 } else { self.bury_new(local, message, marks) }
-    }
-
-    #[cold]
-    #[inline]
-    fn bury_new(&self, local: u32, message: u32, marks: &AtomicU8) -> bool {
-        let Verdict::Quiet(outputs) = self.verdict(local, message) else {
-            return false;
-        };
-        let known = &mut *self.graveyard.known.lock().unwrap_or_else(|e| e.into_inner());
-        let seen = marks.load(Ordering::Acquire);
-        if seen & BURIED != 0 {
-            return seen & BURIED_WRONGLY != 0;
-        }
-        let mut work = Vec::new();
-        if lay(known, local, message, outputs) {
-            work.push((local, message));
-        }
-        let wrong = self.follow(known, work);
-        marks.fetch_or(BURIED | if wrong { BURIED_WRONGLY } else { 0 }, Ordering::AcqRel);
-        wrong
+        *self.step(self.step_of(local, message)).revives.get_or_init(|| {
+            let Verdict::Quiet(outputs) = self.verdict(local, message) else { unreachable!("a dead message is quiet") };
+            let known = &mut *self.burials();
+            lay(known, local, message, outputs) && self.follow(known, vec![(local, message)])
+        })
     }
 
     /// Records that a node has taken `step`. Returns true if that violates `dead-stays-dead`: a
@@ -99,35 +66,22 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// are already known.
     #[inline]
     pub(crate) fn note_step(&self, step: u32) -> bool {
-        let marks = &self.step(step).marks;
-        let seen = marks.load(Ordering::Acquire);
-        if seen & TAKEN != 0 { seen & TAKEN_WRONGLY != 0 } else { self.note_new_step(step, marks) }
+        *self.step(step).revives.get_or_init(|| {
+            let known = &mut *self.burials();
+            let local = self.step(step).local;
+            known.edges.entry(local).or_default().push(step);
+            let dead: Vec<u32> =
+                known.graves.get(&local).map(|graves| graves.keys().copied().collect()).unwrap_or_default();
+            let (mut wrong, mut work) = (false, Vec::new());
+            for message in dead {
+                wrong |= self.carry(known, step, message, &mut work);
+            }
+            self.follow(known, work) || wrong
+        })
     }
 
-    #[cold]
-    #[inline]
-    fn note_new_step(&self, step: u32, marks: &AtomicU8) -> bool {
-        let known = &mut *self.graveyard.known.lock().unwrap_or_else(|e| e.into_inner());
-        let seen = marks.load(Ordering::Acquire);
-        if seen & TAKEN != 0 {
-            return seen & TAKEN_WRONGLY != 0;
-        }
-        let local = self.step(step).local;
-        known.edges.entry(local).or_default().push(step);
-        let dead: Vec<u32> =
-            known.graves.get(&local).map(|graves| graves.keys().copied().collect()).unwrap_or_default();
-        let mut wrong = false;
-        let mut work = Vec::new();
-        for message in dead {
-            match self.carry(known, step, message) {
-                Some(true) => work.push((self.step(step).next, message)),
-                Some(false) => {}
-                None => wrong = true,
-            }
-        }
-        wrong |= self.follow(known, work);
-        marks.fetch_or(TAKEN | if wrong { TAKEN_WRONGLY } else { 0 }, Ordering::AcqRel);
-        wrong
+    fn burials(&self) -> MutexGuard<'_, Burials> {
+        self.graveyard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Follows dead messages along all known steps. Returns whether one of them comes back to life.
@@ -138,22 +92,18 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             let count = known.edges.get(&local).map_or(0, Vec::len);
             for place in 0..count {
                 let step = known.edges[&local][place];
-                match self.carry(known, step, message) {
-                    Some(true) => work.push((self.step(step).next, message)),
-                    Some(false) => {}
-                    None => wrong = true,
-                }
+                wrong |= self.carry(known, step, message, &mut work);
             }
         }
         wrong
     }
 
     /// Checks that `message`, which is dead before `step`, is still dead after it, and records it
-    /// as dead in the local state that the step leads to. Returns `None` if the message has an
-    /// effect in that state. Otherwise returns whether the message's entry in `known.graves` for
-    /// that state is new or changed. If so, the caller must check that state's successors again.
+    /// as dead in the local state that the step leads to. Returns true if the message has an
+    /// effect in that state. Otherwise, if its entry for that state is new or changed, adds it to
+    /// `work`: that state's successors must be checked again.
     #[inline]
-    fn carry(&self, known: &mut Burials, step: u32, message: u32) -> Option<bool> {
+    fn carry(&self, known: &mut Burials, step: u32, message: u32, work: &mut Vec<(u32, u32)>) -> bool {
         let taken = self.step(step);
         let verdict = self.verdict(taken.next, message);
         let mut outputs = known.graves[&taken.local][&message].clone();
@@ -163,14 +113,17 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         let new_output = match verdict {
             Verdict::Live => None,
             Verdict::Quiet(now) => match now.iter().find(|output| outputs.binary_search(output).is_err()) {
-                None => return Some(lay(known, taken.next, message, &outputs)),
+                None => {
+                    work.extend(lay(known, taken.next, message, &outputs).then_some((taken.next, message)));
+                    return false;
+                }
                 Some(new) => Some(*new),
             },
         };
         if known.violations.len() < DESCRIBED_MAX {
             known.violations.push(self.revival_in_words(step, message, new_output));
         }
-        None
+        true
     }
 
     /// Describes a violation of `dead-stays-dead`: `message` was dead before `step` and has an
@@ -200,7 +153,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Descriptions of the first violations of `dead-stays-dead`.
     #[inline]
     pub fn revived(&self) -> Vec<String> {
-        self.graveyard.known.lock().unwrap_or_else(|e| e.into_inner()).violations.clone()
+        self.burials().violations.clone()
     }
 }
 

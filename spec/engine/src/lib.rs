@@ -46,7 +46,7 @@ pub use beginning::{Beginning, InitialNode};
 pub use ghost::{
     Cost, Depends, Ghost, NoGhost, Observed, Part, Predicate, Rule, StepView, TopicFacts, TopicFactsOf, View,
 };
-pub use path::{StepRecord, encode, replay, walk};
+pub use path::{StepRecord, decode, encode, replay, walk};
 pub use properties::{DEAD_STAYS_DEAD, NO_PANIC, PREDICATES_MAX, RULES_MAX};
 #[doc(hidden)]
 pub use released_names::{Seat, Telling, TellingOf};

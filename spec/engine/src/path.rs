@@ -48,25 +48,8 @@ pub struct StepRecord<A: Subject> {
 /// Applies `actions` from the state in which the search begins (`System::start`), and returns a
 /// record of each step. Stops before the first action that has no successor state.
 pub fn replay<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]) -> Vec<StepRecord<A>> {
-    replay_from(system, system.start(), actions)
-}
-
-/// The steps of a path from `state`.
-pub(crate) fn replay_from<A: Subject, G: Ghost<A>>(
-    system: &System<A, G>,
-    state: &State,
-    actions: &[Action],
-) -> Vec<StepRecord<A>> {
-    let mut state = state.clone();
-    let mut records = Vec::new();
-    for action in actions {
-        let Some(next) = system.next_state(&state, *action) else {
-            break;
-        };
-        records.push(record(system, &state, *action, &next));
-        state = next;
-    }
-    records
+    let states = walk(system, actions);
+    states.windows(2).zip(actions).map(|(pair, action)| record(system, &pair[0], *action, &pair[1])).collect()
 }
 
 /// Applies `actions` from the state in which the search begins (`System::start`). Returns that
@@ -96,6 +79,12 @@ pub(crate) fn record<A: Subject, G: Ghost<A>>(
     let was_in_flight = |message: &u32| state.network.contains(message);
     let delivered = |message: u32| action == Action::Deliver(message);
     let consumed = matches!(action, Action::Deliver(message) if universe.envelope(message).once);
+    let sent = step
+        .sends_all
+        .iter()
+        .map(|send| (universe.envelope(*send), !was_in_flight(send) && next.network.contains(send)));
+    let is_removed = |message: &&u32| !(next.network.contains(message) || consumed && delivered(**message));
+    let removed = state.network.iter().filter(is_removed).map(|message| universe.envelope(*message));
     StepRecord {
         action,
         node: step.node,
@@ -103,29 +92,13 @@ pub(crate) fn record<A: Subject, G: Ghost<A>>(
         restart: step.input == RESTART,
         before: universe.local(step.local).clone(),
         after: universe.local(step.next).clone(),
-        sends: step
-            .sends_all
-            .iter()
-            .map(|send| {
-                let envelope = universe.envelope(*send);
-                let new = !was_in_flight(send) && next.network.contains(send);
-                (envelope.dst, envelope.msg.clone(), new)
-            })
-            .collect(),
+        sends: sent.map(|(envelope, new)| (envelope.dst, envelope.msg.clone(), new)).collect(),
         timers_set: timers(&step.timers_set),
         timers_cancelled: timers(&step.timers_cancelled),
         touched: step.touched,
         saved: step.saved,
         consumed,
-        removed: state
-            .network
-            .iter()
-            .filter(|message| !(next.network.contains(message) || consumed && delivered(**message)))
-            .map(|message| {
-                let envelope = universe.envelope(*message);
-                (envelope.src, envelope.dst, envelope.msg.clone())
-            })
-            .collect(),
+        removed: removed.map(|envelope| (envelope.src, envelope.dst, envelope.msg.clone())).collect(),
         broken: next.broken,
         panicked: step.panicked.clone(),
     }
@@ -148,4 +121,19 @@ pub fn encode<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]
         places.push(place.to_string());
     }
     places.join("/")
+}
+
+/// The path that takes the action with each of these indexes in turn. `None` if one is impossible.
+#[doc(hidden)]
+pub fn decode<A: Subject, G: Ghost<A>>(system: &System<A, G>, places: &str) -> Option<Vec<Action>> {
+    let mut state = system.start().clone();
+    let take = |place: &str| {
+        let mut possible = Vec::new();
+        system.actions(&state, &mut possible);
+        // In a link of the Explorer, a checksum follows the index.
+        let action = *possible.get(place.split('.').next()?.parse::<usize>().ok()?)?;
+        state = system.next_state(&state, action)?;
+        Some(action)
+    };
+    places.split('/').filter(|place| !place.is_empty()).map(take).collect()
 }

@@ -105,25 +105,18 @@ pub(crate) trait Describe: Send + Sync {
 
 /// Every `Universe` of this process, by number. A `State` holds only numbers, so its `Debug`
 /// implementation looks up its universe here to print the values behind them.
-static UNIVERSES: RwLock<Vec<Option<Weak<dyn Describe>>>> = RwLock::new(Vec::new());
+static UNIVERSES: RwLock<Vec<Weak<dyn Describe>>> = RwLock::new(Vec::new());
 
-/// Reserves a number for a universe. Numbers start from 1.
+/// Registers a universe, and returns its number. Numbers start from 1.
 #[inline]
-pub(crate) fn reserve() -> u32 {
+pub(crate) fn register(universe: Weak<dyn Describe>) -> u32 {
     let mut universes = UNIVERSES.write().unwrap_or_else(|e| e.into_inner());
-    universes.push(None);
+    universes.push(universe);
     crate::arena::number(universes.len())
-}
-
-/// Registers a universe under its number.
-#[inline]
-pub(crate) fn register(number: u32, universe: Weak<dyn Describe>) {
-    let mut universes = UNIVERSES.write().unwrap_or_else(|e| e.into_inner());
-    universes[number as usize - 1] = Some(universe);
 }
 
 #[inline]
 fn find(number: u32) -> Option<Arc<dyn Describe>> {
     let universes = UNIVERSES.read().unwrap_or_else(|e| e.into_inner());
-    universes.get((number as usize).checked_sub(1)?)?.as_ref()?.upgrade()
+    universes.get((number as usize).checked_sub(1)?)?.upgrade()
 }

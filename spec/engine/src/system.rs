@@ -5,7 +5,7 @@ use crate::path::StepRecord;
 use crate::properties::{BEYOND_BIT, DEAD_BIT, DEAD_STAYS_DEAD, NO_PANIC, PANIC_BIT, PREDICATES_MAX, RULES_MAX};
 use crate::reduction::Expansion;
 use crate::state::{Action, Key, State};
-use crate::universe::{self, RESTART, TIMER, Universe};
+use crate::universe::{RESTART, TIMER, Universe};
 use crate::{Cost, Ghost, Predicate, Rule, Settings, Subject, path, text};
 use smallvec::SmallVec;
 use stateright::{Expectation, Model, Path, Property};
@@ -31,6 +31,7 @@ pub struct System<A: Subject, G: Ghost<A>> {
 }
 
 /// Data that all clones share.
+#[derive(Default)]
 pub(crate) struct Shared {
     rules: Vec<Rule>,
     predicates: Vec<Predicate>,
@@ -146,19 +147,11 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
                 Expectation::Eventually => panic!("{}: eventually is not supported", predicate.name),
             }
         }
-        let universe = universe::create(actors, ghost, settings);
+        let universe = Universe::new(actors, ghost, settings);
         let initial = Arc::new(first_state(&universe));
         System {
             universe,
-            shared: Arc::new(Shared {
-                rules,
-                predicates,
-                always,
-                masks,
-                truths: Default::default(),
-                truths_of_items: Default::default(),
-                truths_of_facts: Default::default(),
-            }),
+            shared: Arc::new(Shared { rules, predicates, always, masks, ..Shared::default() }),
             control: Arc::default(),
             start: Arc::clone(&initial),
             initial,
@@ -182,9 +175,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             let next = self.next_state(&state, *action);
             state = next.unwrap_or_else(|| panic!("action {place} of the prefix does nothing: {}", self.name(action)));
         }
-        let mut whole = (*self.prefix).clone();
-        whole.extend(prefix);
-        self.prefix = Arc::new(whole);
+        Arc::make_mut(&mut self.prefix).extend(prefix);
         state.counters.iter_mut().for_each(|counter| *counter = 0);
         state.restarts = 0;
         self.start = Arc::new(state);
@@ -422,7 +413,7 @@ fn first_state<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>) -> State {
         salt: universe.settings.salt,
         locals: SmallVec::new(),
         network: SmallVec::new(),
-        ghost: universe.initial_record(),
+        ghost: universe.intern_record(universe.ghost.initial()),
         counters: SmallVec::from_elem(0, universe.settings.caps.len()),
         restarts: 0,
         broken: 0,
@@ -492,6 +483,6 @@ impl<A: Subject, G: Ghost<A>> Model for System<A, G> {
     #[inline]
     fn as_svg(&self, path: Path<State, Action>) -> Option<String> {
         let svg = self.svg?;
-        svg(self, &path::replay_from(self, &self.start, &path.into_actions()))
+        svg(self, &path::replay(self, &path.into_actions()))
     }
 }

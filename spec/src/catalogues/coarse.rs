@@ -4,7 +4,7 @@ use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::coarse::{Described, elaborate};
 use crate::explorer::source::Source;
 use crate::explorer::stateright_page::BesideStateright;
-use crate::explorer::stepwise::{self, Steps};
+use crate::explorer::stepwise;
 use crate::report::Counterexample;
 use crate::report::progress::Progress;
 use paxos_rules::scopes::coarse::CoarseScope;
@@ -40,12 +40,8 @@ impl<W: Described> Catalogue for CoarseScope<W> {
         CoarseScope::properties(self).into_iter().map(String::from).collect()
     }
 
-    fn begin(&self, _: &str) -> Result<(), String> {
-        Ok(())
-    }
-
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
-        let (model, walk) = (self.model(), Box::new(Steps(self.clone())));
+        let (model, walk) = (self.model(), Box::new(self.clone()));
         Ok(Box::new(BesideStateright {
             walk: Some(walk),
             ui: model.ui(),
@@ -54,7 +50,7 @@ impl<W: Described> Catalogue for CoarseScope<W> {
     }
 
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
-        stepwise::write(&Steps(self.clone()), directory, example)
+        stepwise::write(self, directory, example)
     }
 
     fn bounds(&self, _: &str) -> String {

@@ -5,7 +5,8 @@
 
 pub(crate) mod any_machine;
 mod coarse;
+mod collection;
 pub(crate) mod kv;
 mod original;
-mod own;
+pub(crate) mod own;
 mod single;

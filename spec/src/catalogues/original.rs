@@ -1,11 +1,11 @@
 //! The catalogue of one scope of the Go original.
 
-use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
+use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun};
 use crate::engine;
 use crate::explorer::original::Original;
 use crate::explorer::source::Source;
 use crate::explorer::stateright_page::BesideStateright;
-use crate::explorer::stepwise::{self, Steps};
+use crate::explorer::stepwise;
 use crate::report::progress::Progress;
 use crate::report::{Counterexample, PropertyReport, ScopeReport, Verdict, collision_odds};
 use paxos_original::AGREEMENT;
@@ -39,26 +39,18 @@ impl Catalogue for Original {
         ScopeRun { report, counterexamples: example.into_iter().collect() }
     }
 
-    fn simulate(&self, name: &str, _: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
-        self.run(name, &RunOptions::default(), progress)
-    }
-
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
-        stepwise::write(&Steps(*self), directory, example)
+        stepwise::write(self, directory, example)
     }
 
     fn properties(&self, _: &str, _: bool) -> Vec<String> {
         vec![AGREEMENT.into()]
     }
 
-    fn begin(&self, _: &str) -> Result<(), String> {
-        Ok(())
-    }
-
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
         let (_, scope) = self.scope;
         let ui = std::sync::Arc::new(move |address| paxos_original::serve(scope, address));
-        Ok(Box::new(BesideStateright { walk: Some(Box::new(Steps(*self))), ui, unexercised: Box::new(Vec::new) }))
+        Ok(Box::new(BesideStateright { walk: Some(Box::new(*self)), ui, unexercised: Box::new(Vec::new) }))
     }
 
     fn bounds(&self, _: &str) -> String {

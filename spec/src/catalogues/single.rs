@@ -23,7 +23,8 @@ pub(super) struct Single<M: Specified> {
 
 impl<M: Specified> Catalogue for Single<M> {
     fn scopes(&self) -> Vec<ScopeInfo> {
-        vec![info(&self.scope)]
+        let ScopeOf { name, description, default, small, .. } = self.scope;
+        vec![ScopeInfo { name: name.into(), description: description.into(), default, small }]
     }
 
     fn run(&self, _: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
@@ -96,10 +97,6 @@ impl Catalogue for Alone {
         Some(ScopeRun { report, counterexamples: counterexample.into_iter().collect() })
     }
 
-    fn simulate(&self, name: &str, _: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
-        Catalogue::run(self, name, &RunOptions::default(), progress)
-    }
-
     fn properties(&self, _: &str, _: bool) -> Vec<String> {
         vec![self.property.into()]
     }
@@ -116,15 +113,6 @@ impl Catalogue for Alone {
 
     fn bounds(&self, _: &str) -> String {
         self.bounds.into()
-    }
-}
-
-pub(super) fn info<M: Specified>(scope: &ScopeOf<M>) -> ScopeInfo {
-    ScopeInfo {
-        name: scope.name.into(),
-        description: scope.description.into(),
-        default: scope.default,
-        small: scope.small,
     }
 }
 

@@ -9,28 +9,17 @@ use std::path::Path;
 /// A file with bounds is shorter than this, in bytes.
 const FILE_MAX: u64 = 64 << 10;
 
-/// The `given` bounds and events, and those of `file` that are not given.
-pub(super) fn or_in(given: Bounds, events: Events, file: &Path) -> Result<(Bounds, Events), String> {
-    let (of_file, events_of_file) = read(file).map_err(|why| format!("{}: {why}", file.display()))?;
-    let bounds = Bounds {
-        replicas: given.replicas.or(of_file.replicas),
-        learners: given.learners.or(of_file.learners),
-        slots: given.slots.or(of_file.slots),
-        ballots: given.ballots.or(of_file.ballots),
-        crashes: given.crashes.or(of_file.crashes),
-        clients: given.clients.or(of_file.clients),
-        values: given.values.or(of_file.values),
-        window: given.window.or(of_file.window),
-        snapshot_every: given.snapshot_every.or(of_file.snapshot_every),
-        timers: given.timers.or(of_file.timers),
-        lose: given.lose.or(of_file.lose),
-        pre_vote: given.pre_vote.or(of_file.pre_vote),
-        progress: given.progress.or(of_file.progress),
-    };
-    Ok((bounds, events.or(events_of_file)))
+/// The options that a file may have.
+#[derive(Parser)]
+#[command(no_binary_name = true, disable_help_flag = true)]
+pub(crate) struct Line {
+    #[command(flatten)]
+    pub(crate) bounds: Bounds,
+    #[command(flatten)]
+    pub(crate) events: Events,
 }
 
-fn read(file: &Path) -> Result<(Bounds, Events), String> {
+pub(super) fn read(file: &Path) -> Result<(Bounds, Events), String> {
     let length = fs::metadata(file).map_err(|error| error.to_string())?.len();
     if length > FILE_MAX {
         return Err(format!("it has {length} bytes, and bounds take at most {FILE_MAX}"));
@@ -46,14 +35,6 @@ fn read(file: &Path) -> Result<(Bounds, Events), String> {
 /// Parses bounds from `text`, which has one `option = value` per line. A `#` begins a comment.
 /// Case does not matter, and lines end with LF, CR LF or CR.
 fn parse(text: &str) -> Result<(Bounds, Events), String> {
-    #[derive(Parser)]
-    #[command(no_binary_name = true, disable_help_flag = true)]
-    struct Line {
-        #[command(flatten)]
-        bounds: Bounds,
-        #[command(flatten)]
-        events: Events,
-    }
     let text = text.replace("\r\n", "\n").replace('\r', "\n").to_ascii_lowercase();
     let mut options: Vec<String> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {

@@ -66,8 +66,11 @@ pub trait Catalogue: Sync {
     }
 
     /// Follows random runs of scope `name`. A property that none of them breaks gets the verdict
-    /// [`crate::report::Verdict::Incomplete`], since an untried run might still break it.
-    fn simulate(&self, name: &str, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun;
+    /// [`crate::report::Verdict::Incomplete`], since an untried run might still break it. By
+    /// default, a scope has no random runs and is searched whole.
+    fn simulate(&self, name: &str, _options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+        self.run(name, &RunOptions::default(), progress)
+    }
 
     /// Writes a counterexample to files below `directory`, and returns their paths. An error is a
     /// one-line message.
@@ -112,7 +115,9 @@ pub trait Catalogue: Sync {
 
     /// Checks that scope `name` can be explored. If it cannot, returns the reason in one line: for
     /// example, that the scripted steps before the search already break a rule.
-    fn begin(&self, name: &str) -> Result<(), String>;
+    fn begin(&self, _name: &str) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Serves the Explorer on scope `name` until the process ends. The error is one line.
     fn explore(&self, name: &str, address: SocketAddr) -> Result<(), String> {

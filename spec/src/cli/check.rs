@@ -6,7 +6,7 @@ use super::catalogue::{Catalogue, RunOptions, ScopeInfo};
 use super::console::Console;
 use super::nearest::unknown;
 use super::relevance;
-use super::runs::{Results, Task, Until, run_all};
+use super::runs::{Task, Until, run_all};
 use crate::{
     engine,
     record::{self, Status, built},
@@ -86,7 +86,7 @@ pub(super) fn run(
     let total = arguments.total_seconds.map(Duration::from_secs);
     let until = if arguments.first { Until::FirstViolation(total) } else { Until::AllEnded };
     let began = engine::now();
-    let Results { reports, violations } = run_all(catalogue, &tasks, until, console)?;
+    let (reports, violations) = run_all(catalogue, &tasks, until, console)?;
     let seconds = began.elapsed().as_secs_f64();
     let skipped = tasks.len() - reports.len();
 

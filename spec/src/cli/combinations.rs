@@ -2,13 +2,13 @@
 
 use super::catalogue::SimulateOptions;
 use super::console::Console;
+use super::runs::in_parallel;
 use crate::engine;
 use crate::report::{Counterexample, files, story::story, table};
 use paxos_rules::scopes::combinations::{COMBINATIONS, Walked, walk, witnesses};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc;
-use std::thread;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::Sender;
 
 /// How many steps of a counterexample are printed. Its file has all.
 const STEPS_SHOWN: usize = 8;
@@ -18,26 +18,19 @@ const STEPS_SHOWN: usize = 8;
 pub(super) fn run(options: &SimulateOptions, only: Option<u64>, console: &mut Console<'_>) -> Result<u8, String> {
     files::prepare(console.directory)?;
     let SimulateOptions { seconds, seed, threads } = *options;
-    let (began, next, found) = (engine::now(), AtomicU64::new(only.unwrap_or(0)), AtomicBool::new(false));
+    let (began, found) = (engine::now(), AtomicBool::new(false));
     let (mut runs, mut steps, mut witnessed) = (0, 0, BTreeMap::<&str, u64>::new());
     let mut violations = BTreeMap::new();
-    thread::scope(|scope| {
-        let (sender, ended) = mpsc::channel::<(u64, Walked)>();
-        for _ in 0..threads {
-            let (sender, next, found) = (sender.clone(), &next, &found);
-            scope.spawn(move || {
-                while began.elapsed().as_secs() < seconds && !found.load(Ordering::Relaxed) {
-                    let number = next.fetch_add(1, Ordering::Relaxed);
-                    if only.is_some_and(|only| only != number) {
-                        return;
-                    }
-                    let walked = walk(seed, number);
-                    found.fetch_or(walked.counterexample.is_some(), Ordering::Relaxed);
-                    sender.send((number, walked)).expect("the receiver outlives the threads");
-                }
-            });
+    let work = |index: usize, ended: &Sender<(u64, Walked)>| {
+        if began.elapsed().as_secs() >= seconds || found.load(Ordering::Relaxed) || only.is_some() && index > 0 {
+            return None;
         }
-        drop(sender);
+        let number = only.unwrap_or(index as u64);
+        let walked = walk(seed, number);
+        found.fetch_or(walked.counterexample.is_some(), Ordering::Relaxed);
+        ended.send((number, walked)).ok()
+    };
+    in_parallel(threads, work, |ended| {
         for (number, walked) in ended {
             (runs, steps) = (runs + 1, steps + walked.steps as u64);
             walked.witnessed.into_iter().for_each(|witness| *witnessed.entry(witness).or_default() += 1);

@@ -58,17 +58,4 @@ impl Events {
     pub(crate) fn changes_members(&self) -> bool {
         [&self.add, &self.promote, &self.demote, &self.remove].iter().any(|nodes| !nodes.is_empty())
     }
-
-    /// These events, and those of `other` that are not given here.
-    pub(super) fn or(self, other: Events) -> Events {
-        let or = |given: Vec<usize>, other| if given.is_empty() { other } else { given };
-        Events {
-            add: or(self.add, other.add),
-            promote: or(self.promote, other.promote),
-            demote: or(self.demote, other.demote),
-            remove: or(self.remove, other.remove),
-            wipe: self.wipe.or(other.wipe),
-            rejoin: self.rejoin.or(other.rejoin),
-        }
-    }
 }

@@ -7,7 +7,7 @@ use super::console::Console;
 use super::runs::{with_progress, write};
 use crate::explorer::server::connect_while;
 use crate::gallery::{Gallery, has_walk, scope_path};
-use crate::report::{ScopeReport, Verdict, files, table, violations};
+use crate::report::{ScopeReport, Verdict, files, having, is_violated, table, violations};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::panic::resume_unwind;
@@ -109,15 +109,12 @@ pub(super) fn simulate(
         console.say(&violations::text(&violations));
     }
     console.say(&summary(&report));
-    let violated = report.properties.iter().any(|property| property.verdict == Verdict::Violated);
-    Ok(u8::from(violated))
+    Ok(u8::from(is_violated(&report)))
 }
 
 /// The result of random runs. They count no distinct states, since they keep none.
 fn summary(scope: &ScopeReport) -> String {
-    let named = |wanted: Verdict| -> Vec<&str> {
-        scope.properties.iter().filter(|p| p.verdict == wanted).map(|p| p.name.as_str()).collect()
-    };
+    let named = |verdict| Vec::from_iter(having(scope, verdict));
     let list = |names: Vec<&str>| if names.is_empty() { "nothing".to_string() } else { names.join(", ") };
     format!(
         "{}: {}, {} steps, at most {} in a run, {}\nviolated: {}\nseen: {}\nRandom runs can find a violation, but not rule one out.",

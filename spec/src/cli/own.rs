@@ -7,11 +7,7 @@ use super::{Bounds, Events, Rejoin, check, explore};
 use crate::report::OWN;
 
 pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut Console<'_>) -> Result<u8, String> {
-    let OwnArguments { file, bounds, events, address, threads, seconds, memory_mib, property, json, .. } = given;
-    let (mut bounds, events) = match &file {
-        Some(file) => super::bounds::or_in(bounds, events, file)?,
-        None => (bounds, events),
-    };
+    let OwnArguments { mut bounds, events, address, threads, seconds, memory_mib, property, json, .. } = given;
     // Bare `run` suggests `--explore`, which must then show the same scope.
     let has_options = [threads.is_some(), seconds.is_some(), memory_mib.is_some(), property.is_some(), json.is_some()]
         .contains(&true);

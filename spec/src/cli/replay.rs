@@ -2,6 +2,7 @@
 
 use super::console::Console;
 use super::explore::listen;
+use crate::engine::now;
 use crate::explorer::page_with;
 use crate::record;
 use crate::replay::{NAME, Playback, Replayed, replay, replay_for_page};
@@ -9,12 +10,6 @@ use crate::report::progress::ProgressLine;
 use crate::report::table::{duration, thousands};
 use crate::report::{files, story};
 use std::path::PathBuf;
-use std::time::Instant;
-
-#[allow(clippy::disallowed_methods, reason = "the time is shown; nothing depends on it")]
-fn now() -> Instant {
-    Instant::now()
-}
 
 /// Replays the traces in `paths`. With an address, it then serves the last steps to a browser.
 pub(super) fn run(paths: &[PathBuf], address: Option<&str>, console: &mut Console<'_>) -> Result<u8, String> {

@@ -16,7 +16,7 @@ use crate::report::{
     violations::Violation,
 };
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc;
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::Duration;
 
@@ -44,15 +44,6 @@ pub(super) enum Until {
     FirstViolation(Option<Duration>),
 }
 
-/// The results of the scopes that ran, in the order of their tasks.
-#[derive(Default)]
-pub(super) struct Results {
-    /// Counts and verdicts.
-    pub(super) reports: Vec<ScopeReport>,
-    /// The counterexamples, which are in their files already.
-    pub(super) violations: Vec<Violation>,
-}
-
 type Ended = (ScopeReport, Vec<Violation>);
 
 enum Event {
@@ -60,13 +51,14 @@ enum Event {
     Ended(Box<ScopeRun>),
 }
 
-/// Runs the scopes of `tasks`, and writes the counterexamples of each as it ends.
+/// Runs the scopes of `tasks`, and writes the counterexamples of each as it ends. Returns the
+/// results of those that ran, in the order of their tasks.
 pub(super) fn run_all(
     catalogue: &dyn Catalogue,
     tasks: &[Task],
     until: Until,
     console: &Console<'_>,
-) -> Result<Results, String> {
+) -> Result<(Vec<ScopeReport>, Vec<Violation>), String> {
     let mut ended: Vec<Option<Ended>> = tasks.iter().map(|_| None).collect();
     // If only the first violation is wanted, the scopes run one after the other. That way the same
     // scope fails first in every run, and its violation is printed at once.
@@ -76,7 +68,28 @@ pub(super) fn run_all(
     let small: Vec<usize> = (0..tasks.len()).filter(|index| side_by_side(&tasks[*index])).collect();
     let workers = small.first().map_or(0, |index| tasks[*index].options.threads.min(small.len()));
     if workers > 1 {
-        run_side_by_side(catalogue, tasks, (&small, workers), console, &mut bar, &mut ended)?;
+        // The receiver is dropped if a counterexample cannot be written to a file. Sending then
+        // fails, and the workers skip the remaining scopes.
+        let work = |number: usize, events: &Sender<_>| {
+            let index = *small.get(number)?;
+            let send = |event| events.send((index, event)).ok();
+            send(Event::Progress(Progress::default()))?;
+            let options = RunOptions { threads: 1, ..tasks[index].options.clone() };
+            let run = catalogue.run(&tasks[index].name, &options, &mut |progress| _ = send(Event::Progress(progress)));
+            send(Event::Ended(Box::new(run)))
+        };
+        in_parallel(workers, work, |events| {
+            for (index, event) in events {
+                match event {
+                    Event::Progress(progress) => bar.show(&tasks[index].name, progress),
+                    Event::Ended(run) => {
+                        bar.end(&tasks[index].name, Some(&run.report));
+                        ended[index] = Some(write(catalogue, console, *run)?);
+                    }
+                }
+            }
+            Ok::<_, String>(())
+        })?;
     }
     for (index, task) in tasks.iter().enumerate() {
         if ended[index].is_some() {
@@ -102,12 +115,8 @@ pub(super) fn run_all(
             break;
         }
     }
-    let mut results = Results::default();
-    for (report, violations) in ended.into_iter().flatten() {
-        results.reports.push(report);
-        results.violations.extend(violations);
-    }
-    Ok(results)
+    let (reports, violations): (_, Vec<_>) = ended.into_iter().flatten().unzip();
+    Ok((reports, violations.concat()))
 }
 
 /// Writes the counterexamples of a scope to their files, and removes those that earlier runs wrote
@@ -118,46 +127,20 @@ pub(super) fn write(catalogue: &dyn Catalogue, console: &Console<'_>, run: Scope
     Ok((run.report, written.collect::<Result<_, String>>()?))
 }
 
-fn run_side_by_side(
-    catalogue: &dyn Catalogue,
-    tasks: &[Task],
-    (small, workers): (&[usize], usize),
-    console: &Console<'_>,
-    bar: &mut Bar,
-    ended: &mut [Option<Ended>],
-) -> Result<(), String> {
-    let next = AtomicUsize::new(0);
+/// Calls `work` with 0, 1, 2 and so on, on several `threads`, each until it gets `None`. Meanwhile
+/// `take` receives what the calls send.
+pub(crate) fn in_parallel<E: Send, T>(
+    threads: usize,
+    work: impl Fn(usize, &Sender<E>) -> Option<()> + Sync,
+    take: impl FnOnce(Receiver<E>) -> T,
+) -> T {
+    let (next, work) = (&AtomicUsize::new(0), &work);
     let (sender, events) = mpsc::channel();
     thread::scope(|scope| {
-        for _ in 0..workers {
-            let (sender, next) = (sender.clone(), &next);
-            scope.spawn(move || {
-                while let Some(index) = small.get(next.fetch_add(1, Ordering::Relaxed)).copied() {
-                    let options = RunOptions { threads: 1, ..tasks[index].options.clone() };
-                    // `heard` stays true while sends succeed. The thread that spawned the workers
-                    // drops the channel's receiver if it cannot write a counterexample to a file.
-                    // Sending then fails, and this worker skips the remaining scopes.
-                    let mut heard = sender.send((index, Event::Progress(Progress::default()))).is_ok();
-                    let run = catalogue.run(&tasks[index].name, &options, &mut |progress| {
-                        heard &= sender.send((index, Event::Progress(progress))).is_ok();
-                    });
-                    if !heard || sender.send((index, Event::Ended(Box::new(run)))).is_err() {
-                        return;
-                    }
-                }
-            });
+        for sender in vec![sender; threads] {
+            scope.spawn(move || while work(next.fetch_add(1, Ordering::Relaxed), &sender).is_some() {});
         }
-        drop(sender);
-        for (index, event) in events {
-            match event {
-                Event::Progress(progress) => bar.show(&tasks[index].name, progress),
-                Event::Ended(run) => {
-                    bar.end(&tasks[index].name, Some(&run.report));
-                    ended[index] = Some(write(catalogue, console, *run)?);
-                }
-            }
-        }
-        Ok(())
+        take(events)
     })
 }
 

@@ -12,38 +12,31 @@ use std::{
 mod verdict;
 
 /// Three scopes in which everything holds, unless a test says otherwise.
-struct Fake {
-    verdict: Mutex<Verdict>,
-    exhausted: Mutex<bool>,
-    marks: Mutex<bool>,
-    begins: Mutex<bool>,
+#[derive(Default)]
+pub(crate) struct Fake {
+    verdict: Option<Verdict>,
+    is_cut_short: bool,
+    misses_a_mark: bool,
+    cannot_begin: bool,
     /// A scope that can only run whole.
-    runs_whole_only: Mutex<Option<String>>,
+    runs_whole_only: Option<&'static str>,
     asked: Mutex<Vec<(String, RunOptions)>>,
 }
 
 impl Fake {
-    fn new() -> Fake {
-        let asked = Mutex::new(Vec::new());
-        Fake {
-            verdict: Mutex::new(Verdict::Holds),
-            exhausted: Mutex::new(true),
-            marks: Mutex::new(true),
-            begins: Mutex::new(true),
-            runs_whole_only: Mutex::new(None),
-            asked,
-        }
+    fn finding(verdict: Verdict) -> Fake {
+        Fake { verdict: Some(verdict), ..Fake::default() }
     }
 
     fn scope(&self, name: &str) -> ScopeRun {
         let mut report = samples::report(name);
-        report.exhausted = *self.exhausted.lock().unwrap();
+        report.exhausted = !self.is_cut_short;
         report.why_incomplete = (!report.exhausted).then(|| "time limit of 1 s".into());
         report.properties[1].name = "promises-kept".into();
-        report.properties[1].verdict = *self.verdict.lock().unwrap();
+        report.properties[1].verdict = self.verdict.unwrap_or(Verdict::Holds);
         let mut example = samples::counterexample();
         example.scope = name.into();
-        let violated = *self.verdict.lock().unwrap() == Verdict::Violated;
+        let violated = self.verdict.unwrap_or(Verdict::Holds) == Verdict::Violated;
         ScopeRun { report, counterexamples: if violated { vec![example] } else { vec![] } }
     }
 
@@ -56,7 +49,7 @@ impl Catalogue for Fake {
     fn scopes(&self) -> Vec<ScopeInfo> {
         let scope = |name: &str, default| {
             let description = format!("what {name} is for");
-            ScopeInfo { name: name.into(), description, default, small: false }
+            ScopeInfo { name: name.into(), description, default, small: name == "one-slot" }
         };
         vec![scope("one-slot", true), scope("two-slots", true), scope("two-slots-larger", false)]
     }
@@ -74,7 +67,7 @@ impl Catalogue for Fake {
         _: Duration,
         progress: &mut dyn FnMut(Progress),
     ) -> Option<ScopeRun> {
-        let can = self.runs_whole_only.lock().unwrap().as_deref() != Some(name);
+        let can = self.runs_whole_only != Some(name);
         can.then(|| self.run(name, options, progress))
     }
 
@@ -90,11 +83,15 @@ impl Catalogue for Fake {
     }
 
     fn begin(&self, _: &str) -> Result<(), String> {
-        if *self.begins.lock().unwrap() { Ok(()) } else { Err("beginning: client 3 has no request in flight".into()) }
+        if !self.cannot_begin { Ok(()) } else { Err("beginning: client 3 has no request in flight".into()) }
     }
 
     fn explore(&self, _: &str, _: SocketAddr) -> Result<(), String> {
         Ok(())
+    }
+
+    fn own(&self, bounds: &super::Bounds) -> Result<Box<dyn Catalogue>, String> {
+        Err(format!("{bounds:?}"))
     }
 
     fn exhibits(&self) -> Vec<Exhibit> {
@@ -102,17 +99,26 @@ impl Catalogue for Fake {
     }
 
     fn marks(&self) -> Vec<(String, String, bool)> {
-        vec![("HoleFilled".into(), "a hole is filled".into(), *self.marks.lock().unwrap())]
+        vec![("HoleFilled".into(), "a hole is filled".into(), !self.misses_a_mark)]
     }
 }
 
-fn check_in(root: &Path, fake: &Fake, arguments: &[&str]) -> (u8, String, String) {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
-    let mut console =
-        Console { root, directory: root, out: &mut out, err: &mut err, out_is_terminal: false, err_is_terminal: false };
-    let arguments = std::iter::once("check").chain(arguments.iter().copied()).map(Into::into);
-    let status = run(fake, arguments, &mut console);
-    (status, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
+/// Writes a file below `root`, and the directories that it needs.
+pub(crate) fn put(root: &Path, file: &str, content: impl AsRef<[u8]>) {
+    fs::create_dir_all(root.join(file).parent().unwrap()).unwrap();
+    fs::write(root.join(file), content).unwrap();
+}
+
+/// The result of `work`, and what it prints to each stream.
+fn captured<T>(root: &Path, directory: &Path, work: impl FnOnce(&mut Console<'_>) -> T) -> (T, String, String) {
+    let (out, err) = (&mut Vec::new(), &mut Vec::new());
+    let result = work(&mut Console { root, directory, out, err, out_is_terminal: false, err_is_terminal: false });
+    (result, str::from_utf8(out).unwrap().into(), str::from_utf8(err).unwrap().into())
+}
+
+pub(crate) fn check_in(root: &Path, fake: &Fake, arguments: &[&str]) -> (u8, String, String) {
+    let arguments = Vec::from_iter(["check"].iter().chain(arguments).map(Into::into));
+    captured(root, root, |console| run(fake, &arguments, console))
 }
 
 fn check(fake: &Fake, arguments: &[&str]) -> (u8, String, String) {
@@ -122,7 +128,7 @@ fn check(fake: &Fake, arguments: &[&str]) -> (u8, String, String) {
 /// The arguments are refused with one line that says all of `expected`, and nothing runs.
 #[track_caller]
 fn refused(arguments: &[&str], expected: &[&str]) {
-    let fake = Fake::new();
+    let fake = Fake::default();
     let (status, out, err) = check(&fake, arguments);
     assert_eq!((status, out.as_str()), (2, ""), "{arguments:?}: {err}");
     assert_eq!(err.lines().count(), 1, "{err}");
@@ -141,35 +147,21 @@ fn which_scopes_run() {
         (&["two-slots-larger", "one-slot", "one-slot"], &["one-slot", "two-slots-larger"]),
         (&["--list"], &[]),
     ] {
-        let fake = Fake::new();
+        let fake = Fake::default();
         assert_eq!(check(&fake, arguments).0, 0, "{arguments:?}");
         let mut run = fake.names_run();
         run.sort();
         assert_eq!(run, expected, "{arguments:?}");
     }
-    let list = check(&Fake::new(), &["--list"]).1;
+    let list = check(&Fake::default(), &["--list"]).1;
     assert!(list.contains("two-slots-larger  --full   what two-slots-larger is for"), "{list}");
 }
 
 #[test]
 fn options_reach_the_engine() {
-    let fake = Fake::new();
-    check(
-        &fake,
-        &[
-            "one-slot",
-            "--threads",
-            "3",
-            "--seconds",
-            "5",
-            "--memory-mib",
-            "100",
-            "--no-reductions",
-            "--breadth-first",
-            "--salt",
-            "9",
-        ],
-    );
+    let fake = Fake::default();
+    let arguments = "one-slot --threads 3 --seconds 5 --memory-mib 100 --no-reductions --breadth-first --salt 9";
+    check(&fake, &Vec::from_iter(arguments.split(' ')));
     check(&fake, &["two-slots", "--property", "dead-stays-dead"]);
     let expected = RunOptions {
         threads: 3,
@@ -187,9 +179,16 @@ fn options_reach_the_engine() {
 }
 
 #[test]
+fn options_count_more_than_the_lines_of_a_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "replicas = 4\nslots = 3").unwrap();
+    refused(&["run", file.path().to_str().unwrap(), "--slots", "5"], &["replicas: Some(4)", "slots: Some(5)"]);
+}
+
+#[test]
 fn no_run_is_without_limits() {
     let limits = |arguments: &[&str]| {
-        let fake = Fake::new();
+        let fake = Fake::default();
         check(&fake, arguments);
         let asked = fake.asked.lock().unwrap();
         asked.iter().map(|(_, options)| (options.seconds, options.memory_mib)).collect::<Vec<_>>()
@@ -203,8 +202,7 @@ fn no_run_is_without_limits() {
         [(Some(300), Some(8)), (Some(300), Some(8)), (Some(900), Some(8))]
     );
 
-    let fake = Fake::new();
-    *fake.exhausted.lock().unwrap() = false;
+    let fake = Fake { is_cut_short: true, ..Fake::default() };
     let (status, out, _) = check(&fake, &[]);
     assert_eq!(status, 2);
     assert!(out.contains("4,408 states: time limit of 1 s") && out.contains("INCOMPLETE: 2 of 2 scopes"), "{out}");
@@ -212,11 +210,8 @@ fn no_run_is_without_limits() {
 
 #[test]
 fn the_exit_status_says_what_came_of_it() {
-    let status = |verdict, exhausted, arguments: &[&str]| {
-        let fake = Fake::new();
-        *fake.verdict.lock().unwrap() = verdict;
-        *fake.exhausted.lock().unwrap() = exhausted;
-        check(&fake, arguments).0
+    let status = |verdict, exhausted: bool, arguments: &[&str]| {
+        check(&Fake { is_cut_short: !exhausted, ..Fake::finding(verdict) }, arguments).0
     };
     assert_eq!(status(Verdict::Holds, true, &[]), 0);
     assert_eq!(status(Verdict::Violated, true, &[]), 1);
@@ -233,15 +228,13 @@ fn the_exit_status_says_what_came_of_it() {
 
 #[test]
 fn a_mark_that_no_default_scope_reached_fails_every_run_of_them_all() {
-    let fake = Fake::new();
-    *fake.marks.lock().unwrap() = false;
+    let fake = Fake { misses_a_mark: true, ..Fake::default() };
     let (status, out, _) = check(&fake, &[]);
     assert_eq!(status, 1);
     assert!(out.contains("not reached: HoleFilled: a hole is filled"), "{out}");
     assert_eq!(check(&fake, &["one-slot"]).0, 0);
     assert_eq!(check(&fake, &["--full"]).0, 1);
-    *fake.exhausted.lock().unwrap() = false;
-    assert_eq!(check(&fake, &[]).0, 2);
+    assert_eq!(check(&Fake { is_cut_short: true, ..fake }, &[]).0, 2);
 }
 
 #[test]
@@ -298,7 +291,7 @@ fn a_mutant_that_cannot_be_meant_is_refused_before_anything_is_built() {
     fs::create_dir_all(&directory).unwrap();
     let refused = |file: &str, text: &str, expected: &str| {
         fs::write(directory.join(file), text).unwrap();
-        let (status, out, err) = check_in(root.path(), &Fake::new(), &["mutants"]);
+        let (status, out, err) = check_in(root.path(), &Fake::default(), &["mutants"]);
         assert_eq!((status, out.as_str(), err.lines().count()), (2, "", 1), "{err}");
         assert!(err.starts_with(&format!("check: spec/mutants/{file}")) && err.contains(expected), "{err}");
         assert!(!root.path().join("target").exists(), "nothing is built");
@@ -314,14 +307,14 @@ fn a_mutant_that_cannot_be_meant_is_refused_before_anything_is_built() {
     refused("a.toml", &table.replace("property =", "#"), "mutant `one-slot`: give it a `scope` and a `property`");
     refused("bug.patch", "--- a/x\n+++ b/x\n", "no `Mutant:` before the diff");
     refused("bug.patch", &patch.replace("--- a/x\n", ""), "it has no diff");
-    let (status, _, err) = check_in(root.path(), &Fake::new(), &["mutants"]);
+    let (status, _, err) = check_in(root.path(), &Fake::default(), &["mutants"]);
     assert_eq!((status, err.as_str()), (2, "check: there is no mutant in spec/mutants\n"));
 }
 
 #[test]
 fn help_and_version_are_no_mistakes() {
-    assert!(check(&Fake::new(), &["--help"]).1.contains("explore"));
-    assert_eq!(check(&Fake::new(), &["--version"]).0, 0);
+    assert!(check(&Fake::default(), &["--help"]).1.contains("explore"));
+    assert_eq!(check(&Fake::default(), &["--version"]).0, 0);
 }
 
 #[test]
@@ -341,7 +334,7 @@ fn a_port_in_use_is_refused_and_a_free_one_is_announced() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     refused(&["explore", "one-slot", "--address", &address], &["cannot listen on", &address, "--address"]);
-    let (status, out, _) = check(&Fake::new(), &["explore", "one-slot", "--address", "localhost:0"]);
+    let (status, out, _) = check(&Fake::default(), &["explore", "one-slot", "--address", "localhost:0"]);
     assert_eq!(status, 0);
     assert!(
         out.starts_with("Explorer of scope `one-slot`, listening on http://127.0.0.1:")
@@ -355,19 +348,15 @@ fn a_port_in_use_is_refused_and_a_free_one_is_announced() {
 fn a_usual_port_that_is_taken_gives_way_to_a_free_one() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (taken, here) = (listener.local_addr().unwrap().to_string(), Path::new(""));
-    let (mut out, mut err) = (Vec::new(), Vec::new());
-    let (out_is_terminal, err_is_terminal) = (false, false);
-    let mut console =
-        Console { root: here, directory: here, out: &mut out, err: &mut err, out_is_terminal, err_is_terminal };
-    assert_eq!(super::explore::usual_or_free(&taken, &mut console), "127.0.0.1:0");
-    assert!(String::from_utf8(err).unwrap().contains(&format!("{taken} is in use")));
+    let (address, _, err) = captured(here, here, |console| super::explore::usual_or_free(&taken, console));
+    assert_eq!(address, "127.0.0.1:0");
+    assert!(err.contains(&format!("{taken} is in use")));
     refused(&["explore", "--address", &taken], &["cannot listen on", &taken]);
 }
 
 #[test]
 fn a_scope_that_cannot_begin_is_not_explored() {
-    let fake = Fake::new();
-    *fake.begins.lock().unwrap() = false;
+    let fake = Fake { cannot_begin: true, ..Fake::default() };
     let (status, out, err) = check(&fake, &["explore", "one-slot", "--address", "127.0.0.1:0"]);
     assert_eq!((status, out.as_str(), err.lines().count()), (1, "", 1), "{err}");
     assert!(err.contains("`one-slot` cannot be explored") && err.contains("no request in flight"), "{err}");
@@ -377,7 +366,7 @@ fn a_scope_that_cannot_begin_is_not_explored() {
 fn the_report_as_json_agrees_with_the_table() {
     let root = tempfile::tempdir().unwrap();
     let file = root.path().join("report.json");
-    let (_, out, _) = check_in(root.path(), &Fake::new(), &["--table", "--json", file.to_str().unwrap()]);
+    let (_, out, _) = check_in(root.path(), &Fake::default(), &["--table", "--json", file.to_str().unwrap()]);
     let text = fs::read_to_string(&file).unwrap();
     let report: RunReport = serde_json::from_str(&text).unwrap();
     assert!(out.contains(crate::report::table::table(&report, false).trim_end()), "{out}");
@@ -404,8 +393,7 @@ fn the_report_as_json_agrees_with_the_table() {
 #[test]
 fn a_violation_is_told_and_written_and_gone_once_it_is_fixed() {
     let root = tempfile::tempdir().unwrap();
-    let fake = Fake::new();
-    *fake.verdict.lock().unwrap() = Verdict::Violated;
+    let fake = Fake::finding(Verdict::Violated);
     let (status, out, err) = check_in(root.path(), &fake, &["two-slots"]);
     assert_eq!(status, 1);
     assert!(out.contains("`promises-kept` does not hold in scope `two-slots`.") && out.contains(" 6. node 1 receives"));
@@ -414,16 +402,14 @@ fn a_violation_is_told_and_written_and_gone_once_it_is_fixed() {
     let file = root.path().join("target/check/two-slots-promises-kept.txt");
     assert!(out.contains(fs::read_to_string(&file).unwrap().trim_end()));
 
-    *fake.verdict.lock().unwrap() = Verdict::Holds;
-    check_in(root.path(), &fake, &["two-slots"]);
+    check_in(root.path(), &Fake::default(), &["two-slots"]);
     assert!(!file.exists());
 }
 
 #[test]
 fn of_several_violations_one_is_told_and_each_other_takes_a_line() {
     let root = tempfile::tempdir().unwrap();
-    let fake = Fake::new();
-    *fake.verdict.lock().unwrap() = Verdict::Violated;
+    let fake = Fake::finding(Verdict::Violated);
     let (status, out, _) = check_in(root.path(), &fake, &["--full"]);
     assert_eq!(status, 1);
     assert_eq!(out.matches("does not hold in scope").count(), 1, "{out}");
@@ -438,13 +424,12 @@ fn of_several_violations_one_is_told_and_each_other_takes_a_line() {
 
 #[test]
 fn the_first_scope_that_breaks_a_rule_ends_the_run_if_asked() {
-    let fake = Fake::new();
-    *fake.verdict.lock().unwrap() = Verdict::Violated;
+    let fake = Fake::finding(Verdict::Violated);
     let (status, out, _) = check(&fake, &["--first"]);
     assert_eq!((status, fake.names_run()), (1, vec!["one-slot".to_owned()]));
     assert!(out.contains("does not hold in scope `one-slot`") && out.contains("because of --first: 1\n"), "{out}");
 
-    let fake = Fake::new();
+    let fake = Fake::default();
     let (status, out, _) = check(&fake, &["--first"]);
     assert_eq!((status, fake.names_run().len()), (0, 2), "where everything holds all scopes run");
     assert!(!out.contains("--first"), "{out}");
@@ -453,10 +438,7 @@ fn the_first_scope_that_breaks_a_rule_ends_the_run_if_asked() {
 #[test]
 fn the_scope_that_finds_bugs_nearest_to_a_change_is_searched_first() {
     let root = tempfile::tempdir().unwrap();
-    let put = |file: &str, text: &str| {
-        fs::create_dir_all(root.path().join(file).parent().unwrap()).unwrap();
-        fs::write(root.path().join(file), text).unwrap();
-    };
+    let put = |file: &str, text: &str| put(root.path(), file, text);
     let git = |arguments: &str| {
         let mut git = std::process::Command::new("git");
         git.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).current_dir(root.path());
@@ -468,7 +450,7 @@ fn the_scope_that_finds_bugs_nearest_to_a_change_is_searched_first() {
         put("model/src/a.rs", &text.collect::<String>());
     };
     let order = || {
-        let fake = Fake::new();
+        let fake = Fake::default();
         check_in(root.path(), &fake, &["--first", "--total-seconds", "5"]);
         fake.names_run()
     };
@@ -490,17 +472,15 @@ fn the_scope_that_finds_bugs_nearest_to_a_change_is_searched_first() {
 #[test]
 fn scopes_that_share_a_time_say_what_was_not_searched() {
     let arguments = ["--first", "--total-seconds", "5"];
-    let (status, out, _) = check(&Fake::new(), &arguments);
+    let (status, out, _) = check(&Fake::default(), &arguments);
     assert_eq!((status, out.as_str()), (0, "No property is violated. Scopes that were searched whole: all 2\n"));
 
-    let fake = Fake::new();
-    *fake.runs_whole_only.lock().unwrap() = Some("two-slots".into());
+    let fake = Fake { runs_whole_only: Some("two-slots"), ..Fake::default() };
     let (status, out, _) = check(&fake, &arguments);
     assert_eq!((status, fake.names_run()), (2, vec!["one-slot".to_owned()]));
     assert!(out.contains("searched whole: 1 of 2; in part: 0; not at all: 1\n"), "{out}");
 
-    let fake = Fake::new();
-    *fake.verdict.lock().unwrap() = Verdict::Violated;
+    let fake = Fake::finding(Verdict::Violated);
     let (status, out, _) = check(&fake, &arguments);
     assert_eq!(status, 1);
     assert!(out.contains("does not hold in scope `one-slot`") && !out.contains("searched"), "{out}");
@@ -510,18 +490,9 @@ fn scopes_that_share_a_time_say_what_was_not_searched() {
 #[test]
 fn counterexamples_go_below_the_working_directory() {
     let (root, directory) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let fake = Fake::new();
-    *fake.verdict.lock().unwrap() = Verdict::Violated;
-    let (mut out, mut err) = (Vec::new(), Vec::new());
-    let mut console = Console {
-        root: root.path(),
-        directory: directory.path(),
-        out: &mut out,
-        err: &mut err,
-        out_is_terminal: false,
-        err_is_terminal: false,
-    };
-    assert_eq!(run(&fake, ["check", "one-slot"].map(Into::into), &mut console), 1);
+    let fake = Fake::finding(Verdict::Violated);
+    let arguments = ["check", "one-slot"].map(Into::into);
+    assert_eq!(captured(root.path(), directory.path(), |console| run(&fake, &arguments, console)).0, 1);
     assert!(directory.path().join("target/check/one-slot-promises-kept.txt").exists());
     assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
 }
@@ -530,9 +501,7 @@ fn counterexamples_go_below_the_working_directory() {
 fn sources() -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
     for (file, content) in crate::record::built::FILES {
-        let path = copy.path().join(file);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, content).unwrap();
+        put(copy.path(), file, content);
     }
     copy
 }
@@ -549,11 +518,10 @@ fn change_field(record: &Path, field: &str) -> String {
 fn a_record_is_written_after_a_green_run_only_and_verified() {
     let copy = sources();
     let record = copy.path().join("spec/record.json");
-    let fake = Fake::new();
-    *fake.exhausted.lock().unwrap() = false;
+    let fake = Fake { is_cut_short: true, ..Fake::default() };
     let (status, out, _) = check_in(copy.path(), &fake, &["--record"]);
     assert!(status == 2 && !record.exists() && out.contains("not written, since the run is not green"), "{out}");
-    *fake.exhausted.lock().unwrap() = true;
+    let fake = Fake::default();
     assert_eq!(check_in(copy.path(), &fake, &["--verify"]).0, 1);
     let (status, out, _) = check_in(copy.path(), &fake, &["--record"]);
     assert!(status == 0 && record.exists() && out.contains("matches spec/record.json"), "{out}");
@@ -579,7 +547,7 @@ fn a_record_is_written_after_a_green_run_only_and_verified() {
 
 #[test]
 fn a_record_grows_by_the_larger_scopes_that_pass_on_its_sources() {
-    let (copy, fake) = (sources(), Fake::new());
+    let (copy, fake) = (sources(), Fake::default());
     let (root, record) = (copy.path(), copy.path().join("spec/record.json"));
     let counted = || paxos_digest::protocol::scopes(&record).map(|scopes| (scopes.checked, scopes.total));
     let add = || check_in(root, &fake, &["--record", "two-slots-larger"]);
@@ -587,9 +555,8 @@ fn a_record_grows_by_the_larger_scopes_that_pass_on_its_sources() {
     assert!(status == 2 && err.contains("run `check --record` first") && fake.names_run().is_empty(), "{err}");
     assert_eq!((check_in(root, &fake, &["--record"]).0, counted()), (0, Some((2, 3))));
     assert_eq!((check_in(root, &fake, &["--record", "one-slot"]).0, counted()), (0, Some((2, 3))));
-    *fake.verdict.lock().unwrap() = Verdict::Violated;
-    assert_eq!((add().0, counted()), (1, Some((2, 3))));
-    *fake.verdict.lock().unwrap() = Verdict::Holds;
+    let (status, ..) = check_in(root, &Fake::finding(Verdict::Violated), &["--record", "two-slots-larger"]);
+    assert_eq!((status, counted()), (1, Some((2, 3))));
     for _ in 0..2 {
         assert_eq!((add().0, counted()), (0, Some((3, 3))));
     }
@@ -609,7 +576,7 @@ fn a_record_grows_by_the_larger_scopes_that_pass_on_its_sources() {
 
 #[test]
 fn a_stale_checker_neither_records_nor_verifies() {
-    let (copy, fake) = (sources(), Fake::new());
+    let (copy, fake) = (sources(), Fake::default());
     let (root, record) = (copy.path(), copy.path().join("spec/record.json"));
     assert_eq!(check_in(root, &fake, &["--record"]).0, 0);
     let before = fs::read_to_string(&record).unwrap();
@@ -626,5 +593,5 @@ fn a_stale_checker_neither_records_nor_verifies() {
 
 #[test]
 fn no_scope_is_taken_for_a_subcommand() {
-    assert!(Fake::new().scopes().iter().all(|scope| !SUBCOMMANDS.contains(&scope.name.as_str())));
+    assert!(Fake::default().scopes().iter().all(|scope| !SUBCOMMANDS.contains(&scope.name.as_str())));
 }

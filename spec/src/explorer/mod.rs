@@ -39,7 +39,7 @@ mod walk;
 mod walk_tests;
 mod witnesses;
 
-pub(crate) use moment::replica;
+pub(crate) use moment::{membership, replica};
 pub use walk::Walk;
 
 use crate::engine::StepRecord;

@@ -87,12 +87,15 @@ fn member<M: Specified>(scope: &ScopeOf<M>, parties: &[Party<'_, M>], node: usiz
     let executors = parties.iter().filter_map(|(state, ..)| Some(&state.replica()?.executor));
     let furthest = executors.max_by_key(|executor| executor.applied);
     let ruling = furthest.and_then(|executor| Some(executor.settings.as_ref()?.configurations.at(executor.applied)));
-    let role = match ruling {
+    membership(match ruling {
         Some(ruling) => ruling.members.get(&Id::from(node)).copied(),
         None if scope.joining.contains(&node) => None,
         None if scope.learners.contains(&node) => Some(Membership::Learner),
         None => Some(Membership::Voter),
-    };
+    })
+}
+
+pub(crate) fn membership(role: Option<Membership>) -> &'static str {
     match role {
         Some(Membership::Voter) => "voter",
         Some(Membership::Learner) => "learner",

@@ -111,11 +111,6 @@ impl Reached {
 }
 
 impl Original {
-    /// The scope called `name`.
-    pub(crate) fn find(name: &str) -> Option<Original> {
-        ORIGINALS.into_iter().find(|original| original.name == name)
-    }
-
     pub(crate) fn bounds(&self) -> String {
         let (_, Scope { attempts, ties, .. }) = self.scope;
         let ties = if ties { "" } else { ", no tie between answers" };

@@ -12,29 +12,45 @@ use std::time::Duration;
 use tiny_http::{Header, Method, Request, Response, Server};
 
 /// How many requests are answered at a time.
-pub(crate) const WORKERS: usize = 4;
+const WORKERS: usize = 4;
 /// The pause between two attempts to connect.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
+
+pub(super) const HTML: &str = "text/html; charset=utf-8";
+
+/// The answer to a request.
+#[derive(Debug)]
+pub(crate) enum Answer {
+    Page(String),
+    Data(Value),
+    /// A file or data of stateright's page, with its status and its type.
+    Passed(u16, &'static str, String),
+    /// The status, and one line that says why.
+    Failure(u16, String),
+}
 
 /// Serves both pages of `source` until the process ends. The error is one line.
 pub(crate) fn serve_source(source: &dyn Source, address: SocketAddr) -> Result<(), String> {
     let listener = TcpListener::bind(address).map_err(|error| error.to_string())?;
-    let data = |path: &str, query: &str| match path {
-        "/walk/data" => Some(source.along(&parameter(query, "steps")).to_string()),
-        "/walk/witness" => Some(witness(source, query).to_string()),
-        _ => None,
-    };
-    serve(listener, &data, source.ui().ok_or("it is no model of stateright")?)
+    let ui = source.ui().ok_or("it is no model of stateright")?;
+    serve_beside(listener, ui, |path, query| of_walk(source, path, query, |data| data))
 }
 
-/// The answer to a request for the path to a witness.
-pub(crate) fn witness(source: &dyn Source, query: &str) -> Value {
-    let found = source.witness(&parameter(query, "name"));
-    found.map_or_else(|error| json!({"error": error}), |steps| json!({"steps": steps}))
+/// The answer to a request for our page of `source`. `amend` may add to the data of a path.
+pub(crate) fn of_walk(source: &dyn Source, path: &str, query: &str, amend: impl Fn(Value) -> Value) -> Option<Answer> {
+    Some(match path {
+        "walk" => Answer::Page(super::PAGE.into()),
+        "walk/data" => Answer::Data(amend(source.along(&parameter(query, "steps")))),
+        "walk/witness" => {
+            let found = source.witness(&parameter(query, "name"));
+            Answer::Data(found.map_or_else(|error| json!({"error": error}), |steps| json!({"steps": steps})))
+        }
+        _ => return None,
+    })
 }
 
 /// The decoded value of a parameter of `query`; empty if there is none.
-pub(crate) fn parameter(query: &str, name: &str) -> String {
+fn parameter(query: &str, name: &str) -> String {
     let value = query.split('&').find_map(|part| part.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default();
     decode(&value.replace('+', " "))
 }
@@ -52,39 +68,40 @@ pub(crate) fn decode(value: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Maps the path and the query string of a request to the JSON response, if it has one.
-type Data<'a> = &'a (dyn Fn(&str, &str) -> Option<String> + Sync);
+/// Serves what `ours` gives for a path and a query, and stateright's `ui` at all other paths.
+pub(crate) fn serve_beside(
+    listener: TcpListener,
+    ui: Ui,
+    ours: impl Fn(&str, &str) -> Option<Answer> + Sync,
+) -> Result<(), String> {
+    let theirs = StaterightServer::start(ui)?;
+    serve(listener, |method, url| {
+        let url = url.strip_prefix('/').unwrap_or(url);
+        let (path, query) = url.split_once('?').unwrap_or((url, ""));
+        (*method == Method::Get).then(|| ours(path, query)).flatten().unwrap_or_else(|| theirs.answer(method, path))
+    })
+}
 
-/// Serves our page with its `data`, and stateright's `ui` at all other paths.
-pub(crate) fn serve(listener: TcpListener, data: Data<'_>, ui: Ui) -> Result<(), String> {
+/// Answers each request by its method and its URL, until the process ends. The error is one line.
+pub(crate) fn serve(listener: TcpListener, answer: impl Fn(&Method, &str) -> Answer + Sync) -> Result<(), String> {
     let server = Server::from_listener(listener, None).map_err(|error| error.to_string())?;
-    let at = StaterightServer::start(ui)?;
-    thread::scope(|scope| {
-        let server = &server;
+    let respond = |request: Request| {
+        let (status, kind, body) = match answer(request.method(), request.url()) {
+            Answer::Page(page) => (200, HTML, page),
+            Answer::Data(data) => (200, "application/json", data.to_string()),
+            Answer::Passed(status, kind, body) => (status, kind, body),
+            Answer::Failure(status, why) => (status, "text/plain; charset=utf-8", why + "\n"),
+        };
+        let kind = Header::from_bytes("Content-Type", kind).expect("it is plain text");
+        // An error means that the browser has gone.
+        let _ = request.respond(Response::from_string(body).with_status_code(status).with_header(kind));
+    };
+    thread::scope(|threads| {
         for _ in 0..WORKERS {
-            scope.spawn(move || {
-                while let Ok(request) = server.recv() {
-                    // An error means that the browser has gone.
-                    let _ = answer(request, at, data);
-                }
-            });
+            threads.spawn(|| server.incoming_requests().for_each(respond));
         }
     });
     Ok(())
-}
-
-fn answer(request: Request, inner: StaterightServer, data: Data<'_>) -> std::io::Result<()> {
-    let url = request.url().to_owned();
-    let (path, query) = url.split_once('?').unwrap_or((&url, ""));
-    let of_type = |kind: &str| Header::from_bytes("Content-Type", kind).expect("it is plain text");
-    if let Some(json) = (*request.method() == Method::Get).then(|| data(path, query)).flatten() {
-        return request.respond(Response::from_string(json).with_header(of_type("application/json")));
-    }
-    if (request.method(), path) == (&Method::Get, "/walk") {
-        return request.respond(Response::from_string(super::PAGE).with_header(of_type("text/html; charset=utf-8")));
-    }
-    let (status, body) = inner.answer(request.method(), path);
-    request.respond(Response::from_data(body).with_status_code(status))
 }
 
 /// Connects to a server that is starting. Retries as long as `is_starting` returns true.

@@ -6,7 +6,7 @@
 
 #![allow(clippy::disallowed_types, reason = "a browser has sockets")]
 
-use super::server::connect_while;
+use super::server::{Answer, HTML, connect_while};
 use super::source::Source;
 use crate::engine::now;
 use paxos_rules::scopes::space::Ui;
@@ -31,24 +31,28 @@ impl StaterightServer {
         Ok(StaterightServer(address))
     }
 
-    /// The status and the body of its answer, as the browser gets them.
-    pub(crate) fn answer(self, method: &Method, path: &str) -> (u16, String) {
-        let (status, body) = self.ask(method, path).unwrap_or_else(|error| (502, error.to_string()));
-        if path != "/app.js" {
-            return (status, body);
+    /// Its answer, as the browser gets it. `path` has no leading slash.
+    pub(crate) fn answer(self, method: &Method, path: &str) -> Answer {
+        let (status, mut body) = self.ask(method, path).unwrap_or_else(|error| (502, error.to_string()));
+        if path == "app.js" {
+            // In the gallery, the page is not at the root.
+            body = body.replace("fetch('/.", "fetch('.").replace("fetch(`/.", "fetch(`.");
+            body += include_str!("stateright_page.js");
         }
-        // In the gallery, the page is not at the root.
-        (
-            status,
-            body.replace("fetch('/.", "fetch('.").replace("fetch(`/.", "fetch(`.") + include_str!("stateright_page.js"),
-        )
+        let kind = match path.rsplit('.').next() {
+            Some("") => HTML,
+            Some("css") => "text/css",
+            Some("js") => "text/javascript; charset=utf-8",
+            _ => "application/json",
+        };
+        Answer::Passed(status, kind, body)
     }
 
     fn ask(self, method: &Method, path: &str) -> io::Result<(u16, String)> {
         let (begun, mut answer) = (now(), String::new());
         let mut stream = connect_while(self.0, || begun.elapsed() < PATIENCE)?;
         stream.set_read_timeout(Some(PATIENCE))?;
-        write!(stream, "{method} {path} HTTP/1.0\r\nHost: {}\r\nContent-Length: 0\r\n\r\n", self.0)?;
+        write!(stream, "{method} /{path} HTTP/1.0\r\nHost: {}\r\nContent-Length: 0\r\n\r\n", self.0)?;
         stream.read_to_string(&mut answer)?;
         let (head, body) = answer.split_once("\r\n\r\n").ok_or(io::ErrorKind::InvalidData)?;
         Ok((head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(502), body.into()))

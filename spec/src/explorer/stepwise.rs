@@ -110,18 +110,14 @@ pub(crate) fn write(source: &dyn Source, directory: &Path, example: &Counterexam
     super::files::write(directory, example, None::<()>, data.as_ref())
 }
 
-/// A [`Stepwise`] model as a [`Source`].
-pub(crate) struct Steps<M>(pub(crate) M);
-
-impl<M: Stepwise> Source for Steps<M> {
+impl<M: Stepwise> Source for M {
     fn along(&self, steps: &str) -> Value {
-        let Steps(model) = self;
-        let (script, mut state) = model.beginning();
-        let mut moments: Vec<Value> = script.iter().map(|state| model.moment(state)).collect();
+        let (script, mut state) = self.beginning();
+        let mut moments: Vec<Value> = script.iter().map(|state| self.moment(state)).collect();
         let mut steps = steps.split('/').filter(|step| !step.is_empty());
         let mut link = None;
         let lost = loop {
-            let (mut moment, mut choices) = (model.moment(&state), model.choices(&state));
+            let (mut moment, mut choices) = (self.moment(&state), self.choices(&state));
             moment["actions"] = choices.iter().enumerate().map(|(index, choice)| choice.action(index)).collect();
             if let Some(link) = link.take() {
                 moment["link"] = Value::String(link);
@@ -136,12 +132,12 @@ impl<M: Stepwise> Source for Steps<M> {
         if !script.is_empty() {
             moments[..=script.len()].iter_mut().for_each(|moment| moment["scripted"] = true.into());
         }
-        let mut about = model.about();
+        let mut about = self.about();
         about["scripted"] = script.len().into();
         json!({"about": about, "moments": moments, "lost": lost})
     }
 
     fn witness(&self, name: &str) -> Result<String, String> {
-        Ok(links(&self.0, &self.0.path_to(name)?))
+        Ok(links(self, &self.path_to(name)?))
     }
 }

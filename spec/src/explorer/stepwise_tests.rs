@@ -2,7 +2,7 @@
 
 use crate::catalogues::kv::Scopes;
 use crate::cli::{Catalogue, RunOptions};
-use crate::report::{Counterexample, StepKind, files};
+use crate::report::{Counterexample, StepKind, files, method::Method};
 use paxos_rules::scopes::identity::{self, Action, IdentityScope};
 use paxos_rules::scopes::standalone;
 use serde_json::Value;
@@ -131,8 +131,8 @@ fn a_panic_in_a_script_of_identity_is_its_last_step() {
 }
 
 #[test]
-fn a_scope_without_a_cluster_says_what_it_checks() {
-    for alone in standalone::all() {
+fn a_scope_that_is_no_search_says_what_it_checks() {
+    for alone in standalone::all().into_iter().filter(|alone| !Method::of(alone.bounds).is_search()) {
         let why = Scopes.begin(alone.name).unwrap_err();
         assert!(why.contains(alone.property) && !why.contains('\n'), "{why}");
     }

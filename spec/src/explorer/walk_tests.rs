@@ -3,11 +3,10 @@
 use super::Walk;
 use super::source::Source;
 use crate::cli::Bounds;
-use crate::engine::encode;
+use crate::engine::{decode, encode};
 use crate::report::{Counterexample, files, samples};
 use crate::scopes::{Scope, Variation, catalogue, story};
 use serde_json::{Value, json};
-use stateright::Model;
 
 fn walk_of(scope: &Scope) -> Walk {
     Walk::new(scope, scope.system(Variation::default()).unwrap())
@@ -91,13 +90,7 @@ fn a_script_comes_first_as_steps_without_links_and_changes_the_members() {
 /// A shortest path to a chosen value, as if it broke a property. It is explained by its last step.
 fn example(scope: &Scope) -> Counterexample {
     let (walk, system) = (walk_of(scope), scope.system(Variation::default()).unwrap());
-    let (mut state, mut path) = (system.start().clone(), Vec::new());
-    for link in walk.witness("sometimes a value is chosen").unwrap().split('/') {
-        let mut possible = Vec::new();
-        system.actions(&state, &mut possible);
-        path.push(possible[link.split('.').next().unwrap().parse::<usize>().unwrap()]);
-        state = system.next_state(&state, path[path.len() - 1]).unwrap();
-    }
+    let path = decode(&system, &walk.witness("sometimes a value is chosen").unwrap()).unwrap();
     let steps = story::steps(&system, &path);
     let explanation = steps.last().unwrap().what.clone();
     assert!(explanation.contains("put k=v as s"), "{explanation}");

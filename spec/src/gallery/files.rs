@@ -1,7 +1,7 @@
 //! Writes the gallery as pages that need no server.
 
 use super::{Gallery, Layout};
-use crate::explorer::page_with;
+use crate::explorer::{page_with, source::Source};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -22,7 +22,8 @@ impl Gallery<'_> {
             fs::write(&path, page).map_err(|error| failed(&path, error)).map(|()| path)
         };
         for (index, (story, _)) in self.stories.iter().enumerate() {
-            let data = self.story_along(index, &self.story(index)?.steps(), Layout::Files)?;
+            let told = self.story(index)?;
+            let data = self.with_next(index, told.along(&told.steps()), Layout::Files);
             write(&Layout::Files.story(story.name), page_with(&data))?;
         }
         write("index.html", self.index(Layout::Files))

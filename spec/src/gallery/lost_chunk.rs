@@ -9,6 +9,7 @@
 
 use super::search::Seen;
 use super::telling::linked;
+use crate::engine;
 use crate::explorer::properties::meaning;
 use crate::explorer::source::Source;
 use crate::properties::audit::AuditOf;
@@ -20,7 +21,6 @@ use paxos_model::replica::message::Message;
 use paxos_model::replica::{Role, State, Timer};
 use paxos_model::trace::Input;
 use serde_json::{Value, json};
-use stateright::Model;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -85,17 +85,11 @@ impl Source for Unfixed {
         for moment in data["moments"].as_array_mut().into_iter().flatten().filter(|moment| moment["link"].is_null()) {
             add_rule(moment, json!({"name": PROGRESS, "broken": null, "asked": false}));
         }
-        let mut state = self.system.start().clone();
+        let links = Vec::from_iter(linked(&mut data).filter_map(|moment| moment["link"].as_str())).join("/");
+        let states = engine::walk(&self.system, &engine::decode(&self.system, &links).unwrap_or_default());
         let mut was_broken = false;
-        for moment in linked(&mut data) {
-            let mut actions = Vec::new();
-            self.system.actions(&state, &mut actions);
-            let index = moment["link"].as_str().and_then(|link| link.split('.').next()?.parse::<usize>().ok());
-            let Some(next) = index.and_then(|index| self.system.next_state(&state, *actions.get(index)?)) else {
-                break;
-            };
-            state = next;
-            let why = self.progress.violation(&self.system.view(&state));
+        for (moment, state) in linked(&mut data).zip(&states[1..]) {
+            let why = self.progress.violation(&self.system.view(state));
             if let (Some(broke), Some(_), false) = (moment["step"]["broke"].as_array_mut(), &why, was_broken) {
                 broke.push(PROGRESS.into());
             }

@@ -17,7 +17,7 @@ mod server;
 mod stories;
 mod telling;
 
-use crate::cli::{Catalogue, ScopeInfo};
+use crate::cli::Catalogue;
 use crate::explorer::stateright_page::StaterightServer;
 use crate::explorer::{embed, source::Source};
 use crate::report::method::Method;
@@ -83,14 +83,10 @@ impl<'a> Gallery<'a> {
         if self.stories.is_empty() { scopes } else { format!("{} stories and {scopes}", self.stories.len()) }
     }
 
-    fn scopes(&self) -> Vec<ScopeInfo> {
-        let exhibits = self.catalogue.exhibits().into_iter().map(|exhibit| ScopeInfo {
-            name: exhibit.scope,
-            description: exhibit.claim,
-            default: false,
-            small: false,
-        });
-        self.catalogue.scopes().into_iter().chain(exhibits).collect()
+    /// The name and the description of each scope.
+    fn scopes(&self) -> Vec<(String, String)> {
+        let exhibits = self.catalogue.exhibits().into_iter().map(|exhibit| (exhibit.scope, exhibit.claim));
+        self.catalogue.scopes().into_iter().map(|scope| (scope.name, scope.description)).chain(exhibits).collect()
     }
 
     /// The story with this index. The error is one line.
@@ -100,13 +96,12 @@ impl<'a> Gallery<'a> {
         found.map_err(|why| format!("the story `{}` does not happen in this model: {why}", story.name))
     }
 
-    /// The data of a story's page, for the path `steps`.
-    fn story_along(&self, index: usize, steps: &str, layout: Layout) -> Result<Value, String> {
-        let mut data = self.story(index)?.along(steps);
+    /// Makes `data` that of the page of story `index`, with a link to the next one.
+    fn with_next(&self, index: usize, mut data: Value, layout: Layout) -> Value {
         let next = self.stories.get(index + 1).map(|(next, _)| next);
         let link = |next: &&Story| json!({"title": next.title, "href": layout.beside(Some(&layout.story(next.name)))});
         data["story"]["next"] = json!(next.map(link));
-        Ok(within(data, layout))
+        within(data, layout)
     }
 
     /// The scope `name`, which must be among [`Self::scopes`]. The error is one line.
@@ -143,7 +138,7 @@ impl<'a> Gallery<'a> {
     }
 
     pub(crate) fn first_scope(&self) -> Option<String> {
-        self.scopes().into_iter().next().map(|scope| scope.name)
+        self.scopes().into_iter().next().map(|(name, _)| name)
     }
 
     /// The index page. Only a server can show a scope, so files list none.
@@ -154,11 +149,11 @@ impl<'a> Gallery<'a> {
             let steps = told.get().and_then(|told| told.as_ref().ok()).map(Telling::length);
             json!({"name": name, "title": title, "summary": summary, "steps": steps, "href": layout.story(name)})
         });
-        let scopes = self.scopes().into_iter().filter(|_| layout == Layout::Served).map(|scope| {
-            let is_search = standalone::find(&scope.name).is_none_or(|scope| Method::of(scope.bounds).is_search());
-            let ui = is_search.then(|| scope_path(&scope.name));
-            let href = has_walk(&scope.name).then(|| scope_path(&scope.name) + "walk").or(ui.clone());
-            json!({"name": scope.name, "description": scope.description, "href": href, "stateright": ui})
+        let scopes = self.scopes().into_iter().filter(|_| layout == Layout::Served).map(|(name, description)| {
+            let is_search = standalone::find(&name).is_none_or(|scope| Method::of(scope.bounds).is_search());
+            let ui = is_search.then(|| scope_path(&name));
+            let href = has_walk(&name).then(|| scope_path(&name) + "walk").or(ui.clone());
+            json!({"name": name, "description": description, "href": href, "stateright": ui})
         });
         let (stories, scopes) = (Value::from_iter(stories), Value::from_iter(scopes));
         embed(INDEX, &json!({"stories": stories, "scopes": scopes, "static": layout == Layout::Files}))

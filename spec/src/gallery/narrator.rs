@@ -166,11 +166,7 @@ impl<M: Specified> OfReplica<'_, M> {
             }
             Input::Timeout(Timer::Resend) => self.elected().unwrap_or_else(|| self.resend()),
             Input::Timeout(Timer::Deadline(_)) => {
-                let told = self.sent(|message| match message {
-                    Message::Reply { outcome, .. } => Some(self.step.outcome(outcome)),
-                    _ => None,
-                });
-                let told = told.map(|told| format!(", so its client is told {told}")).unwrap_or_default();
+                let told = self.reply().map(|told| format!(", so its client is told {told}")).unwrap_or_default();
                 format!("the deadline of a request passes at {}{told}", self.me)
             }
             Input::Deliver { src, .. } if self.before == self.after && self.step.sends.is_empty() => {
@@ -198,8 +194,12 @@ impl<M: Specified> OfReplica<'_, M> {
         self.receivers(|message| matches!(message, Message::Fetch { .. }))
     }
 
-    fn answers(&self) -> bool {
-        self.receivers(|message| matches!(message, Message::Reply { .. })).is_some()
+    /// What the first client that the step answers is told.
+    fn reply(&self) -> Option<String> {
+        self.sent(|message| match message {
+            Message::Reply { outcome, .. } => Some(self.step.outcome(outcome)),
+            _ => None,
+        })
     }
 
     fn proposals(&self) -> BTreeMap<Slot, &EntryOf<M>> {
@@ -363,7 +363,7 @@ impl<M: Specified> OfReplica<'_, M> {
             )
         } else if let Some(asked) = self.asks_level() {
             asked
-        } else if self.answers() {
+        } else if self.reply().is_some() {
             format!("{me} is a majority by itself, so it answers the read at once")
         } else if let Role::Leading(leader) = &self.after.role {
             match leader.queue.is_empty() {
@@ -408,7 +408,7 @@ impl<M: Specified> OfReplica<'_, M> {
             .sent(|message| matches!(message, Message::Reply { outcome: Outcome::Answer { .. }, .. }).then_some(()));
         let all = [
             read.map(|()| "may at last answer the read".into()),
-            (read.is_none() && self.answers()).then(|| "answers its client".into()),
+            (read.is_none() && self.reply().is_some()).then(|| "answers its client".into()),
             (after.durable.first() > before.durable.first()).then(|| {
                 format!("replaces {} of its log by a snapshot", slots(before.durable.first(), after.durable.first()))
             }),
@@ -489,7 +489,7 @@ impl<M: Specified> OfReplica<'_, M> {
                 let confirmed = format!("a majority has confirmed that {me} still leads, so it knows of every write");
                 match slot {
                     Some(slot @ 1..) => format!("{confirmed}, and replies that the read must see {}", slots(0, slot)),
-                    _ if self.answers() => format!("{confirmed}, and answers the read"),
+                    _ if self.reply().is_some() => format!("{confirmed}, and answers the read"),
                     Some(0) => format!("{confirmed}, and replies that there is none to wait for"),
                     None => format!("{me} notes that {from} still accepts it as the leader"),
                 }
@@ -526,12 +526,8 @@ impl<M: Specified> OfReplica<'_, M> {
     fn request(&self, client: Id, request: &Request<Tagged<M::Command>, M::Query>) -> String {
         let me = &self.me;
         let asks = format!("client {} asks {me} to {}", usize::from(client), self.step.request(request));
-        let number = |message: &MsgOf<M>| match message {
-            Message::Reply { outcome, .. } => Some(self.step.outcome(outcome)),
-            _ => None,
-        };
         let waiting = |state: &State<AuditOf<M>>| state.gateway.requests;
-        match (self.sent(number), request) {
+        match (self.reply(), request) {
             (Some(told), _) if waiting(self.after) == waiting(self.before) => {
                 format!("{asks}, and is at once told {told}")
             }
@@ -548,7 +544,7 @@ impl<M: Specified> OfReplica<'_, M> {
     fn read_slot(&self, slot: Slot) -> String {
         let (me, applied) = (&self.me, self.after.executor.applied);
         let waits = self.after.gateway.reads.values().any(|read| matches!(read.stage, ReadStage::From(..)));
-        if self.answers() {
+        if self.reply().is_some() {
             format!("{me} has applied all that the leader says the read must see, so it answers")
         } else if waits && applied < slot {
             format!("{me} lacks {}, which the read must see, so the read has to wait", slots(applied, slot))
@@ -635,7 +631,7 @@ impl<M: Specified> OfReplica<'_, M> {
         if ballot < self.before.durable.promised {
             return format!("{me} has promised a ballot above {ballot}, so it does not follow {from}");
         }
-        if round > 0 && !self.answers() && self.fetches().is_none() && !self.led() && known <= decided {
+        if round > 0 && self.reply().is_none() && self.fetches().is_none() && !self.led() && known <= decided {
             let learned = self.learned().map(|learned| format!(", and learns {learned}")).unwrap_or_default();
             format!("{me} confirms that it has promised no higher ballot, so it has helped no other leader{learned}")
         } else if let Some(learned) = self.learned() {

@@ -3,20 +3,19 @@
 //! The bounds of a scope are wider than its story needs, so that the reader can leave the path.
 
 use super::search::{Goal, Seen, until};
+use crate::catalogues::own::{item, members::ask_for_change, source};
 use crate::properties::audit::{AuditOf, Tagged};
-use crate::properties::participants::{Client, Item, ParticipantState, Want};
+use crate::properties::participants::{Client, ParticipantState, Want};
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers, catalogue};
 use paxos_model::kv::{Command, Kv, Put, Query};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::client_requests::ReadStage;
-use paxos_model::replica::configuration::{Configuration, Role as MemberRole};
-use paxos_model::replica::message::{Act, Message, Operation, OperationId, SessionId};
-use paxos_model::replica::settings::Settings;
+use paxos_model::replica::configuration::Role as MemberRole;
+use paxos_model::replica::message::{Act, OperationId, SessionId};
 use paxos_model::replica::{Options, Role, State, Timer};
 use stateright::actor::Id;
-use std::sync::Arc;
 
 /// A path through a model that makes one point.
 pub(super) struct Story {
@@ -221,7 +220,7 @@ fn chosen(base: Scope) -> (Scope, Vec<Goal>) {
 /// Nodes 0 and 2 each have a client. A session would fill the first slots, so the clients have
 /// none: their values are chosen like any others, but applying them changes nothing.
 fn rivals(base: Scope) -> Scope {
-    let client = |value, node| Client::Script(vec![at(node, Want::Named(id(value), put(value)))]);
+    let client = |value, node| Client::Script(vec![item(Want::Named(id(value), put(value)), node)]);
     Scope { clients: vec![client(A, 0), client(B, 2)], witnesses: vec![Witness::Chosen, Witness::Recovered], ..base }
 }
 
@@ -307,7 +306,8 @@ fn read(base: Scope) -> (Scope, Vec<Goal>) {
              that the key has no value.",
         ),
     ];
-    let script = vec![at(0, Want::Session), at(0, Want::Command(put(A))), at(2, Want::Read(Query::Get("k".into())))];
+    let script =
+        vec![item(Want::Session, 0), item(Want::Command(put(A)), 0), item(Want::Read(Query::Get("k".into())), 2)];
     let scope = Scope {
         clients: vec![Client::Script(script)],
         prefix: vec![Play::Fire(0, Timer::Election), Play::Admit(3)],
@@ -328,7 +328,7 @@ fn snapshot(base: Scope) -> (Scope, Vec<Goal>) {
     let scope = Scope {
         // The snapshot then has two chunks.
         options: Options { snapshot_every: 3, bytes_max: 220, ..base.options.clone() },
-        clients: vec![Client::Script(vec![at(0, Want::Session), at(0, Want::Command(put(A)))])],
+        clients: vec![Client::Script(vec![item(Want::Session, 0), item(Want::Command(put(A)), 0)])],
         prefix: vec![Play::FireWithout(0, Timer::Election, vec![2]), Play::AdmitWithout(3, vec![2])],
         witnesses: vec![Witness::Truncated, Witness::Installed],
         ..base
@@ -337,35 +337,20 @@ fn snapshot(base: Scope) -> (Scope, Vec<Goal>) {
 }
 
 fn members(base: Scope) -> (Scope, Vec<Goal>) {
-    let options = Options { horizon: 1, window: 1, pipeline: 1, ..base.options.clone() };
-    let mut old = Configuration { sessions_max: 4, replies_max: 4, ..Configuration::of_voters(3) };
-    old.members.insert(3.into(), MemberRole::Learner);
-    let settings = Arc::new(Settings { horizon: 1, ..Settings::of_file(&old, &options) });
-    // The script opens the session in slot 1, and puts the members into the log in slot 2.
-    let change = Act::ChangeMembers { based_on: 3, members: [0, 1, 3].map(|n| (n.into(), MemberRole::Voter)).into() };
-    let id = OperationId { session: SessionId { slot: 1, position: 0 }, sequence: 2 };
-    let client = 4;
-    let scope = Scope {
+    let mut scope = Scope {
         replicas: 4,
         learners: vec![3],
-        options,
+        options: Options { window: 1, pipeline: 1, ..base.options.clone() },
         elections: vec![2; 4],
         restarting: vec![0, 1, 2, 3],
         slots: 7,
         timers: Timers { resend: false, ..base.timers },
-        clients: vec![
-            Client::Script(vec![at(0, Want::Session), at(0, Want::RaiseLevel(settings))]),
-            source(0, id, change),
-        ],
-        prefix: vec![
-            Play::Fire(0, Timer::Election),
-            Play::Admit(client),
-            Play::Admit(client),
-            Play::Fire(0, Timer::Resend),
-        ],
         witnesses: vec![Witness::NamedRule, Witness::Left],
         ..base
     };
+    let voters = |nodes: [usize; 3]| nodes.map(|node| (Id::from(node), MemberRole::Voter));
+    let before = voters([0, 1, 2]).into_iter().chain([(3.into(), MemberRole::Learner)]).collect();
+    ask_for_change(&mut scope, 1, before, voters([0, 1, 3]).into());
     let counted = |voter: usize| {
         until(move |seen| match &node(seen, 0).role {
             Role::Preparing(proposer) => proposer.promised.contains(&voter.into()),
@@ -425,18 +410,9 @@ fn id(tag: u8) -> OperationId {
     OperationId { session: SessionId { slot: 1000, position: 0 }, sequence: tag.into() }
 }
 
-fn at(node: usize, want: Want) -> Item {
-    Item { want, nodes: vec![node.into()] }
-}
-
 /// Gives `node` the value `tag` to propose, whenever it leads.
 fn hands_to(node: usize, tag: u8) -> Client {
     source(node, id(tag), Act::Apply(put(tag)))
-}
-
-fn source(node: usize, id: OperationId, act: Act<Tagged>) -> Client {
-    let operation = Operation::InSession { id, by_node: false, acknowledged_below: 1, act };
-    Client::Source(vec![(node.into(), Message::Forward { operations: [operation].into(), relayed: true })])
 }
 
 fn node<'a>(seen: &Seen<'a>, node: usize) -> &'a State<AuditOf<Kv>> {

@@ -1,11 +1,11 @@
 //! Finds each story, and asserts its point on the data that the page gets.
 
 use super::lost_chunk::PROGRESS;
-use super::server::Answer;
 use super::stories::{LOST_CHUNK, STORIES};
 use super::{Gallery, Layout, OPEN_MAX};
 use crate::catalogues::kv::Scopes;
 use crate::cli::{Catalogue, RunOptions};
+use crate::explorer::server::Answer;
 use crate::report::Verdict;
 use serde_json::{Value, json};
 use std::sync::LazyLock;
@@ -214,8 +214,8 @@ fn the_scope_of_the_bug_makes_progress_without_it() {
 #[test]
 fn scopes_are_built_on_demand_and_only_a_few_are_kept() {
     let gallery = Gallery::of(&Scopes);
-    for scope in gallery.scopes().iter().take(OPEN_MAX + 1) {
-        let answer = gallery.answer(&Method::Get, &format!("/scope/{}/walk/data?steps=", scope.name));
+    for (name, _) in gallery.scopes().iter().take(OPEN_MAX + 1) {
+        let answer = gallery.answer(&Method::Get, &format!("/scope/{name}/walk/data?steps="));
         assert!(matches!(answer, Answer::Data(data) if data["about"]["gallery"] == "../../"));
     }
     assert_eq!(gallery.open.lock().unwrap().len(), OPEN_MAX);

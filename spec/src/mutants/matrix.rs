@@ -1,7 +1,7 @@
 //! Prints the kill matrix, which says for each mutant how it was refuted, as text and as Markdown.
 
 use super::Mutant;
-use crate::report::table::{duration, thousands};
+use crate::report::table::{aligned, duration, thousands};
 
 /// The file that contains the matrix.
 pub(super) const PAGE: &str = "spec/tables/mutants.md";
@@ -22,7 +22,7 @@ pub struct Seconds {
 }
 
 /// The result for one mutant.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Row {
     /// The mutant's name.
     pub mutant: String,
@@ -46,17 +46,8 @@ pub struct Row {
 
 impl Row {
     pub(super) fn new(mutant: &Mutant) -> Row {
-        Row {
-            mutant: mutant.name.clone(),
-            description: mutant.description.clone(),
-            property: mutant.property.clone(),
-            scope: mutant.scope.clone(),
-            steps: 0,
-            states: 0,
-            states_without_reductions: None,
-            seconds: Seconds::default(),
-            failure: None,
-        }
+        let Mutant { name, description, property, scope, .. } = mutant.clone();
+        Row { mutant: name, description, property, scope, ..Row::default() }
     }
 
     /// The result in one line.
@@ -94,17 +85,7 @@ const HEADERS: [&str; 7] = ["mutant", "property", "scope", "steps", "states", "u
 pub(super) fn text(rows: &[Row], seconds: f64) -> String {
     let lines: Vec<[String; 7]> =
         std::iter::once(HEADERS.map(String::from)).chain(rows.iter().map(Row::cells)).collect();
-    let widths: Vec<usize> =
-        (0..HEADERS.len()).map(|c| lines.iter().map(|line| line[c].chars().count()).max().unwrap_or(0)).collect();
-    let mut text = String::new();
-    for line in &lines {
-        let cell = |(column, cell): (usize, &String)| {
-            let width = widths[column];
-            if column < 3 { format!("{cell:<width$}") } else { format!("{cell:>width$}") }
-        };
-        text += &line.iter().enumerate().map(cell).collect::<Vec<_>>().join("  ");
-        text.push('\n');
-    }
+    let mut text = aligned(&lines, 3..7).join("\n") + "\n";
     let failed: Vec<&Row> = rows.iter().filter(|row| row.failure.is_some()).collect();
     for row in &failed {
         text += &format!("{}: {}\n", row.mutant, row.outcome());

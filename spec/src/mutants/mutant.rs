@@ -17,7 +17,7 @@ use std::{
 pub const DIRECTORY: &str = "spec/mutants";
 
 /// A known bug, written as an entry of a table or as a patch.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mutant {
     /// Its name in the table, or the name of the patch without `.patch`.
     pub name: String,
@@ -44,16 +44,9 @@ impl Mutant {
             return Err(entry.error("give it a `scope` and a `property`"));
         };
         let changed: BTreeSet<PathBuf> = entry.edits.iter().map(|edit| edit.file.clone()).collect();
-        Ok(Mutant {
-            name: entry.name.clone(),
-            description: entry.bug.clone(),
-            from: entry.from.clone(),
-            scope,
-            property,
-            alone: entry.alone,
-            file: root.join(&entry.table),
-            changed: Vec::from_iter(changed),
-        })
+        let Entry { name, bug: description, from, alone, table, .. } = entry.clone();
+        let (file, changed) = (root.join(table), Vec::from_iter(changed));
+        Ok(Mutant { name, description, from, scope, property, alone, file, changed })
     }
 
     /// The files of the workspace at `root` that the mutant changes; at least one.

@@ -50,7 +50,7 @@ pub(super) fn build(
     // first time that a build with mutants fails. If the unchanged sources fail too, no mutant is
     // at fault.
     let original = LazyCell::new(|| {
-        let program = workshop.make_original();
+        let program = workshop.make_joined(&BTreeMap::new(), 0);
         let right = program.and_then(|program| ensure_right(workshop, &program, control));
         right.map_err(|error| format!("no mutant is at fault: {error}"))
     });

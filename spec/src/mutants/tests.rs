@@ -1,28 +1,19 @@
 use super::{Mutant, control, judge, mutant::choose};
 use crate::{
-    cli::{self, Catalogue, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions, console::Console},
-    report::{CounterexampleSummary, RunReport, Totals, Verdict, progress::Progress, samples},
+    cli::tests::{Fake, check_in, put},
+    report::{CounterexampleSummary, RunReport, Verdict, samples},
 };
-use std::{env::consts::EXE_SUFFIX, fs, net::SocketAddr, path::Path};
+use std::{env::consts::EXE_SUFFIX, fs, path::Path};
 
 fn mutant(name: &str) -> Mutant {
-    Mutant {
-        name: name.into(),
-        description: "d".into(),
-        from: "f".into(),
-        scope: "one-slot".into(),
-        property: "agreement".into(),
-        alone: false,
-        file: "x.patch".into(),
-        changed: vec![],
-    }
+    Mutant { name: name.into(), scope: "one-slot".into(), property: "agreement".into(), ..Mutant::default() }
 }
 
 fn report() -> RunReport {
     let scopes = vec![samples::report("one-slot")];
     let (scope, property) = ("one-slot".into(), "agreement".into());
     let counterexamples = vec![CounterexampleSummary { scope, property, steps: 6, files: vec![] }];
-    RunReport { totals: Totals::of(&scopes, 1.0), scopes, marks: None, counterexamples, record: None, exit_status: 1 }
+    RunReport { counterexamples, ..samples::run(scopes, 1) }
 }
 
 #[test]
@@ -79,11 +70,7 @@ const FIXED: &str = "pub const FIXED: bool = true;\n";
 
 /// A workspace whose check asks its "model" two functions and a constant.
 fn toy(root: &Path) {
-    let put = |file: &str, text: &str| {
-        let path = root.join(file);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, text).unwrap();
-    };
+    let put = |file: &str, text: &str| put(root, file, text);
     put("violated.json", &toy_report(Verdict::Violated));
     put("holds.json", &toy_report(Verdict::Holds));
     put("Cargo.toml", "[workspace]\nmembers = ['spec']\nresolver = '3'\n");
@@ -137,38 +124,6 @@ fn toy_report(verdict: Verdict) -> String {
     serde_json::to_string(&run).unwrap()
 }
 
-struct Scopes;
-
-impl Catalogue for Scopes {
-    fn scopes(&self) -> Vec<ScopeInfo> {
-        let (name, description) = ("one-slot".into(), "d".into());
-        vec![ScopeInfo { name, description, default: true, small: true }]
-    }
-    fn run(&self, _: &str, _: &RunOptions, _: &mut dyn FnMut(Progress)) -> ScopeRun {
-        unreachable!("mutants run in a process of their own")
-    }
-    fn simulate(&self, _: &str, _: &SimulateOptions, _: &mut dyn FnMut(Progress)) -> ScopeRun {
-        unreachable!("mutants run in a process of their own")
-    }
-    fn properties(&self, _: &str, _: bool) -> Vec<String> {
-        vec!["agreement".into()]
-    }
-
-    fn begin(&self, _: &str) -> Result<(), String> {
-        Ok(())
-    }
-
-    fn explore(&self, _: &str, _: SocketAddr) -> Result<(), String> {
-        unreachable!("mutants run in a process of their own")
-    }
-    fn exhibits(&self) -> Vec<Exhibit> {
-        vec![]
-    }
-    fn marks(&self) -> Vec<(String, String, bool)> {
-        vec![]
-    }
-}
-
 /// The names of what is in a directory.
 fn files(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory).unwrap();
@@ -178,12 +133,7 @@ fn files(directory: &Path) -> Vec<String> {
 }
 
 fn mutants(root: &Path, arguments: &[&str]) -> (u8, String, String) {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
-    let mut console =
-        Console { root, directory: root, out: &mut out, err: &mut err, out_is_terminal: false, err_is_terminal: false };
-    let arguments = ["check", "mutants"].iter().chain(arguments).map(Into::into);
-    let status = cli::run(&Scopes, arguments, &mut console);
-    (status, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
+    check_in(root, &Fake::default(), &[&["mutants"], arguments].concat())
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Builds the check with mutants in the copy of the workspace, and runs it.
 
 use super::{Mutant, joined::SWITCH};
-use crate::report::RunReport;
+use crate::report::{RunReport, files};
 use mutant_patch::{Change, run};
 use std::{
     collections::BTreeMap,
@@ -57,12 +57,6 @@ impl Workshop {
         mutant.changes(&self.root)
     }
 
-    /// Builds the check without any mutant.
-    pub(super) fn make_original(&self) -> Result<Program, String> {
-        self.sources.restore()?;
-        self.build(0)
-    }
-
     /// Builds the check of a mutant that is built alone, and keeps it under `number`.
     pub(super) fn make(&self, mutant: &Mutant, number: usize) -> Result<Program, String> {
         self.sources.mutate(&self.changes(mutant)?)?;
@@ -115,12 +109,7 @@ impl Workshop {
         reductions: bool,
     ) -> Result<RunReport, String> {
         let report = self.checks.join(format!("report-{}.json", program.number));
-        match fs::remove_file(&report) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(format!("cannot remove an old report: {error}"));
-            }
-            _ => (),
-        }
+        files::remove_if_there(&report)?;
         let mut check = Command::new(&program.path);
         check.current_dir(self.sources.copy());
         check.env(SWITCH, program.number.to_string());

@@ -1,4 +1,5 @@
 use super::{FILE, PACKAGES, Status, built, fingerprint, status, verify, write};
+use crate::cli::tests::put;
 use crate::report::samples;
 use std::{fs, path::Path};
 
@@ -14,12 +15,6 @@ fn workspace() -> tempfile::TempDir {
     put(root.path(), "spec/rules/src/scopes/mod.rs", "const SCOPES: &str = \"// scopes\";");
     put(root.path(), "spec/src/report/table.rs", "fn table() {}");
     root
-}
-
-fn put(root: &Path, file: &str, text: &str) {
-    let path = root.join(file);
-    fs::create_dir_all(path.parent().unwrap()).unwrap();
-    fs::write(path, text).unwrap();
 }
 
 #[test]

@@ -3,26 +3,31 @@
 use super::machine::Traced;
 use crate::properties::judge::Rule;
 use crate::properties::step::Seen;
-use paxos_model::replica::message::{Message, Request};
+use paxos_model::replica::message::Message::{Accept, Prepare, Reply, Request};
+use paxos_model::replica::message::Request::Write;
 
 /// The names of the rules about single steps that apply to this step.
 pub(super) fn by_step<M: Traced>(seen: &Seen<'_, M>) -> impl Iterator<Item = &'static str> {
-    let received = seen.delivered().map(|(_, message)| message);
-    let answers = seen.sends.iter().any(|(_, message)| matches!(message, Message::Reply { .. }));
-    let settings = seen.after.executor.settings.as_ref();
-    let rules = [
-        (Rule::PromisesKept, seen.after.durable.promised.round > 0),
+    of_steps().into_iter().filter(|(_, applies)| applies(seen)).map(|(rule, _)| rule.name())
+}
+
+type Applies<M> = fn(&Seen<'_, M>) -> bool;
+
+/// The rules about single steps, which scopes have too.
+pub(super) fn of_steps<M: Traced>() -> [(Rule, Applies<M>); 12] {
+    let answers: Applies<M> = |seen| seen.sends.iter().any(|(_, message)| matches!(message, Reply { .. }));
+    [
+        (Rule::PromisesKept, |seen| seen.after.durable.promised.round > 0),
         (Rule::OneAnswer, answers),
         (Rule::AnswersFit, answers),
-        (Rule::ExactlyOnce, matches!(received, Some(Message::Request { request: Request::Write { .. }, .. }))),
-        (Rule::SameAnswerAgain, matches!(received, Some(Message::Prepare { .. } | Message::Accept { .. }))),
-        (Rule::Snapshots, seen.after.durable.snapshot.applied > 0 || !seen.after.serving.is_empty()),
-        (Rule::SentOnce, !seen.sends.is_empty()),
-        (Rule::LevelIsSupported, settings.is_some()),
-        (Rule::Members, settings.is_some_and(|settings| settings.configurations.latest().0 > 0)),
-        (Rule::TimersAsLong, true),
-        (Rule::Bounded, true),
-        (Rule::RefinesSpec, true),
-    ];
-    rules.into_iter().filter(|(_, applies)| *applies).map(|(rule, _)| rule.name())
+        (Rule::ExactlyOnce, |seen| matches!(seen.delivered(), Some((_, Request { request: Write { .. }, .. })))),
+        (Rule::TimersAsLong, |_| true),
+        (Rule::Bounded, |_| true),
+        (Rule::Snapshots, |seen| seen.after.durable.snapshot.applied > 0 || !seen.after.serving.is_empty()),
+        (Rule::RefinesSpec, |_| true),
+        (Rule::SameAnswerAgain, |seen| matches!(seen.delivered(), Some((_, Prepare { .. } | Accept { .. })))),
+        (Rule::SentOnce, |seen| !seen.sends.is_empty()),
+        (Rule::LevelIsSupported, |seen| seen.after.executor.settings.is_some()),
+        (Rule::Members, |seen| seen.after.executor.settings.iter().any(|it| it.configurations.latest().0 > 0)),
+    ]
 }

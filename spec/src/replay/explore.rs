@@ -7,7 +7,7 @@ use super::shown::{Steps, with_steps};
 use super::timeline::Absence;
 use super::verdicts::Replayed;
 use super::windows::Windows;
-use crate::explorer;
+use crate::explorer::server::{Answer, serve_beside};
 use crate::report::StoryStep;
 use crate::report::svg::sequence_diagram;
 use serde_json::Value;
@@ -100,8 +100,10 @@ impl Playback {
     /// Serves the Explorer and stateright's page, until the process ends. The error is one line.
     pub fn serve_on(self, replayed: &Replayed, listener: TcpListener) -> Result<(), String> {
         let windows = Windows::new(replayed);
-        let data = |path: &str, query: &str| (path == "/walk/data").then(|| windows.answer(query).to_string());
-        explorer::server::serve(listener, &data, Arc::new(move |address| self.clone().serve(address)))
+        serve_beside(listener, Arc::new(move |address| self.clone().serve(address)), |path, query| match path {
+            "walk" => Some(Answer::Page(crate::explorer::PAGE.into())),
+            _ => (path == "walk/data").then(|| Answer::Data(windows.answer(query))),
+        })
     }
 
     /// The latest steps as the page of the Explorer shows them.

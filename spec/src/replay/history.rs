@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 
 /// The history so far.
+#[derive(Default)]
 pub(super) struct History<M: Traced> {
     /// The members, under the first slot in which they rule.
     ruling: BTreeMap<Slot, Configuration>,
@@ -65,17 +66,7 @@ impl<M: Traced> History<M> {
             whole: configuration.members.keys().copied().collect(),
             members: configuration.members.keys().copied().collect(),
             ruling: BTreeMap::from([(0, configuration)]),
-            sent: FxHashSet::default(),
-            votes: BTreeMap::new(),
-            chosen: BTreeMap::new(),
-            decided: BTreeMap::new(),
-            snapshots: BTreeMap::new(),
-            asked: FxHashSet::default(),
-            unseen_below: 0,
-            founders: BTreeSet::new(),
-            rules_asked: BTreeSet::new(),
-            steps: 0,
-            machine: PhantomData,
+            ..History::default()
         }
     }
 
@@ -154,8 +145,8 @@ impl<M: Traced> History<M> {
             self.rules_asked.insert(Rule::Prefix.name());
             let (applied, digest) = (after.snapshot.applied, Digest::of(&after.snapshot));
             if *self.snapshots.entry(applied).or_insert(digest) != digest {
-                broken
-                    .add(Rule::Prefix, format!("the state after {applied} slots differs from that of another replica"));
+                let why = format!("the state after {applied} slots differs from that of another replica");
+                broken.add(Rule::Prefix.name(), why);
             }
         }
     }
@@ -170,7 +161,7 @@ impl<M: Traced> History<M> {
         if values.keys().chain(in_ballot).any(|other| *other != value) {
             let entry = display::entry::<M>(entry);
             let why = format!("a vote in slot {slot} at ballot {ballot} is for `{entry}`, another for another value");
-            broken.add(Rule::OneValueABallot, why);
+            broken.add(Rule::OneValueABallot.name(), why);
         }
         if let Some(chosen) = chosen.get_mut(&value) {
             chosen.ballots.insert(ballot);
@@ -185,7 +176,7 @@ impl<M: Traced> History<M> {
                 if self.decided.get(&slot).is_some_and(|decided| *decided != value) {
                     let entry = display::entry::<M>(entry);
                     let why = format!("in slot {slot}, `{entry}` is chosen, but another value was decided");
-                    broken.add(Rule::DecidedIsChosen, why);
+                    broken.add(Rule::DecidedIsChosen.name(), why);
                 }
             }
         }
@@ -196,7 +187,7 @@ impl<M: Traced> History<M> {
             let why = format!(
                 "in slot {slot} another value was chosen at ballot {before}, and `{entry}` was chosen at ballot {now}"
             );
-            broken.add(Rule::Agreement, why);
+            broken.add(Rule::Agreement.name(), why);
         }
         // Once a value is chosen, further votes for it add nothing, so they are forgotten.
         for (_, values) in self.votes.range_mut((slot, Ballot::default())..).take_while(|((s, _), _)| *s == slot) {
@@ -233,19 +224,22 @@ impl<M: Traced> History<M> {
             if is_other || *self.decided.entry(slot).or_insert(value) != value {
                 let entry = display::entry::<M>(entry);
                 let why = format!("decides `{entry}` in slot {slot}, where another value is chosen or decided");
-                broken.add(Rule::DecidedIsChosen, why);
+                broken.add(Rule::DecidedIsChosen.name(), why);
             }
             return;
         }
         let Some(entry) = entry else {
             if !self.chosen.contains_key(&slot) {
-                broken.add(Rule::DecidedIsChosen, format!("skips slot {slot}, where no value is chosen"));
+                broken.add(Rule::DecidedIsChosen.name(), format!("skips slot {slot}, where no value is chosen"));
             }
             return;
         };
         if !self.chosen.get(&slot).is_some_and(|values| values.contains_key(&Digest::of(entry))) {
             let entry = display::entry::<M>(entry);
-            broken.add(Rule::DecidedIsChosen, format!("decides `{entry}` in slot {slot}, which no quorum voted for"));
+            broken.add(
+                Rule::DecidedIsChosen.name(),
+                format!("decides `{entry}` in slot {slot}, which no quorum voted for"),
+            );
         }
         if self.is_complete() {
             self.rules_asked.insert(Rule::Validity.name());
@@ -256,7 +250,7 @@ impl<M: Traced> History<M> {
         };
         if let Some(operation) = entry.operations().iter().find(|operation| self.is_complete() && unasked(operation)) {
             let operation = display::operation::<M>(operation);
-            broken.add(Rule::Validity, format!("slot {slot} holds `{operation}`, which no client asked for"));
+            broken.add(Rule::Validity.name(), format!("slot {slot} holds `{operation}`, which no client asked for"));
         }
     }
 

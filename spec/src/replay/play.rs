@@ -15,10 +15,9 @@ use crate::properties::participants::Stored;
 use crate::properties::step::Seen;
 use paxos_model::kv::Kv;
 use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::MessageOf;
-use paxos_model::replica::{Options, Replica, State, Timer};
+use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::trace::line::{At, Begin, Digest, Line, Outputs, Taken};
 use paxos_model::trace::{Input, OutputOf};
 use rustc_hash::FxHashSet;
@@ -72,9 +71,8 @@ fn replay_with<M: Traced>(kept: usize, paths: &[PathBuf], progress: &mut dyn FnM
     history.members.extend(parts.keys().copied());
     // If traces are missing, a message that no trace contains is not waited for.
     let known = if history.is_complete() { None } else { Some(files::all_sends::<M>(&paths)?) };
-    let mut play = Play::of(history, known, paths);
-    play.kept = kept;
-    play.timeline = Timeline::new(begin.configuration.clone(), begin.options.election.clone());
+    let timeline = Timeline::new(begin.configuration.clone(), begin.options.election.clone());
+    let mut play = Play { history, known, paths, kept, timeline, ..Play::default() };
     let mut players: Vec<Player<M>> = parts.into_iter().map(|(node, parts)| Player::new(node, parts)).collect();
     for player in &mut players {
         player.read_next()?;
@@ -107,6 +105,7 @@ fn replay_with<M: Traced>(kept: usize, paths: &[PathBuf], progress: &mut dyn FnM
     })
 }
 
+#[derive(Default)]
 struct Play<M: Traced> {
     history: History<M>,
     /// Every message that a trace contains as sent; `None` if the traces are complete.
@@ -127,13 +126,6 @@ struct Play<M: Traced> {
 }
 
 impl<M: Traced> Play<M> {
-    fn of(history: History<M>, known: Option<FxHashSet<(Id, Id, Digest)>>, paths: BTreeMap<Id, Vec<PathBuf>>) -> Self {
-        let (shown, broken) = (VecDeque::new(), Broken::default());
-        let (kept, bytes) = (SHOWN, 0);
-        let timeline = Timeline::new(Configuration::of_voters(0), Options::default().election);
-        Play { history, known, paths, shown, timeline, kept, bytes, broken, lives: 0, steps: 0, commits: 0, nowhere: 0 }
-    }
-
     /// Gives each node a turn. Returns false when all traces have ended.
     fn turn(&mut self, players: &mut [Player<M>]) -> Result<bool, String> {
         // As far as the clocks of the nodes agree, their steps stand in the order of time.
@@ -427,7 +419,7 @@ impl<M: Traced> Play<M> {
         let seen = Seen { node: life.node, input, before, stored_before, after, stored_after, sends };
         self.history.rules_asked.extend(asked::by_step(&seen).chain([AT_BORDER[3], NO_PANIC]));
         for (rule, why) in M::broken(&life.replica, &seen) {
-            self.broken.add(rule, why);
+            self.broken.add(rule.name(), why);
         }
     }
 
@@ -493,7 +485,7 @@ fn sorted<M: Traced>(outputs: Vec<OutputOf<Replica<M>>>) -> (Sends<M>, Option<St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replay::tests::{ballot, begins, entry, history, life};
+    use crate::replay::tests::{ballot, begins, entry, history, life, voted};
     use paxos_model::replica::message::Message;
     use paxos_rules::recorded::Recorded;
     use std::sync::Arc;
@@ -502,13 +494,8 @@ mod tests {
     /// must be added to the history as durable votes.
     #[test]
     fn what_a_life_starts_from_was_voted_for() {
-        let voted = |val: &str| {
-            let mut stored = Durable::default();
-            stored.accepted.insert(0, ballot(1, 0));
-            stored.log.insert(0, entry(val));
-            stored
-        };
-        let mut play = Play::of(history(), None, BTreeMap::new());
+        let voted = |val| voted(&[(0, ballot(1, 0), val)]);
+        let mut play = Play { history: history(), ..Play::default() };
         let mut player = Player::new(Id::from(0), Vec::new());
         play.begin(&mut player, begins(At::Start(Some(Arc::new(voted("a"))))));
         assert_eq!((&play.broken.0[..], play.lives), (&[][..], 1));
@@ -528,7 +515,7 @@ mod tests {
         let step = Kv::step(&life.replica, node, Some(&started), &None, &accept("a"));
         let (after, (sends, saved)) = (step.state.expect("it votes"), sorted(step.outputs));
         let broken = |input| {
-            let mut play = Play::of(history(), None, BTreeMap::new());
+            let mut play = Play { history: history(), ..Play::default() };
             play.judge(&life, &input, (&started, &None), (&after, &saved), &sends);
             play.broken.0
         };

@@ -13,6 +13,7 @@ use stateright::actor::Id;
 use std::collections::VecDeque;
 
 /// The trace of one node, as far as the replay has followed it.
+#[derive(Default)]
 pub(super) struct Player<M: Traced> {
     pub(super) node: Id,
     parts: VecDeque<Part>,
@@ -40,18 +41,7 @@ fn uses_allowance<M: Traced>(input: &Input<MessageOf<M>, Timer>) -> bool {
 
 impl<M: Traced> Player<M> {
     pub(super) fn new(node: Id, parts: Vec<Part>) -> Self {
-        Player {
-            node,
-            parts: parts.into(),
-            lines: None,
-            next: None,
-            allowance: Allowance::default(),
-            life: None,
-            follows: false,
-            has_gap: false,
-            cut: false,
-            place: String::new(),
-        }
+        Player { node, parts: parts.into(), ..Player::default() }
     }
 
     /// Reads the next line, from the next file if the present one has ended.

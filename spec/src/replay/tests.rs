@@ -31,7 +31,7 @@ pub(super) fn ballot(round: u64, node: usize) -> Ballot {
 }
 
 /// The stored state of a node that cast these votes.
-fn voted(votes: &[(Slot, Ballot, &str)]) -> Durable<Kv> {
+pub(super) fn voted(votes: &[(Slot, Ballot, &str)]) -> Durable<Kv> {
     let mut durable = Durable::default();
     for (slot, ballot, val) in votes {
         durable.accepted.insert(*slot, *ballot);

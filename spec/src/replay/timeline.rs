@@ -52,7 +52,8 @@ impl Absence {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
 pub(super) enum Kind {
     Election,
     Outage,
@@ -94,9 +95,10 @@ struct Election {
     goes_on: bool,
 }
 
+#[derive(Default)]
 pub(super) struct Timeline {
     /// The members until the log names any.
-    configuration: Configuration,
+    members: BTreeMap<Id, Member>,
     election_timeout: Range<Duration>,
     /// The events, in the order of their first steps.
     events: BTreeMap<(u64, u64), Event>,
@@ -113,17 +115,7 @@ pub(super) struct Timeline {
 
 impl Timeline {
     pub(super) fn new(configuration: Configuration, election_timeout: Range<Duration>) -> Self {
-        Timeline {
-            configuration,
-            election_timeout,
-            events: BTreeMap::new(),
-            dropped: 0,
-            absences: BTreeMap::new(),
-            latest: BTreeMap::new(),
-            members_from: 0,
-            first_clock_us: None,
-            now: Point::default(),
-        }
+        Timeline { members: configuration.members.into_iter().collect(), election_timeout, ..Timeline::default() }
     }
 
     /// Takes in the next step. `follows` is false if steps of its node are missing before it.
@@ -290,7 +282,7 @@ impl Timeline {
     /// The role of `node` in its first undecided slot, as far as it knows.
     pub(super) fn member<M: Traced>(&self, node: Id, state: &State<M>) -> Option<Member> {
         let named = state.executor.settings.as_ref().map(|settings| settings.configurations.at(state.durable.decided));
-        named.unwrap_or(&self.configuration).members.get(&node).copied()
+        named.map_or(self.members.get(&node), |named| named.members.get(&node)).copied()
     }
 
     /// The nodes that have taken a step.

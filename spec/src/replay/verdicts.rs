@@ -5,6 +5,7 @@ use super::timeline::Timeline;
 use crate::engine::NO_PANIC;
 use crate::properties::judge::Rule;
 use crate::report::{Counterexample, StoryStep};
+use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::trace::line::Digest;
 use stateright::actor::Id;
@@ -13,21 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The rules about the border between the actor, the disk and the network.
 pub(super) const AT_BORDER: [&str; 4] =
     ["released-after-commit", "starts-from-what-it-saved", "sent-before-received", "same-outputs"];
-/// The rules about single steps, which scopes have too.
-const OF_STEPS: [Rule; 12] = [
-    Rule::PromisesKept,
-    Rule::OneAnswer,
-    Rule::AnswersFit,
-    Rule::ExactlyOnce,
-    Rule::TimersAsLong,
-    Rule::Bounded,
-    Rule::Snapshots,
-    Rule::RefinesSpec,
-    Rule::SameAnswerAgain,
-    Rule::SentOnce,
-    Rule::LevelIsSupported,
-    Rule::Members,
-];
 /// The rules about the common history, which scopes have too.
 const OF_HISTORY: [Rule; 5] =
     [Rule::Agreement, Rule::OneValueABallot, Rule::DecidedIsChosen, Rule::Validity, Rule::Prefix];
@@ -39,23 +25,8 @@ const TOLD: usize = 40;
 pub(super) struct Broken(pub(super) Vec<(&'static str, String)>);
 
 impl Broken {
-    pub(super) fn add(&mut self, rule: impl Into<RuleName>, why: String) {
-        self.0.push((rule.into().0, why));
-    }
-}
-
-/// The name of a rule.
-pub(super) struct RuleName(&'static str);
-
-impl From<Rule> for RuleName {
-    fn from(rule: Rule) -> Self {
-        RuleName(rule.name())
-    }
-}
-
-impl From<&'static str> for RuleName {
-    fn from(name: &'static str) -> Self {
-        RuleName(name)
+    pub(super) fn add(&mut self, rule: &'static str, why: String) {
+        self.0.push((rule, why));
     }
 }
 
@@ -168,5 +139,5 @@ pub(super) fn rules(complete: bool, unseen: bool) -> Vec<Judged> {
     let border = |name: &'static str| Judged { name, limited: if complete { None } else { limited_at_border(name) } };
     let of = |rule: &Rule| Judged { name: rule.name(), limited: limited(*rule) };
     let rules = AT_BORDER.into_iter().map(border).chain([Judged { name: NO_PANIC, limited: None }]);
-    rules.chain(OF_STEPS.iter().chain(&OF_HISTORY).map(of)).collect()
+    rules.chain(super::asked::of_steps::<Kv>().map(|(rule, _)| rule).iter().chain(&OF_HISTORY).map(of)).collect()
 }

@@ -3,10 +3,9 @@
 use super::machine::Traced;
 use super::shown::{Cut, Moment, Shown, with_steps};
 use super::time::Period;
-use super::timeline::{Absence, Event, Kind, Point};
+use super::timeline::{Absence, Event, Point};
 use super::verdicts::Replayed;
 use crate::explorer::{self, server::decode};
-use paxos_model::replica::configuration::Role;
 use paxos_model::trace::line::Digest;
 use serde_json::{Value, json};
 use stateright::actor::Id;
@@ -115,12 +114,7 @@ impl<'a> Windows<'a> {
             let node = self.nodes[index];
             let mut view = moment.map(|moment| {
                 let mut view = state(moment, &cuts[index]);
-                view["member"] = match timeline.member(node, &moment.state) {
-                    Some(Role::Voter) => "voter",
-                    Some(Role::Learner) => "learner",
-                    None => "none",
-                }
-                .into();
+                view["member"] = explorer::membership(timeline.member(node, &moment.state)).into();
                 view
             });
             if let Some(absence) = absence(node, number) {
@@ -187,11 +181,7 @@ impl<'a> Windows<'a> {
     fn event(&self, event: &Event) -> Value {
         let number = |point: Point| point.step.checked_sub(self.replayed.dropped()).filter(|number| *number > 0);
         json!({
-            "kind": match event.kind {
-                Kind::Election => "election",
-                Kind::Outage => "outage",
-                Kind::Members => "members",
-            },
+            "kind": event.kind,
             "node": format!("node {}", usize::from(event.node)),
             "from": number(event.from),
             "to": number(event.to),

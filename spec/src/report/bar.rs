@@ -2,7 +2,7 @@
 
 use super::progress::Progress;
 use super::table::thousands;
-use super::{ScopeReport, Verdict};
+use super::{ScopeReport, is_violated};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl Bar {
         self.ended += 1;
         if let Some(report) = report {
             self.states += report.unique_states;
-            self.violating += usize::from(report.properties.iter().any(|one| one.verdict == Verdict::Violated));
+            self.violating += usize::from(is_violated(report));
         }
         self.draw();
     }
@@ -73,16 +73,10 @@ impl Bar {
     }
 }
 
-impl Drop for Bar {
-    fn drop(&mut self) {
-        self.bar.finish_and_clear();
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Bar, Progress, Verdict};
-    use crate::report::samples;
+    use super::{Bar, Progress};
+    use crate::report::{Verdict, samples};
 
     #[test]
     fn the_bar_sums_up_the_scopes_that_run_and_those_that_have_ended() {

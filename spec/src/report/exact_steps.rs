@@ -17,7 +17,6 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::{Options, Replica, Role, Timer};
 use paxos_model::trace::Input;
 use serde::Serialize;
-use stateright::Model;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
@@ -203,17 +202,7 @@ fn walked<M: Specified>(system: &SystemOf<M>, actions: &[Action]) -> Vec<Step<M>
 
 /// The actions that lead to an address in the Explorer.
 fn actions<M: Specified>(system: &SystemOf<M>, address: &str) -> Option<Vec<Action>> {
-    let system = system.past_violations();
-    let mut state = system.start().clone();
-    let mut actions = Vec::new();
-    for place in address.strip_prefix(STEPS)?.split('/').skip(1) {
-        let mut possible = Vec::new();
-        system.actions(&state, &mut possible);
-        let action = *possible.get(place.parse::<usize>().ok()?)?;
-        state = system.next_state(&state, action)?;
-        actions.push(action);
-    }
-    Some(actions)
+    engine::decode(&system.past_violations(), address.strip_prefix(STEPS)?)
 }
 
 #[cfg(test)]
@@ -229,16 +218,10 @@ mod tests {
     fn walk(scope: &str, steps: usize, reduce: bool) -> (Counterexample, Vec<super::Step>) {
         let variation = Variation { reduce, ..Variation::default() };
         let system = catalogue::find(scope).unwrap().system(variation).unwrap();
-        let mut states = vec![system.start().clone()];
-        let mut path = Vec::new();
-        for _ in 0..steps {
-            let mut possible = Vec::new();
-            system.actions(states.last().unwrap(), &mut possible);
-            let next = |action: &Action| Some((*action, system.next_state(states.last()?, *action)?));
-            let (action, state) = possible.iter().rev().find_map(next).expect("something is possible");
-            states.push(state);
-            path.push(action);
-        }
+        let last = |state: &engine::State| system.next_steps(state).pop();
+        let taken = std::iter::successors(last(system.start()), |(_, state)| last(state));
+        let path: Vec<Action> = taken.map(|(action, _)| action).take(steps).collect();
+        assert_eq!(path.len(), steps, "something is possible");
         let mut example = samples::counterexample();
         example.scope = scope.into();
         example.explore = format!("#/steps/{}", engine::encode(&system, &path));

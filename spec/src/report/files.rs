@@ -152,15 +152,15 @@ pub fn remove(root: &Path, scope: &str) -> Result<(), String> {
     for entry in fs::read_dir(root.join(DIRECTORY)).map_err(failed)? {
         let found = entry.map_err(failed)?;
         if found.file_name().to_string_lossy().starts_with(&format!("{scope}-")) {
-            match fs::remove_file(found.path()) {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    return Err(format!("cannot remove {}: {error}", found.path().display()));
-                }
-                _ => {}
-            }
+            remove_if_there(&found.path())?;
         }
     }
     Ok(())
+}
+
+pub(crate) fn remove_if_there(file: &Path) -> Result<(), String> {
+    let failure = fs::remove_file(file).err().filter(|error| error.kind() != ErrorKind::NotFound);
+    failure.map_or(Ok(()), |error| Err(format!("cannot remove {}: {error}", file.display())))
 }
 
 /// The report of a run as JSON.

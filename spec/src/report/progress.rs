@@ -23,17 +23,13 @@ impl<'a> ProgressLine<'a> {
     /// Begins to show scope `name`, the `number`-th of `count`. `lines` is standard error, and
     /// `terminal` says whether it is a terminal.
     pub fn new(lines: &'a mut dyn Write, terminal: bool, name: &str, number: usize, count: usize) -> Self {
+        let title = format!("[{number}/{count}] {name}");
         let bar = terminal.then(|| {
             let style = ProgressStyle::with_template("{spinner} {prefix}: {wide_msg}")
                 .unwrap_or_else(|_| ProgressStyle::default_spinner());
-            ProgressBar::new_spinner().with_style(style)
+            ProgressBar::new_spinner().with_style(style).with_prefix(title.clone()).with_message("begins")
         });
-        let title = format!("[{number}/{count}] {name}");
-        if let Some(bar) = &bar {
-            bar.set_prefix(title.clone());
-            bar.set_message("begins");
-            bar.tick();
-        }
+        bar.iter().for_each(ProgressBar::tick);
         ProgressLine { bar, lines, title, last_line_seconds: 0.0 }
     }
 
@@ -55,21 +51,9 @@ impl<'a> ProgressLine<'a> {
     }
 
     /// Ends the scope with a line that stays.
-    pub fn finish(mut self, outcome: &str) {
-        self.clear();
+    pub fn finish(self, outcome: &str) {
+        drop(self.bar);
         let _ = writeln!(self.lines, "{}: {outcome}", self.title);
-    }
-
-    fn clear(&mut self) {
-        if let Some(bar) = self.bar.take() {
-            bar.finish_and_clear();
-        }
-    }
-}
-
-impl Drop for ProgressLine<'_> {
-    fn drop(&mut self) {
-        self.clear();
     }
 }
 

@@ -1,6 +1,8 @@
 //! A report and a counterexample for the unit tests of the texts that are made of them.
 
-use super::{Counterexample, PropertyReport, ScopeReport, StepKind, StoryStep, Verdict, collision_odds};
+use super::{
+    Counterexample, PropertyReport, RunReport, ScopeReport, StepKind, StoryStep, Totals, Verdict, collision_odds,
+};
 
 /// The report of an exhausted scope in which every property holds.
 pub(crate) fn report(name: &str) -> ScopeReport {
@@ -25,56 +27,43 @@ pub(crate) fn report(name: &str) -> ScopeReport {
     }
 }
 
-fn step(number: usize, actor: &str, what: &str, kind: StepKind) -> StoryStep {
-    let (actor, what) = (actor.into(), what.into());
-    StoryStep { number, actor, what, kind, changes: vec![], sends: vec![], broke: vec![] }
+/// A run of one second.
+pub(crate) fn run(scopes: Vec<ScopeReport>, exit_status: u8) -> RunReport {
+    let totals = Totals::of(&scopes, 1.0);
+    RunReport { scopes, totals, marks: None, counterexamples: vec![], record: None, exit_status }
 }
 
-fn deliver(number: usize, src: &str, dst: &str, label: &str) -> StoryStep {
+fn deliver(src: &str, dst: &'static str, label: &str) -> (&'static str, String, StepKind) {
     let kind = StepKind::Deliver { src: src.into(), dst: dst.into(), label: label.into() };
-    step(number, dst, &format!("{dst} receives {label} from {src}"), kind)
-}
-
-fn sends(mut step: StoryStep, label: &str, to: &[&str]) -> StoryStep {
-    step.sends.extend(to.iter().map(|dst| ((*dst).into(), label.into())));
-    step
-}
-
-fn changes(mut step: StoryStep, changes: &[&str]) -> StoryStep {
-    step.changes.extend(changes.iter().map(|c| (*c).to_string()));
-    step
+    (dst, format!("{dst} receives {label} from {src}"), kind)
 }
 
 /// A counterexample of six steps: an acceptor forgets its promise when it restarts.
 pub(crate) fn counterexample() -> Counterexample {
     let timeout = StepKind::Timeout { node: "node 0".into(), label: "Election".into() };
     let restart = StepKind::Restart { node: "node 1".into() };
-    let mut last = sends(deliver(6, "node 0", "node 1", "Accept{0.0, slot 0, a}"), "Accepted{0.0}", &["node 0"]);
-    last.broke.push("promises-kept: node 1 votes in ballot 0.0 after it promised 1.2".into());
+    let (prepare, promise, accept) = ("Prepare{0.0}", "Promise{0.0, nothing}", "Accept{0.0, slot 0, a}");
+    let fires = ("node 0", "node 0: its Election timer fires".into(), timeout);
+    let mut steps = Vec::new();
+    for ((actor, what, kind), change, sent, receivers) in [
+        (fires, Some("role: follower → candidate"), prepare, &[1, 2][..]),
+        (deliver("node 0", "node 1", prepare), None, promise, &[0]),
+        (deliver("node 1", "node 0", promise), None, accept, &[1, 2]),
+        (deliver("node 2", "node 1", "Prepare{1.2}"), Some("promised: 0.0 → 1.2"), "", &[]),
+        (("node 1", "node 1 restarts".into(), restart), Some("promised: 1.2 → none"), "", &[]),
+        (deliver("node 0", "node 1", accept), None, "Accepted{0.0}", &[0]),
+    ] {
+        let (number, changes) = (steps.len() + 1, Vec::from_iter(change.map(String::from)));
+        let sends = receivers.iter().map(|node| (format!("node {node}"), sent.into())).collect();
+        steps.push(StoryStep { number, actor: actor.into(), what, kind, changes, sends, broke: vec![] });
+    }
+    steps[5].broke.push("promises-kept: node 1 votes in ballot 0.0 after it promised 1.2".into());
     Counterexample {
         scope: "one-slot".into(),
         property: "promises-kept".into(),
         explanation: "Node 1 promised ballot 1.2 to node 2, and voted in ballot 0.0 afterwards.".into(),
         beginning: vec![],
-        steps: vec![
-            changes(
-                sends(
-                    step(1, "node 0", "node 0: its Election timer fires", timeout),
-                    "Prepare{0.0}",
-                    &["node 1", "node 2"],
-                ),
-                &["role: follower → candidate"],
-            ),
-            sends(deliver(2, "node 0", "node 1", "Prepare{0.0}"), "Promise{0.0, nothing}", &["node 0"]),
-            sends(
-                deliver(3, "node 1", "node 0", "Promise{0.0, nothing}"),
-                "Accept{0.0, slot 0, a}",
-                &["node 1", "node 2"],
-            ),
-            changes(deliver(4, "node 2", "node 1", "Prepare{1.2}"), &["promised: 0.0 → 1.2"]),
-            changes(step(5, "node 1", "node 1 restarts", restart), &["promised: 1.2 → none"]),
-            last,
-        ],
+        steps,
         explore: "#/steps/1/2/3".into(),
     }
 }

@@ -7,7 +7,7 @@
 use super::guarantees::{GUARANTEES, Guarantee};
 use super::method::{Method, exhaustive};
 use super::table::{GREEN, PLAIN, RED, duration, odds, thousands};
-use super::{OWN, RunReport, ScopeReport, Verdict, ranges};
+use super::{OWN, RunReport, ScopeReport, Verdict, having, is_violated, ranges};
 use paxos_rules::scopes::level_2;
 use paxos_rules::store::messages;
 use std::collections::BTreeSet;
@@ -72,10 +72,6 @@ fn exercising<'a>(scopes: &[&'a ScopeReport], property: &str, context: &Context<
 
 fn showing<'a>(scopes: &[&'a ScopeReport], guarantee: &Guarantee, context: &Context<'_>) -> Vec<&'a ScopeReport> {
     guarantee.stated_by().flat_map(|property| exercising(&exhaustive(scopes), property, context)).collect()
-}
-
-fn having(scope: &ScopeReport, verdict: Verdict) -> impl Iterator<Item = &str> {
-    scope.properties.iter().filter(move |property| property.verdict == verdict).map(|property| property.name.as_str())
 }
 
 fn states(scopes: &[&ScopeReport]) -> u64 {
@@ -183,39 +179,22 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         }
     }
     let left_out = match (context.default_left_out, context.larger_left_out) {
-        (0, 0) => "Anything beyond the bounds, which --table shows.".into(),
-        (0, larger) => format!(
-            "Anything beyond the bounds, which --table shows. --full adds {}.",
-            counted(larger as u64, "larger scope")
-        ),
-        (default, larger) => {
-            format!(
-                "Anything beyond the bounds, which --table shows. --list shows {}.",
-                counted((default + larger) as u64, "other scope")
-            )
-        }
+        (0, 0) => String::new(),
+        (0, larger) => format!("--full adds {}.", counted(larger as u64, "larger scope")),
+        (default, larger) => format!("--list shows {}.", counted((default + larger) as u64, "other scope")),
     };
-    text.say("- ", &left_out);
+    text.say("- ", &format!("Anything beyond the bounds, which --table shows. {left_out}"));
     let count = |is_so: fn(&ScopeReport) -> bool| ended.iter().filter(|scope| is_so(scope)).count();
     let (scripted, losing) = (count(ranges::is_scripted), count(ranges::loses_messages));
     // The bounds of a single scope say this themselves.
     if ended.len() > 1 && scripted + losing > 0 {
-        let narrowed = [
-            (scripted > 0).then(|| format!("a script sets the start of {}", counted(scripted as u64, "scope"))),
-            (losing > 0).then(|| {
-                format!(
-                    "some messages never arrive in {}",
-                    match scripted {
-                        0 => counted(losing as u64, "scope"),
-                        _ => losing.to_string(),
-                    }
-                )
-            }),
-        ];
-        text.say(
-            "- ",
-            &format!("Some runs within them: {}.", narrowed.into_iter().flatten().collect::<Vec<_>>().join("; ")),
-        );
+        let start = format!("a script sets the start of {}", counted(scripted as u64, "scope"));
+        let narrowed = match (scripted, losing) {
+            (_, 0) => start,
+            (0, _) => format!("some messages never arrive in {}", counted(losing as u64, "scope")),
+            _ => format!("{start}; some messages never arrive in {losing}"),
+        };
+        text.say("- ", &format!("Some runs within them: {narrowed}."));
     }
     text.say("- ", "The code around the replica: codecs, LMDB, sockets, TLS and HTTP are tested, not model checked.");
     text.say("- ", "Not proved: copied disks, and `node replace` at level 0, in a pair or with --accept-lost-writes.");
@@ -275,10 +254,6 @@ fn faults(text: &mut Text, run: &RunReport, context: &Context<'_>) {
     if let Some(record) = run.record.as_ref().filter(|_| !run.scopes.iter().any(is_violated)) {
         text.say("Record: ", record);
     }
-}
-
-fn is_violated(scope: &ScopeReport) -> bool {
-    having(scope, Verdict::Violated).next().is_some()
 }
 
 fn lacks_witness(scope: &ScopeReport) -> bool {

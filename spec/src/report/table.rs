@@ -1,7 +1,8 @@
 //! The table of `--table`: a row for each scope, the sums, and notes on the whole run.
 
-use super::{RunReport, ScopeReport, Verdict};
+use super::{RunReport, ScopeReport, Verdict, having, is_violated};
 use std::fmt::Write;
+use std::ops::Range;
 
 const HEADERS: [&str; 7] = ["scope", "states", "transitions", "longest path", "time", "k/s", "verdict"];
 pub(super) const RED: &str = "\x1b[31m";
@@ -29,33 +30,16 @@ pub fn table(run: &RunReport, coloured: bool) -> String {
         thousands((totals.states_per_second / 1000.0) as u64),
         format!("peak memory {} MiB", totals.peak_memory_bytes >> 20),
     ]);
-    let widths: Vec<usize> = (0..HEADERS.len())
-        .map(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0))
-        .collect();
-
+    let rule = widths(&rows).map(|width| "─".repeat(width)).join("  ");
+    for (scope, [.., verdict]) in scopes.iter().zip(&mut rows[1..]).filter(|_| coloured) {
+        *verdict = format!("{}{verdict}{PLAIN}", if is_green(scope) { GREEN } else { RED });
+    }
     let mut text = String::new();
-    let last = rows.len() - 1;
-    for (index, row) in rows.iter().enumerate() {
-        if index == 1 || index == last {
-            let rule = widths.iter().map(|width| "─".repeat(*width)).collect::<Vec<_>>().join("  ");
+    for (index, line) in aligned(&rows, 1..6).iter().enumerate() {
+        if index == 1 || index + 1 == rows.len() {
             let _ = writeln!(text, "{rule}");
         }
-        let [name, numbers @ .., verdict] = row;
-        let _ = write!(text, "{name:<width$}", width = widths[0]);
-        for (number, width) in numbers.iter().zip(&widths[1..]) {
-            let _ = write!(text, "  {number:>width$}");
-        }
-        let colour = match index.checked_sub(1).and_then(|scope| scopes.get(scope)) {
-            Some(scope) if coloured => {
-                if is_green(scope) {
-                    GREEN
-                } else {
-                    RED
-                }
-            }
-            _ => "",
-        };
-        let _ = writeln!(text, "  {colour}{verdict}{}", if colour.is_empty() { "" } else { PLAIN });
+        let _ = writeln!(text, "{line}");
         // A result is meaningful only together with its bounds.
         if let Some(scope) = index.checked_sub(1).and_then(|scope| scopes.get(scope)) {
             let _ = writeln!(text, "    {}", scope.bounds);
@@ -63,6 +47,19 @@ pub fn table(run: &RunReport, coloured: bool) -> String {
     }
     notes(&mut text, run);
     text
+}
+
+fn widths<const N: usize>(rows: &[[String; N]]) -> [usize; N] {
+    std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0))
+}
+
+/// A line for each row. The columns of `numbers` are aligned to the right.
+pub(crate) fn aligned<const N: usize>(rows: &[[String; N]], numbers: Range<usize>) -> Vec<String> {
+    let widths = widths(rows);
+    let cell = |(column, (cell, width)): (usize, (&String, usize))| {
+        if numbers.contains(&column) { format!("{cell:>width$}  ") } else { format!("{cell:<width$}  ") }
+    };
+    rows.iter().map(|row| String::from_iter(row.iter().zip(widths).enumerate().map(cell)).trim_end().into()).collect()
 }
 
 /// Appends to `text` notes that name the rules which applied to none of a scope's steps. A scope
@@ -126,9 +123,7 @@ fn row(scope: &ScopeReport) -> [String; 7] {
 /// The result of a scope in a few words: the names of the properties that failed, or else how many
 /// hold.
 pub fn verdict(scope: &ScopeReport) -> String {
-    let named = |wanted: Verdict| -> Vec<&str> {
-        scope.properties.iter().filter(|p| p.verdict == wanted).map(|p| p.name.as_str()).collect()
-    };
+    let named = |verdict| Vec::from_iter(having(scope, verdict));
     let (holds, violated, witnessed) = (named(Verdict::Holds), named(Verdict::Violated), named(Verdict::Witnessed));
     let mut parts = Vec::new();
     if !violated.is_empty() {
@@ -155,10 +150,6 @@ pub fn verdict(scope: &ScopeReport) -> String {
         parts.push(all);
     }
     parts.join("; ")
-}
-
-fn is_violated(scope: &ScopeReport) -> bool {
-    scope.properties.iter().any(|property| property.verdict == Verdict::Violated)
 }
 
 fn is_green(scope: &ScopeReport) -> bool {
@@ -199,19 +190,13 @@ pub fn odds(probability: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::{duration, odds, table, thousands, verdict};
-    use crate::report::{MarksReport, PropertyReport, RunReport, Totals, UnreachedMark, Verdict, samples};
+    use crate::report::{MarksReport, PropertyReport, RunReport, UnreachedMark, Verdict, samples};
 
     fn run() -> RunReport {
         let scopes = vec![samples::report("one-slot"), samples::report("five-replicas")];
         let unreached = vec![UnreachedMark { name: "HoleFilled".into(), meaning: "a hole is filled".into() }];
-        RunReport {
-            totals: Totals::of(&scopes, scopes.iter().map(|scope| scope.seconds).sum()),
-            scopes,
-            marks: Some(MarksReport { total: 60, unreached }),
-            counterexamples: vec![],
-            record: Some("matches".into()),
-            exit_status: 1,
-        }
+        let marks = Some(MarksReport { total: 60, unreached });
+        RunReport { marks, record: Some("matches".into()), ..samples::run(scopes, 1) }
     }
 
     #[test]

@@ -50,12 +50,7 @@ pub fn text(violations: &[Violation]) -> String {
     }
     let _ = writeln!(text, "\nOther violations: {}", rows.len());
     rows.insert(0, ["scope", "property", "steps", "file"].map(String::from));
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let [scopes, properties, steps] = [0, 1, 2].map(width);
-    for [scope, property, count, file] in &rows {
-        let _ = writeln!(text, "{scope:<scopes$}  {property:<properties$}  {count:>steps$}  {file}");
-    }
-    text
+    text + &super::table::aligned(&rows, 2..3).join("\n") + "\n"
 }
 
 fn row(violation: &Violation) -> [String; 4] {

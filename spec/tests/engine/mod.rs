@@ -3,25 +3,22 @@
 
 mod toys;
 
-use self::toys::{Chosen, Climber, Fainting, Maker, MustHeed, Paxos, Pinger, Reviver, Sleeper, Steps, Stored};
+use self::toys::{
+    CLIMBER, Chosen, Counter, FAINTING, MUST_HEED, NODES, Paxos, Pinger, REVIVER, SLEEPER, STANDING, Steps, Stored,
+};
 use paxos_engine::{
     Cost, Ghost, Limits, NoGhost, RunOptions, Settings, SimulationOptions, State, Stop, Strategy, Subject, System,
-    encode, replay, run, seek, shorten, simulate, thin, walk,
+    decode, encode, replay, run, seek, shorten, simulate, thin, walk,
 };
 use stateright::Model;
-use stateright::actor::{Actor, ActorModel, Envelope, Network};
-use std::collections::BTreeSet;
+use stateright::actor::{ActorModel, Envelope, Network};
+use std::collections::{BTreeSet, BinaryHeap};
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::time::Duration;
 
 fn text(item: &impl Debug) -> String {
     format!("{item:?}")
-}
-
-fn sorted(mut items: Vec<String>) -> Vec<String> {
-    items.sort();
-    items
 }
 
 /// Every reachable state, found without a checker and without fingerprints.
@@ -53,7 +50,9 @@ fn projection<A: Subject, G: Ghost<A>>(system: &System<A, G>, state: &State, net
         view.locals().map(|local| text(&(&local.state, &local.stored, &local.timers))).collect();
     parts.push(text(view.record()));
     if network {
-        parts.push(text(&sorted(view.messages().map(|m| text(&(m.src, m.dst, &m.msg))).collect())));
+        parts.push(text(
+            &BinaryHeap::from_iter(view.messages().map(|m| text(&(m.src, m.dst, &m.msg)))).into_sorted_vec(),
+        ));
     }
     parts
 }
@@ -71,45 +70,38 @@ fn actor_model_projections<A: Subject>(actors: Vec<A>) -> BTreeSet<Vec<String>> 
             .collect();
         parts.push(text(&()));
         let messages = state.network.iter_deliverable().map(|Envelope { src, dst, msg }| text(&(src, dst, msg)));
-        parts.push(text(&sorted(messages.collect())));
+        parts.push(text(&BinaryHeap::from_iter(messages).into_sorted_vec()));
         parts
     };
     // The key leaves out the last message delivered, since nothing that follows depends on it.
     reachable(&model, |state| text(&project(state))).iter().map(project).collect()
 }
 
-fn plain<A: Actor>() -> Settings<A> {
-    Settings::plain()
-}
-
 #[test]
 fn visits_what_the_actor_model_visits() {
     let pingers = || vec![Pinger { max: 3 }, Pinger { max: 3 }, Pinger { max: 2 }];
-    let ours = engine_projections(&System::new(pingers(), NoGhost, plain()));
+    let ours = engine_projections(&System::new(pingers(), NoGhost, Settings::plain()));
     assert_eq!(ours, actor_model_projections(pingers()));
     assert!(ours.len() > 50, "{}", ours.len());
 
-    let ours = engine_projections(&System::new(Paxos::cluster(3, 1), NoGhost, plain()));
-    assert_eq!(ours, actor_model_projections(Paxos::cluster(3, 1)));
+    let ours = engine_projections(&System::new(Paxos::cluster(1, None), NoGhost, Settings::plain()));
+    assert_eq!(ours, actor_model_projections(Paxos::cluster(1, None)));
     assert!(ours.len() > 100, "{}", ours.len());
 }
 
-fn paxos(nodes: usize, rounds: u8, settings: Settings<Paxos>) -> System<Paxos, Chosen> {
-    System::new(Paxos::cluster(nodes, rounds), Chosen { quorum: nodes / 2 + 1 }, settings)
+fn paxos(rounds: u8, settings: Settings<Paxos>) -> System<Paxos, Chosen> {
+    System::new(Paxos::cluster(rounds, None), Chosen, settings)
 }
 
-fn restarting(nodes: usize, reduce: bool) -> Settings<Paxos> {
-    Settings { reduce, restarts: vec![true; nodes], ..plain() }
+fn restarting(reduce: bool) -> Settings<Paxos> {
+    Settings { reduce, restarts: vec![true; NODES], ..Settings::plain() }
 }
 
 #[test]
 fn the_reduction_hides_nothing() {
     for restarts in [false, true] {
-        let settings = |reduce| {
-            if restarts { restarting(3, reduce) } else { Settings { reduce, ..plain() } }
-        };
         let project = |reduce| {
-            let system = paxos(3, 1, settings(reduce));
+            let system = paxos(1, Settings { restarts: vec![restarts; NODES], ..restarting(reduce) });
             let states = reachable(&system, State::clone);
             assert_eq!(system.universe().revived(), Vec::<String>::new());
             let projections: BTreeSet<_> = states.iter().map(|state| projection(&system, state, false)).collect();
@@ -127,9 +119,7 @@ fn the_reduction_hides_nothing() {
 fn verdicts_are_the_same_with_and_without_the_reduction() {
     for reduce in [false, true] {
         for bug in [None, Some(Stored::Forgets), Some(Stored::IgnoresPromise)] {
-            let mut actors = Paxos::cluster(3, 2);
-            actors.iter_mut().for_each(|actor| actor.bug = bug);
-            let system = System::new(actors, Chosen { quorum: 2 }, restarting(3, reduce));
+            let system = System::new(Paxos::cluster(2, bug), Chosen, restarting(reduce));
             let limits = Limits { time: Some(Duration::from_secs(60)), ..Limits::default() };
             let options = RunOptions { threads: 2, limits, ..RunOptions::default() };
             if bug.is_none() && !reduce {
@@ -168,9 +158,7 @@ fn verdicts_are_the_same_with_and_without_the_reduction() {
 #[test]
 fn random_runs_of_one_seed_are_the_same_and_what_they_break_is_shortened() {
     let walk = |bug, seed| {
-        let mut actors = Paxos::cluster(3, 2);
-        actors.iter_mut().for_each(|actor| actor.bug = bug);
-        let system = System::new(actors, Chosen { quorum: 2 }, restarting(3, true));
+        let system = System::new(Paxos::cluster(2, bug), Chosen, restarting(true));
         let time = Duration::from_secs(if bug.is_none() { 1 } else { 60 });
         let options = SimulationOptions { threads: 1, seed, first: 0, time, steps_max: usize::MAX };
         (simulate(&system, &options, |_| {}), system)
@@ -193,8 +181,8 @@ fn random_runs_of_one_seed_are_the_same_and_what_they_break_is_shortened() {
 
 #[test]
 fn a_message_that_comes_back_to_life_is_found() {
-    let settings = Settings { reduce: true, ..plain() };
-    let system = System::new(vec![Reviver, Reviver], NoGhost, settings);
+    let settings = Settings { reduce: true, ..Settings::plain() };
+    let system = System::new(vec![REVIVER; 2], NoGhost, settings);
     let outcome = run(&system, &RunOptions::default(), |_| {});
     assert_eq!(outcome.violations, ["dead-stays-dead"]);
     assert!(!outcome.exhausted);
@@ -205,7 +193,8 @@ fn a_message_that_comes_back_to_life_is_found() {
 #[test]
 fn a_dead_message_whose_delivery_breaks_a_rule_later_is_found() {
     for (reduce, found) in [(true, "dead-stays-dead"), (false, "heeds")] {
-        let system = System::new(vec![Sleeper, Sleeper], MustHeed, Settings { reduce, ..plain() });
+        let system =
+            System::new(vec![SLEEPER; 2], Steps(MUST_HEED, Cost::Free), Settings { reduce, ..Settings::plain() });
         assert_eq!(run(&system, &RunOptions::default(), |_| {}).violations, [found]);
     }
 }
@@ -221,7 +210,7 @@ fn counts_do_not_depend_on_salt_threads_or_order() {
         (0, 2, Strategy::Bfs),
         (9, 1, Strategy::Bfs),
     ] {
-        let system = paxos(3, 1, Settings { salt, ..restarting(3, true) });
+        let system = paxos(1, Settings { salt, ..restarting(true) });
         let options = RunOptions { threads, strategy, ..RunOptions::default() };
         let outcome = run(&system, &options, |_| {});
         assert!(outcome.exhausted);
@@ -234,7 +223,8 @@ fn counts_do_not_depend_on_salt_threads_or_order() {
 #[test]
 fn a_judge_that_panics_ends_the_run_for_all_threads() {
     for (threads, strategy) in [(1, Strategy::Dfs), (4, Strategy::Dfs), (2, Strategy::Bfs)] {
-        let system = System::new(vec![Pinger { max: 4 }, Pinger { max: 4 }, Pinger { max: 4 }], Fainting, plain());
+        let system =
+            System::new([4; 3].map(|max| Pinger { max }).into(), Steps(FAINTING, Cost::Free), Settings::plain());
         let outcome = run(&system, &RunOptions { threads, strategy, ..RunOptions::default() }, |_| {});
         assert!(!outcome.exhausted);
         assert_eq!(outcome.stop, Some(Stop::Panic("the judge faints".into())));
@@ -244,7 +234,7 @@ fn a_judge_that_panics_ends_the_run_for_all_threads() {
 #[test]
 fn a_run_that_is_cut_short_is_not_exhaustive() {
     let limits = Limits { time: Some(Duration::from_millis(100)), ..Limits::default() };
-    let system = paxos(3, 3, restarting(3, false));
+    let system = paxos(3, restarting(false));
     for (threads, strategy) in [(1, Strategy::Dfs), (2, Strategy::Bfs)] {
         let outcome = run(&system, &RunOptions { threads, strategy, limits }, |_| {});
         assert!(!outcome.exhausted);
@@ -259,7 +249,7 @@ fn a_run_that_is_cut_short_is_not_exhaustive() {
 fn a_restart_cap_and_counters_bound_the_scope() {
     let mut sizes = Vec::new();
     for restarts_max in [Some(0), Some(1), Some(2), None] {
-        let system = paxos(3, 1, Settings { restarts_max, ..restarting(3, true) });
+        let system = paxos(1, Settings { restarts_max, ..restarting(true) });
         let outcome = run(&system, &RunOptions::default(), |_| {});
         assert!(outcome.exhausted);
         sizes.push(outcome.unique);
@@ -270,7 +260,7 @@ fn a_restart_cap_and_counters_bound_the_scope() {
 #[test]
 fn nothing_follows_a_step_beyond_the_bounds_whatever_is_sought() {
     for (cost, unique) in [(Cost::Forbidden, 2), (Cost::Counter(0), 3)] {
-        let system = System::new(vec![Climber], Steps { cost }, Settings { caps: vec![1], ..plain() });
+        let system = System::new(vec![CLIMBER], Steps(STANDING, cost), Settings { caps: vec![1], ..Settings::plain() });
         for strategy in [Strategy::Dfs, Strategy::Bfs] {
             let options = RunOptions { strategy, ..RunOptions::default() };
             let outcome = seek(&system, "stays below three", &options, |_| {}).expect("it is judged");
@@ -282,36 +272,28 @@ fn nothing_follows_a_step_beyond_the_bounds_whatever_is_sought() {
 
 #[test]
 fn an_address_leads_past_violations_of_other_properties() {
-    let system = System::new(vec![Climber], Steps { cost: Cost::Free }, plain());
+    let system = System::new(vec![CLIMBER], Steps(STANDING, Cost::Free), Settings::plain());
     let outcome = seek(&system, "stays below three", &RunOptions::default(), |_| {}).expect("it is judged");
     let path = &outcome.discoveries["stays below three"];
     let address = encode(&system, path);
-    let led = |system: &System<Climber, Steps>| {
-        let mut state = system.init_states().remove(0);
-        for place in address.split('/').skip(1) {
-            let mut possible = Vec::new();
-            system.actions(&state, &mut possible);
-            state = system.next_state(&state, *possible.get(place.parse::<usize>().unwrap())?)?;
-        }
-        Some(system.violated(&state))
-    };
+    let led = |system: &System<_, _>| Some(system.violated(walk(system, &decode(system, &address[1..])?).last()?));
     assert_eq!(led(&system), None, "nothing follows the first violation");
     assert_eq!(led(&system.past_violations()), Some(vec!["stands", "stays below three"]));
 }
 
 #[test]
 fn once_is_once_and_a_panic_is_a_violation() {
-    let settings = Settings { once: |_, _| true, ..plain() };
-    let system = System::new(vec![Maker { panics: false }, Maker { panics: false }], NoGhost, settings.clone());
+    let settings = Settings { once: |_, _| true, ..Settings::plain() };
+    let system = System::new(vec![Counter { sends: &[1], takes: |_, _| false }; 2], NoGhost, settings.clone());
     assert_eq!(run(&system, &RunOptions::default(), |_| {}).unique, 2);
-    let system = System::new(vec![Maker { panics: true }, Maker { panics: false }], NoGhost, settings);
+    let system = System::new(vec![Counter { sends: &[1], takes: |_, _| panic!("as told") }; 2], NoGhost, settings);
     let outcome = run(&system, &RunOptions::default(), |_| {});
     assert_eq!(outcome.violations, ["no-panic"]);
 }
 
 #[test]
 fn states_and_steps_are_readable() {
-    let system = paxos(3, 1, restarting(3, true));
+    let system = paxos(1, restarting(true));
     let state = &system.init_states()[0];
     assert!(text(state).contains("node 0"), "{state:?}");
     let mut actions = Vec::new();

@@ -1,6 +1,6 @@
 //! Small actors and judges for the engine's own tests.
 
-use paxos_engine::{Cost, Depends, Ghost, Observed, Predicate, Rule, StepView, View};
+use paxos_engine::{Cost, Depends, Ghost, Observed, Predicate, Rule, StepView, Subject, View};
 use paxos_model::trace::Input;
 use stateright::Expectation;
 use stateright::actor::{Actor, Id, Out};
@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub(super) const NODES: usize = 3;
 const NO_TIME: std::ops::Range<Duration> = Duration::ZERO..Duration::ZERO;
 
 /// A toy actor that passes a counter around a ring of three nodes. It remembers the highest value
@@ -71,9 +72,8 @@ pub(super) enum Stored {
 /// Single-decree Paxos in which every proposer proposes its own number.
 #[derive(Clone)]
 pub(super) struct Paxos {
-    nodes: usize,
     rounds: u8,
-    pub(super) bug: Option<Stored>,
+    bug: Option<Stored>,
 }
 
 pub(super) type Ballot = (u8, u8);
@@ -97,8 +97,8 @@ pub(super) struct PaxosState {
 }
 
 impl Paxos {
-    pub(super) fn cluster(nodes: usize, rounds: u8) -> Vec<Self> {
-        vec![Paxos { nodes, rounds, bug: None }; nodes]
+    pub(super) fn cluster(rounds: u8, bug: Option<Stored>) -> Vec<Self> {
+        vec![Paxos { rounds, bug }; NODES]
     }
 
     fn save(&self, state: &PaxosState, out: &mut Out<Self>) {
@@ -135,12 +135,12 @@ impl Actor for Paxos {
             PaxosMsg::Promise(ballot, accepted) if state.proposing == Some(ballot) && !state.proposed => {
                 let state = state.to_mut();
                 state.promises.insert((usize::from(src), accepted));
-                if state.promises.len() > self.nodes / 2 {
+                if state.promises.len() > NODES / 2 {
                     let value = state.promises.iter().filter_map(|promise| promise.1).max();
                     let value = value.map_or(ballot.1, |(_, value)| value);
                     state.promises.clear();
                     state.proposed = true;
-                    (0..self.nodes).for_each(|node| out.send(Id::from(node), PaxosMsg::Accept(ballot, value)));
+                    (0..NODES).for_each(|node| out.send(Id::from(node), PaxosMsg::Accept(ballot, value)));
                 }
             }
             PaxosMsg::Accept(ballot, value)
@@ -169,16 +169,14 @@ impl Actor for Paxos {
             state.proposed = false;
             self.save(state, out);
             out.send(id, PaxosMsg::Promise(ballot, state.accepted));
-            let others = (0..self.nodes).map(Id::from).filter(|other| *other != id);
+            let others = (0..NODES).map(Id::from).filter(|other| *other != id);
             others.for_each(|other| out.send(other, PaxosMsg::Prepare(ballot)));
         }
     }
 }
 
 /// Records every vote, and demands that at most one value is chosen.
-pub(super) struct Chosen {
-    pub(super) quorum: usize,
-}
+pub(super) struct Chosen;
 
 impl Ghost<Paxos> for Chosen {
     type Record = BTreeSet<(Ballot, u8, usize)>;
@@ -231,14 +229,26 @@ impl Ghost<Paxos> for Chosen {
 impl Chosen {
     fn chosen(&self, votes: &BTreeSet<(Ballot, u8, usize)>) -> BTreeSet<u8> {
         let voters = |ballot, value| votes.iter().filter(|vote| vote.0 == ballot && vote.1 == value).count();
-        votes.iter().filter(|vote| voters(vote.0, vote.1) >= self.quorum).map(|vote| vote.1).collect()
+        votes.iter().filter(|vote| voters(vote.0, vote.1) > NODES / 2).map(|vote| vote.1).collect()
     }
 }
 
-/// Ignores message 2 until message 1 has arrived.
-pub(super) struct Reviver;
+/// A number that node 0's messages to node 1 change, and its own timer if it has one.
+#[derive(Clone, Copy)]
+pub(super) struct Counter {
+    /// What node 0 sends at its start. Without messages, a node counts its timeouts without end.
+    pub(super) sends: &'static [u8],
+    /// Whether a node with this number takes that of a message.
+    pub(super) takes: fn(u8, u8) -> bool,
+}
 
-impl Actor for Reviver {
+/// Ignores message 2 until message 1 has arrived.
+pub(super) const REVIVER: Counter = Counter { sends: &[2, 1], takes: |state, msg| msg == state + 1 };
+/// Reacts to message 1 once, and never to message 0.
+pub(super) const SLEEPER: Counter = Counter { sends: &[0, 1], ..REVIVER };
+pub(super) const CLIMBER: Counter = Counter { sends: &[], ..REVIVER };
+
+impl Actor for Counter {
     type Msg = u8;
     type Timer = ();
     type State = u8;
@@ -246,135 +256,18 @@ impl Actor for Reviver {
     type Random = ();
 
     fn on_start(&self, id: Id, _: &Option<()>, out: &mut Out<Self>) -> u8 {
-        if usize::from(id) == 0 {
-            out.send(Id::from(1), 2);
-            out.send(Id::from(1), 1);
+        if self.sends.is_empty() {
+            out.set_timer((), NO_TIME);
+        } else if usize::from(id) == 0 {
+            self.sends.iter().for_each(|msg| out.send(Id::from(1), *msg));
         }
         0
     }
 
     fn on_msg(&self, _: Id, state: &mut Cow<'_, u8>, _: Id, msg: u8, _: &mut Out<Self>) {
-        if msg == **state + 1 {
+        if (self.takes)(**state, msg) {
             *state.to_mut() = msg;
         }
-    }
-}
-
-/// Reacts to message 1 once, and never to message 0.
-pub(super) struct Sleeper;
-
-impl Actor for Sleeper {
-    type Msg = u8;
-    type Timer = ();
-    type State = bool;
-    type Storage = ();
-    type Random = ();
-
-    fn on_start(&self, id: Id, _: &Option<()>, out: &mut Out<Self>) -> bool {
-        if usize::from(id) == 0 {
-            out.send(Id::from(1), 0);
-            out.send(Id::from(1), 1);
-        }
-        false
-    }
-
-    fn on_msg(&self, _: Id, state: &mut Cow<'_, bool>, _: Id, msg: u8, _: &mut Out<Self>) {
-        if msg == 1 && !**state {
-            *state.to_mut() = true;
-        }
-    }
-}
-
-/// Demands that a [`Sleeper`] reacts to message 0 after it has received message 1.
-pub(super) struct MustHeed;
-
-impl Ghost<Sleeper> for MustHeed {
-    type Record = ();
-    type Effect = ();
-    type Topic = ();
-    type Facts = ();
-
-    fn initial(&self) {}
-
-    fn effect(&self, _: &StepView<'_, Sleeper>) -> Option<()> {
-        None
-    }
-
-    fn observe(&self, (): &(), (): &()) -> Observed<()> {
-        Observed::default()
-    }
-
-    fn breaks(&self, step: &StepView<'_, Sleeper>) -> u32 {
-        u32::from(*step.before && matches!(step.input, Input::Deliver { msg: 0, .. }))
-    }
-
-    fn rules(&self) -> Vec<Rule> {
-        vec![Rule { name: "heeds", bit: 1 }]
-    }
-}
-
-/// A judge that panics itself once a count reaches 3.
-pub(super) struct Fainting;
-
-impl Ghost<Pinger> for Fainting {
-    type Record = ();
-    type Effect = ();
-    type Topic = ();
-    type Facts = ();
-
-    fn initial(&self) {}
-
-    fn effect(&self, _: &StepView<'_, Pinger>) -> Option<()> {
-        None
-    }
-
-    fn observe(&self, (): &(), (): &()) -> Observed<()> {
-        Observed::default()
-    }
-
-    fn breaks(&self, step: &StepView<'_, Pinger>) -> u32 {
-        assert!(*step.after < 3, "the judge faints");
-        0
-    }
-}
-
-/// Node 1 sends a message at its start. The receiver may panic.
-pub(super) struct Maker {
-    pub(super) panics: bool,
-}
-
-impl Actor for Maker {
-    type Msg = u8;
-    type Timer = ();
-    type State = u8;
-    type Storage = ();
-    type Random = ();
-
-    fn on_start(&self, id: Id, _: &Option<()>, out: &mut Out<Self>) -> u8 {
-        if usize::from(id) == 1 {
-            out.send(Id::from(0), 1);
-        }
-        0
-    }
-
-    fn on_msg(&self, _: Id, _: &mut Cow<'_, u8>, _: Id, _: u8, _: &mut Out<Self>) {
-        assert!(!self.panics, "as it was told");
-    }
-}
-
-/// Counts its timeouts without end.
-pub(super) struct Climber;
-
-impl Actor for Climber {
-    type Msg = ();
-    type Timer = ();
-    type State = u8;
-    type Storage = ();
-    type Random = ();
-
-    fn on_start(&self, _: Id, _: &Option<()>, out: &mut Out<Self>) -> u8 {
-        out.set_timer((), NO_TIME);
-        0
     }
 
     fn on_timeout(&self, _: Id, state: &mut Cow<'_, u8>, (): &(), out: &mut Out<Self>) {
@@ -383,12 +276,23 @@ impl Actor for Climber {
     }
 }
 
-/// Every step breaks one rule, and the third step breaks another one as well.
-pub(super) struct Steps {
-    pub(super) cost: Cost,
-}
+/// The name of a rule, and whether a step breaks it.
+type StepRule<A> = (&'static str, fn(&StepView<'_, A>) -> bool);
 
-impl Ghost<Climber> for Steps {
+/// A judge without a record: its rules, and the cost of every step.
+pub(super) struct Steps<A: Subject>(pub(super) &'static [StepRule<A>], pub(super) Cost);
+
+/// Demands that a [`SLEEPER`] reacts to message 0 after it has received message 1.
+pub(super) const MUST_HEED: &[StepRule<Counter>] =
+    &[("heeds", |step| *step.before == 1 && matches!(step.input, Input::Deliver { msg: 0, .. }))];
+/// The judge itself panics once a count reaches 3.
+pub(super) const FAINTING: &[StepRule<Pinger>] =
+    &[("faints", |step| if *step.after < 3 { false } else { panic!("the judge faints") })];
+/// Every step breaks one rule, and the third step breaks another one as well.
+pub(super) const STANDING: &[StepRule<Counter>] =
+    &[("stands", |step| !step.first), ("stays below three", |step| *step.after == 3)];
+
+impl<A: Subject> Ghost<A> for Steps<A> {
     type Record = ();
     type Effect = ();
     type Topic = ();
@@ -396,7 +300,7 @@ impl Ghost<Climber> for Steps {
 
     fn initial(&self) {}
 
-    fn effect(&self, _: &StepView<'_, Climber>) -> Option<()> {
+    fn effect(&self, _: &StepView<'_, A>) -> Option<()> {
         None
     }
 
@@ -404,15 +308,15 @@ impl Ghost<Climber> for Steps {
         Observed::default()
     }
 
-    fn breaks(&self, step: &StepView<'_, Climber>) -> u32 {
-        u32::from(!step.first) | u32::from(*step.after == 3) << 1
+    fn breaks(&self, step: &StepView<'_, A>) -> u32 {
+        self.0.iter().enumerate().map(|(index, (_, breaks))| u32::from(breaks(step)) << index).sum()
     }
 
-    fn cost(&self, _: &StepView<'_, Climber>) -> Cost {
-        self.cost
+    fn cost(&self, _: &StepView<'_, A>) -> Cost {
+        self.1
     }
 
     fn rules(&self) -> Vec<Rule> {
-        vec![Rule { name: "stands", bit: 1 }, Rule { name: "stays below three", bit: 2 }]
+        self.0.iter().enumerate().map(|(index, (name, _))| Rule { name, bit: 1 << index }).collect()
     }
 }

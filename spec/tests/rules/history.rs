@@ -160,15 +160,8 @@ fn on_all_steps(runs: Range<u64>, mut each: impl FnMut(&Scope, &History, &Seen<'
 
 /// The name of an action.
 fn kind(action: &Action<Value<Audit>>) -> &'static str {
-    match action {
-        Action::Promise { .. } => "Promise",
-        Action::Propose { .. } => "Propose",
-        Action::CastVote { .. } => "CastVote",
-        Action::Decide { .. } => "Decide",
-        Action::Mark { .. } => "Mark",
-        Action::DecideMarked { .. } => "DecideMarked",
-        Action::Store { .. } => "Store",
-    }
+    let text = format!("{action:?}");
+    KINDS.into_iter().find(|kind| text.split(' ').next() == Some(kind)).expect("every kind is listed")
 }
 
 const KINDS: [&str; 7] = ["CastVote", "Decide", "DecideMarked", "Mark", "Promise", "Propose", "Store"];

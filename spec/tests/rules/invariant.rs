@@ -1,7 +1,7 @@
 //! The clauses of the invariant, on facts that the tests put together.
 
+use crate::agreement::ballot;
 use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{Entry, Message, MessageOf, Vote};
 use paxos_rules::properties::audit::{Audit, Tagged};
@@ -12,10 +12,6 @@ use stateright::actor::Id;
 
 fn noop() -> Option<u64> {
     Some(digest(&Entry::Noop::<Tagged>))
-}
-
-fn ballot(round: u64) -> Ballot {
-    Ballot { round, node: 0.into() }
 }
 
 /// Node 0 has promised ballot 2 and reports a vote in ballot 1.
@@ -35,10 +31,10 @@ fn told_by(src: usize, message: &MessageOf<Audit>) -> Facts {
     all
 }
 
-/// Nodes 0 and 2, which are a quorum, have promised this ballot.
-fn stored(promised: Ballot) -> Facts {
+/// These nodes have promised the ballot of `round`. Two are a quorum.
+fn promised(nodes: &[usize], round: u64) -> Facts {
     let mut facts = Facts::default();
-    facts.known.promised.extend([0usize, 2].map(|node| (Id::from(node), promised)));
+    facts.known.promised.extend(nodes.iter().map(|node| (Id::from(*node), ballot(round))));
     facts
 }
 
@@ -61,12 +57,12 @@ fn a_reported_vote_is_on_record_or_for_what_is_chosen_and_may_be_forgotten() {
         facts
     };
     for forgets in [false, true] {
-        assert_eq!(clause(forgets, &[reports(), stored(ballot(2))]), Some("ReportIsVote"));
+        assert_eq!(clause(forgets, &[reports(), promised(&[0, 2], 2)]), Some("ReportIsVote"));
         // Here the record has a vote that the node has not stored, or a vote of another node.
-        assert_eq!(clause(forgets, &[reports(), stored(ballot(2)), voted(0)]), Some("AcceptedIsLatest"));
-        assert_eq!(clause(forgets, &[reports(), stored(ballot(2)), voted(1)]), Some("VoteIsPromised"));
+        assert_eq!(clause(forgets, &[reports(), promised(&[0, 2], 2), voted(0)]), Some("AcceptedIsLatest"));
+        assert_eq!(clause(forgets, &[reports(), promised(&[0, 2], 2), voted(1)]), Some("VoteIsPromised"));
     }
-    let all = [reports(), stored(ballot(2)), chosen()];
+    let all = [reports(), promised(&[0, 2], 2), chosen()];
     assert_eq!(clause(false, &all), Some("ReportIsVote"));
     let mut all = all.to_vec();
     all[1].known.accepted.insert((0.into(), 0), (ballot(1), noop()));
@@ -77,7 +73,7 @@ fn a_reported_vote_is_on_record_or_for_what_is_chosen_and_may_be_forgotten() {
 fn what_was_proposed_is_on_record_or_claimed_of_what_is_chosen() {
     let mut voted = Facts::default();
     voted.known.votes.insert((ballot(1), 0, noop(), 0.into()));
-    let mut all = vec![voted, stored(ballot(1))];
+    let mut all = vec![voted, promised(&[0, 2], 1)];
     all[1].known.accepted.insert((0.into(), 0), (ballot(1), noop()));
     let accept = Message::Accept { ballot: ballot(1), slot: 0, entry: Entry::Noop };
     all.push(told_by(0, &accept));
@@ -91,11 +87,6 @@ fn what_was_proposed_is_on_record_or_claimed_of_what_is_chosen() {
 fn a_proposal_is_safe_from_ballots_that_nobody_speaks_of() {
     let mut proposed = Facts::default();
     proposed.known.proposals.insert((ballot(2), 0, noop()));
-    let promised = |nodes: &[usize], below: u64| {
-        let mut facts = Facts::default();
-        facts.known.promised.extend(nodes.iter().map(|node| (Id::from(*node), ballot(below))));
-        facts
-    };
     for forgets in [false, true] {
         let clause = |promised| clause(forgets, &[proposed.clone(), promised]);
         assert_eq!(clause(promised(&[0, 1], 2)), None);
@@ -109,8 +100,8 @@ fn a_proposal_is_safe_from_ballots_that_nobody_speaks_of() {
 fn a_promise_without_votes_is_a_report_too() {
     let promise = Message::Promise { ballot: ballot(2), first: 0, votes: Vec::new() };
     let told = told_by(0, &promise);
-    assert_eq!(clause(true, &[told.clone(), stored(ballot(2))]), None);
-    assert_eq!(clause(true, &[told, stored(ballot(1))]), Some("ReportIsPromised"));
+    assert_eq!(clause(true, &[told.clone(), promised(&[0, 2], 2)]), None);
+    assert_eq!(clause(true, &[told, promised(&[0, 2], 1)]), Some("ReportIsPromised"));
 }
 
 #[test]

@@ -15,7 +15,7 @@ thread_local! {
     static OUTSIDE: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Counts how many times each letter was written. Each number is another mistake; 0 has none.
+/// Counts how many times a text began with each letter. Each number but 0 is another mistake.
 #[derive(Clone, Debug, Default)]
 struct Letters<const MISTAKE: u8> {
     counts: BTreeMap<char, u64>,
@@ -28,6 +28,7 @@ const RANDOM: u8 = 2;
 const UNORDERED: u8 = 3;
 const BEGINS_ANEW: u8 = 4;
 const FORGETS: u8 = 5;
+const TOO_LONG: u8 = 6;
 const UNREADABLE: u8 = 7;
 const PANICS: u8 = 8;
 const ALL_EQUAL: u8 = 9;
@@ -60,26 +61,27 @@ struct Written {
 }
 
 impl<const MISTAKE: u8> StateMachine for Letters<MISTAKE> {
-    type Command = char;
+    type Command = String;
     type Reply = Option<Written>;
     type Query = char;
     type Answer = u64;
     type Place = char;
     type Item = u64;
 
-    fn apply(&mut self, letter: &char) -> Option<Written> {
+    fn apply(&mut self, text: &String) -> Option<Written> {
+        let letter = text.chars().next()?;
         assert!(MISTAKE != PANICS || self.counts.len() < 2, "no more letters");
         let outside = OUTSIDE.replace(OUTSIDE.get() + 1);
-        let count = self.counts.entry(*letter).or_default();
+        let count = self.counts.entry(letter).or_default();
         *count += if MISTAKE == RANDOM { outside } else { 1 };
         self.shared.fetch_add(1, Relaxed);
-        let before = self.last.lock().unwrap().replace(*letter);
+        let before = self.last.lock().unwrap().replace(letter);
         let hides = MISTAKE == HIDDEN && before == Some('b');
         (MISTAKE == UNREADABLE || hides).then_some(Written { count: *count, note: None })
     }
 
-    fn size(_: &char) -> usize {
-        4
+    fn size(_: &String) -> usize {
+        8
     }
 
     fn query(&self, letter: &char) -> u64 {
@@ -116,8 +118,9 @@ impl<const MISTAKE: u8> StateMachine for Letters<MISTAKE> {
 }
 
 impl<const MISTAKE: u8> Checkable for Letters<MISTAKE> {
-    fn commands() -> Vec<char> {
-        vec!['a', 'b', 'c']
+    fn commands() -> Vec<String> {
+        let last = if MISTAKE == TOO_LONG { "much longer than the size that is given for it" } else { "c" };
+        ["a", "b", last].map(String::from).into()
     }
 
     fn queries() -> Vec<char> {
@@ -135,7 +138,7 @@ fn each_broken_law_is_told_with_the_commands_that_lead_there() {
     for (told, why) in [
         (told::<SHARED>(), "a clone shares its state"),
         (told::<RANDOM>(), "it is not deterministic"),
-        (told::<UNORDERED>(), "which is not their order\nafter these commands: 'a', 'b'"),
+        (told::<UNORDERED>(), "which is not their order\nafter these commands: \"a\", \"b\""),
         (told::<BEGINS_ANEW>(), "has other items than those that follow it"),
         (told::<FORGETS>(), "put together from its items it is"),
         (told::<UNREADABLE>(), "a reply"),
@@ -148,57 +151,8 @@ fn each_broken_law_is_told_with_the_commands_that_lead_there() {
     }
 }
 
-/// A text, whose size is given without its bytes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Text(String);
-
-impl StateMachine for Text {
-    type Command = String;
-    type Reply = ();
-    type Query = ();
-    type Answer = ();
-    type Place = ();
-    type Item = String;
-
-    fn apply(&mut self, text: &String) {
-        self.0.clone_from(text);
-    }
-
-    fn size(_: &String) -> usize {
-        8
-    }
-
-    fn query(&self, (): &()) {}
-
-    fn items(&self, after: Option<&()>) -> impl Iterator<Item = ((), String)> {
-        after.is_none().then(|| ((), self.0.clone())).into_iter()
-    }
-
-    fn put(&mut self, (): (), text: String) {
-        self.0 = text;
-    }
-
-    fn reply_size((): &()) -> usize {
-        0
-    }
-
-    fn item_size((): &(), text: &String) -> usize {
-        text.len()
-    }
-}
-
-impl Checkable for Text {
-    fn commands() -> Vec<String> {
-        vec!["short".into(), "much longer than the size that is given for it".into()]
-    }
-
-    fn queries() -> Vec<()> {
-        vec![()]
-    }
-}
-
 #[test]
 fn a_size_that_leaves_out_the_text_is_told() {
-    let told = broken_law::<Text>().unwrap();
+    let told = told::<TOO_LONG>();
     assert!(told.starts_with("`size` says 8 bytes, and 47 are written"), "{told}");
 }

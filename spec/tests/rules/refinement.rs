@@ -1,5 +1,7 @@
 //! The abstract protocol in Rust is that of `spec/tla/`.
 
+use crate::agreement::ballot;
+use crate::clauses::read;
 use paxos_model::replica::ballot::Ballot;
 use paxos_rules::refinement::explore::{Bounds, Found, Instance};
 use paxos_rules::refinement::invariant::clauses;
@@ -7,14 +9,9 @@ use paxos_rules::refinement::protocol::Protocol;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
-fn spec(path: &str) -> String {
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
-    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
-}
-
 /// The bounds in a file of `tla/scopes/`, and the number of states that TLC finds in them.
 fn scope(name: &str) -> (Instance, usize) {
-    let text = spec(&format!("tla/scopes/{name}.cfg"));
+    let text = read(&format!("scopes/{name}.cfg"));
     let states = text.lines().find_map(|line| line.strip_prefix("\\* ")?.strip_suffix(" distinct states"));
     let states = states.expect("it says how many").replace(',', "").parse().expect("a number");
     (Instance::of_scope(&text).unwrap_or_else(|| panic!("{name} has all bounds")), states)
@@ -45,14 +42,14 @@ fn the_released_bounds_are_an_instance_whose_members_never_change() {
 
 #[test]
 fn its_invariant_has_the_clauses_that_are_proved() {
-    let module = spec("tla/MultiPaxos.tla");
+    let module = read("MultiPaxos.tla");
     let (_, conjunction) = module.split_once("Inv == ").expect("it has the invariant");
     let conjunction = conjunction.split("THEOREM").next().expect("a part");
     let words = conjunction.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
     let proved: BTreeSet<&str> = words.collect();
     let ours: BTreeSet<&str> = clauses::<u8>().iter().map(|(name, _)| *name).collect();
     assert_eq!(ours, proved);
-    let page = spec("tla/README.md").split_whitespace().collect::<Vec<_>>().join(" ");
+    let page = read("README.md").split_whitespace().collect::<Vec<_>>().join(" ");
     for told in
         [format!("the {} clauses of the proved invariant", ours.len()), format!("all {} clauses hold", ours.len())]
     {
@@ -63,7 +60,6 @@ fn its_invariant_has_the_clauses_that_are_proved() {
 /// No clause follows from the others: for each there is a state that breaks this clause alone.
 #[test]
 fn each_clause_can_be_broken_alone() {
-    let ballot = |round| Ballot { round, node: Id::from(0) };
     let node = Id::from;
     let (bounds, _) = scope("clauses");
     let (one, two) = (ballot(1), ballot(2));

@@ -6,10 +6,10 @@
 //! messages in flight: each node's state, storage and timers, and the recorded history.
 
 use paxos_engine::Ghost;
+use paxos_rules::properties::effect::digest;
 use paxos_rules::scopes::{Scope, Variation, catalogue};
 use stateright::{Expectation, Model};
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// Further scopes that can be exhausted without reductions, besides those marked as `small`.
 const ALSO_SMALL: [&str; 5] = ["two-replicas", "catch-up", "candidate-behind", "pre-vote", "step-down"];
@@ -22,12 +22,6 @@ struct Seen {
     together: BTreeSet<u64>,
     violated: BTreeSet<&'static str>,
     witnessed: BTreeSet<&'static str>,
-}
-
-fn digest(value: &impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
 }
 
 fn visit(scope: &Scope, reduce: bool) -> Seen {

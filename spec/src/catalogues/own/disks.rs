@@ -3,10 +3,10 @@
 //! A voter loses it at the worst moment: a bare majority has voted for a write, and the voter is
 //! one of them. With an odd number of voters, it and those that missed the write are a majority.
 
-use super::{described, item};
+use super::{described, item, source};
 use crate::cli::{Ballots, Bounds, Crashes, Rejoin};
 use paxos_model::replica::Timer;
-use paxos_model::replica::message::{Act, Message, Operation, OperationId, SessionId};
+use paxos_model::replica::message::{Act, OperationId, SessionId};
 use paxos_rules::bounds::OWN;
 use paxos_rules::properties::audit::Tagged;
 use paxos_rules::properties::participants::{ClientOf, WantOf};
@@ -41,22 +41,19 @@ fn command<M: Specified>(number: u8) -> Tagged<M::Command> {
     Tagged { tag: 201 + number, command: M::sample(number) }
 }
 
-fn ensure_slots(slots: u64) -> Result<(), String> {
-    if slots < SLOTS {
+/// The scope of `bounds`, by default with the slots of a script and no clients of its own.
+fn scripted<M: Specified>(bounds: Bounds) -> Result<ScopeOf<M>, String> {
+    let (slots, clients) = (bounds.slots.or(Some(SLOTS)), bounds.clients.or(Some(0)));
+    let scope = ScopeOf::own(&Bounds { slots, clients, ..bounds })?;
+    if scope.slots < SLOTS {
         return Err(format!("the writes around the wiped disk need at least {SLOTS} `slots`"));
     }
-    Ok(())
+    Ok(scope)
 }
 
 /// A learner comes back under its number, and serves a read of what it has forgotten.
 pub(super) fn of_learner<M: Specified>(bounds: &Bounds, node: usize) -> Result<ScopeOf<M>, String> {
-    let mut scope = ScopeOf::<M>::own(&Bounds {
-        ballots: bounds.ballots.clone().or(Some(Ballots(vec![0]))),
-        clients: bounds.clients.or(Some(0)),
-        slots: bounds.slots.or(Some(SLOTS)),
-        ..bounds.clone()
-    })?;
-    ensure_slots(scope.slots)?;
+    let mut scope = scripted(Bounds { ballots: bounds.ballots.clone().or(Some(Ballots(vec![0]))), ..bounds.clone() })?;
     let client = scope.replicas + scope.clients.len();
     let write = |number| item(WantOf::Command(command::<M>(number)), 0);
     // The learner hears of the leader through the second write.
@@ -76,12 +73,7 @@ pub(super) fn of_learner<M: Specified>(bounds: &Bounds, node: usize) -> Result<S
 
 /// The replicas alone, without the handshakes that keep a wiped voter out.
 pub(super) fn unchecked<M: Specified>(bounds: &Bounds, node: usize) -> Result<ScopeOf<M>, String> {
-    let mut scope = ScopeOf::<M>::own(&Bounds {
-        slots: bounds.slots.or(Some(SLOTS)),
-        clients: bounds.clients.or(Some(0)),
-        ..bounds.clone()
-    })?;
-    ensure_slots(scope.slots)?;
+    let mut scope = scripted(bounds.clone())?;
     let voters = scope.replicas - scope.learners.len();
     if voters.is_multiple_of(2) {
         return Err(format!(
@@ -100,11 +92,9 @@ pub(super) fn unchecked<M: Specified>(bounds: &Bounds, node: usize) -> Result<Sc
     }
     // Its session was never opened, so the operation can be chosen but changes nothing.
     let id = OperationId { session: SessionId { slot: 1000, position: 0 }, sequence: 202 };
-    let other = Operation::InSession { id, by_node: false, acknowledged_below: 1, act: Act::Apply(command::<M>(1)) };
-    let other = Message::Forward { operations: [other].into_iter().collect(), relayed: true };
     let client = scope.replicas + scope.clients.len();
     let script = vec![item(WantOf::Session, leader), item(WantOf::Command(command::<M>(0)), leader)];
-    scope.clients.extend([ClientOf::Script(script), ClientOf::Source(vec![(rival.into(), other)])]);
+    scope.clients.extend([ClientOf::Script(script), source(rival, id, Act::Apply(command::<M>(1)))]);
     scope.prefix = vec![
         Play::Fire(leader, Timer::Election),
         Play::Admit(client),

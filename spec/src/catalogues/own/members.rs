@@ -3,11 +3,11 @@
 //! Its script elects node 0, opens a session and raises the feature level. The request for the
 //! change is then in flight, so the search has every step of the change.
 
-use super::{described, exists, item};
+use super::{described, exists, item, source};
 use crate::cli::{Ballots, Bounds, Events};
 use paxos_model::replica::Timer;
 use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::replica::message::{Act, Message, Operation, OperationId, SessionId};
+use paxos_model::replica::message::{Act, OperationId, SessionId};
 use paxos_model::replica::settings::Settings;
 use paxos_rules::properties::participants::{ClientOf, WantOf};
 use paxos_rules::properties::progress::Links;
@@ -18,6 +18,8 @@ use paxos_rules::scopes::{Losses, ScopeOf};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+type Members = BTreeMap<Id, Role>;
 
 /// The script fills the slots below this one.
 const FIRST_SLOT: u64 = 3;
@@ -37,7 +39,7 @@ pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<Sc
         ..bounds.clone()
     })?;
     let role = |node| if scope.learners.contains(&node) { Role::Learner } else { Role::Voter };
-    let before: BTreeMap<Id, Role> = (0..scope.replicas).map(|node| (node.into(), role(node))).collect();
+    let before: Members = (0..scope.replicas).map(|node| (node.into(), role(node))).collect();
     let after = changed(&before, events)?;
     if scope.slots <= takes_effect {
         let needed = takes_effect + 1;
@@ -62,34 +64,33 @@ pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<Sc
     if is_third_cut_off {
         scope.losses = Losses::Third;
     }
-    scope.options.horizon = horizon;
-    let (sessions_max, replies_max) = scope.sessions;
-    let configuration = Configuration { members: before.into_iter().collect(), sessions_max, replies_max };
-    let settings = Settings { horizon, ..Settings::of_file(&configuration, &scope.options) };
-    let raises = ClientOf::Script(vec![item(WantOf::Session, 0), item(WantOf::RaiseLevel(Arc::new(settings)), 0)]);
-    let change = Operation::InSession {
-        id: OperationId { session: SESSION, sequence: 2 },
-        by_node: false,
-        acknowledged_below: 1,
-        act: Act::ChangeMembers { based_on: FIRST_SLOT, members: after.into_iter().collect() },
-    };
-    let request = Message::Forward { operations: [change].into_iter().collect(), relayed: true };
-    let operator = scope.replicas + scope.clients.len();
-    scope.clients.extend([raises, ClientOf::Source(vec![(0.into(), request)])]);
-    scope.prefix = vec![
-        Play::Fire(0, Timer::Election),
-        Play::Admit(operator),
-        Play::Admit(operator),
-        Play::Fire(0, Timer::Resend),
-    ];
+    ask_for_change(&mut scope, horizon, before, after);
     scope.witnesses = vec![Witness::NamedRule];
     let note = if is_third_cut_off { " Node 2 is cut off, for fewer states; `--lose none` connects it." } else { "" };
     scope.description = described(format!("Node 0 leads, and is asked to {}.{note}", in_words(events)));
     Ok(scope)
 }
 
+/// Gives `scope` the script and the clients with which node 0 is asked to change the members.
+pub(crate) fn ask_for_change<M: Specified>(scope: &mut ScopeOf<M>, horizon: u64, before: Members, after: Members) {
+    scope.options.horizon = horizon;
+    let (sessions_max, replies_max) = scope.sessions;
+    let configuration = Configuration { members: before.into_iter().collect(), sessions_max, replies_max };
+    let settings = Settings { horizon, ..Settings::of_file(&configuration, &scope.options) };
+    let raises = ClientOf::Script(vec![item(WantOf::Session, 0), item(WantOf::RaiseLevel(Arc::new(settings)), 0)]);
+    let change = Act::ChangeMembers { based_on: FIRST_SLOT, members: after.into_iter().collect() };
+    let operator = scope.replicas + scope.clients.len();
+    scope.clients.extend([raises, source(0, OperationId { session: SESSION, sequence: 2 }, change)]);
+    scope.prefix = vec![
+        Play::Fire(0, Timer::Election),
+        Play::Admit(operator),
+        Play::Admit(operator),
+        Play::Fire(0, Timer::Resend),
+    ];
+}
+
 /// Whether the voters are a majority without node 2.
-fn spares_third(members: &BTreeMap<Id, Role>) -> bool {
+fn spares_third(members: &Members) -> bool {
     let voters = members.values().filter(|role| **role == Role::Voter).count();
     voters >= 3 || members.get(&Id::from(2)) != Some(&Role::Voter)
 }
@@ -105,7 +106,7 @@ fn in_words(events: &Events) -> String {
 }
 
 /// The members after the change.
-fn changed(before: &BTreeMap<Id, Role>, events: &Events) -> Result<BTreeMap<Id, Role>, String> {
+fn changed(before: &Members, events: &Events) -> Result<Members, String> {
     let replicas = before.len();
     let (mut after, mut named) = (before.clone(), BTreeSet::new());
     for (option, node) in by_option(events) {

@@ -1,12 +1,14 @@
 //! User-defined scopes in which the members change or a disk is wiped.
 
 mod disks;
-mod members;
+pub(crate) mod members;
 #[cfg(test)]
 mod tests;
 
 use crate::cli::{Bounds, Events, Rejoin};
-use paxos_rules::properties::participants::{ItemOf, WantOf};
+use paxos_model::replica::message::{Act, Message, Operation, OperationId};
+use paxos_rules::properties::audit::Tagged;
+use paxos_rules::properties::participants::{ClientOf, ItemOf, WantOf};
 use paxos_rules::properties::specified::Specified;
 use paxos_rules::scopes::ScopeOf;
 use paxos_rules::scopes::identity::IdentityScope;
@@ -53,7 +55,13 @@ fn exists(option: &str, node: usize, replicas: usize) -> Result<(), String> {
     Err(format!("`{option}` names node {node}, but the last of {replicas} replicas is node {}", replicas - 1))
 }
 
-fn item<M: Specified>(want: WantOf<M>, node: usize) -> ItemOf<M> {
+/// A client that hands `node` an operation to propose, whenever it leads.
+pub(crate) fn source<M: Specified>(node: usize, id: OperationId, act: Act<Tagged<M::Command>>) -> ClientOf<M> {
+    let operation = Operation::InSession { id, by_node: false, acknowledged_below: 1, act };
+    ClientOf::Source(vec![(node.into(), Message::Forward { operations: [operation].into(), relayed: true })])
+}
+
+pub(crate) fn item<M: Specified>(want: WantOf<M>, node: usize) -> ItemOf<M> {
     ItemOf { want, nodes: vec![node.into()] }
 }
 

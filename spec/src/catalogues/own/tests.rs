@@ -1,18 +1,10 @@
-use crate::cli::{Bounds, Catalogue, Events, RunOptions};
+use crate::cli::{Catalogue, RunOptions, bounds::Line};
 use crate::report::{OWN, ScopeReport, Verdict};
 use crate::scopes::run::Scopes;
 use clap::Parser;
 
 fn own(options: &str) -> Result<Box<dyn Catalogue>, String> {
-    #[derive(Parser)]
-    #[command(no_binary_name = true)]
-    struct Options {
-        #[command(flatten)]
-        bounds: Bounds,
-        #[command(flatten)]
-        events: Events,
-    }
-    let Options { bounds, events } = Options::parse_from(options.split(' '));
+    let Line { bounds, events } = Line::parse_from(options.split(' '));
     Scopes.own_with(&bounds, &events)
 }
 

@@ -102,15 +102,11 @@ pub(super) fn of(world: &World, host: usize, seat: &Seat) -> Value {
     let Some(seen) = world.seen(host) else {
         return json!({"role": "down", "summary": format!("node {node}, with no disk yet"), "fields": fields});
     };
-    let member = match members(&seen, seat).into_iter().find(|(other, _)| usize::from(*other) == node) {
-        Some((_, Member::Voter)) => "voter",
-        Some((_, Member::Learner)) => "learner",
-        None => "none",
-    };
+    let member = members(&seen, seat).into_iter().find(|(other, _)| usize::from(*other) == node).map(|(_, role)| role);
     json!({
         "role": role(&seen),
         // A host that is down has not read its log.
-        "member": seen.running.map(|_| member),
+        "member": seen.running.map(|_| crate::explorer::membership(member)),
         "summary": format!("node {node} on {}: {}", store(&seen), status(&seen)),
         "fields": fields,
     })

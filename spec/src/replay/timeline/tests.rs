@@ -1,5 +1,6 @@
 //! Replays the traces of three replicas that the tests drive step by step.
 
+use crate::replay::tests::begins;
 use crate::replay::windows::Windows;
 use crate::replay::{Replayed, replay, replay_for_page};
 use crate::report::svg::sequence_diagram;
@@ -11,7 +12,7 @@ use paxos_model::replica::message::{Act, Message, MessageOf, Request};
 use paxos_model::replica::room::Allowance;
 use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::Input;
-use paxos_model::trace::line::{Allowed, At, Begin, FORMAT, Line, Outputs, StepLine, Taken};
+use paxos_model::trace::line::{Allowed, At, Begin, Line, Outputs, StepLine, Taken};
 use paxos_rules::recorded::Recorded;
 use serde_json::{Value, json};
 use stateright::actor::Command;
@@ -44,18 +45,9 @@ impl Cluster {
     fn start(&mut self, number: usize) {
         let node = &mut self.nodes[number];
         let life = node.files.len() as u64;
-        let mut begin = json!(Line::Begin(Box::new(Begin::<Kv> {
-            format: FORMAT,
-            protocol: String::new(),
-            cluster: "test".into(),
-            node: number.into(),
-            life,
-            file: 0,
-            after: life.checked_sub(1).map(|life| (life, 0)),
-            configuration: Configuration::of_voters(3),
-            options: options(),
-            at: At::Start(node.stored.clone()),
-        })));
+        let (after, first) = (life.checked_sub(1).map(|life| (life, 0)), begins(At::Start(node.stored.clone())));
+        let begin = Begin { node: number.into(), life, after, options: options(), ..first };
+        let mut begin = json!(Line::Begin(Box::new(begin)));
         // The clock of node 1 is behind, so it seems to receive messages before they are sent.
         begin["begin"]["began"] = json!(if number == 1 { 0 } else { 5000 });
         node.files.push(format!("{begin}\n"));

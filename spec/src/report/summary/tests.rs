@@ -1,17 +1,12 @@
 use super::{Context, GUARANTEES, summary};
 use crate::cli::Catalogue;
-use crate::report::{MarksReport, PropertyReport, RunReport, ScopeReport, Totals, Verdict, samples};
+use crate::report::{MarksReport, PropertyReport, ScopeReport, Verdict, samples, samples::run};
 use crate::scopes::run::Scopes;
 
 fn scope(name: &str, unique_states: u64, properties: &[(&str, Verdict)]) -> ScopeReport {
     let properties =
         properties.iter().map(|(name, verdict)| PropertyReport { name: (*name).into(), verdict: *verdict });
     ScopeReport { unique_states, properties: properties.collect(), ..samples::report(name) }
-}
-
-fn run(scopes: Vec<ScopeReport>, exit_status: u8) -> RunReport {
-    let totals = Totals::of(&scopes, 1.0);
-    RunReport { scopes, totals, marks: None, counterexamples: vec![], record: None, exit_status }
 }
 
 /// The numbers of scopes and states in the row of `topic`.

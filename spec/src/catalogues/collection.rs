@@ -1,0 +1,109 @@
+//! Makes one catalogue of many that have one scope each.
+
+use crate::cli::{Bounds, Catalogue, Events, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
+use crate::explorer::original::{ORIGINALS, Original};
+use crate::explorer::source::Source;
+use crate::report::{Counterexample, files, progress::Progress, violations::Violation};
+use paxos_original::AGREEMENT;
+use std::path::Path;
+use std::time::Duration;
+
+/// The scopes of one state machine.
+pub(crate) trait Collection: Sync {
+    /// Only the key-value store has a record, coverage points, and the Go original beside it.
+    const IS_OF_STORE: bool;
+
+    /// A catalogue for each scope, in the order in which they are listed.
+    fn all() -> impl Iterator<Item = Box<dyn Catalogue>>;
+
+    fn user_defined(bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String>;
+
+    fn only(name: &str) -> Option<Box<dyn Catalogue>> {
+        Self::all().chain(boxed(ORIGINALS)).find(|one| one.scopes()[0].name == name)
+    }
+
+    fn find(name: &str) -> Box<dyn Catalogue> {
+        Self::only(name).expect("the command line asks only for scopes that are listed")
+    }
+}
+
+pub(super) fn boxed(all: impl IntoIterator<Item: Catalogue + 'static>) -> impl Iterator<Item = Box<dyn Catalogue>> {
+    all.into_iter().map(|one| Box::new(one) as _)
+}
+
+impl<C: Collection> Catalogue for C {
+    fn scopes(&self) -> Vec<ScopeInfo> {
+        Self::all().flat_map(|one| one.scopes()).collect()
+    }
+
+    fn run(&self, name: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+        Self::find(name).run(name, options, progress)
+    }
+
+    fn run_for(
+        &self,
+        name: &str,
+        options: &RunOptions,
+        time: Duration,
+        progress: &mut dyn FnMut(Progress),
+    ) -> Option<ScopeRun> {
+        Self::find(name).run_for(name, options, time, progress)
+    }
+
+    fn simulate(&self, name: &str, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+        Self::find(name).simulate(name, options, progress)
+    }
+
+    fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
+        match Self::only(&example.scope) {
+            Some(scope) => scope.write(directory, example),
+            None => files::write_with_replay(directory, example, None::<()>),
+        }
+    }
+
+    fn violation(&self, directory: &Path, example: &Counterexample) -> Result<Violation, String> {
+        Self::find(&example.scope).violation(directory, example)
+    }
+
+    fn properties(&self, name: &str, reductions: bool) -> Vec<String> {
+        Self::find(name).properties(name, reductions)
+    }
+
+    fn begin(&self, name: &str) -> Result<(), String> {
+        Self::find(name).begin(name)
+    }
+
+    fn source(&self, name: &str) -> Result<Box<dyn Source>, String> {
+        Self::find(name).source(name)
+    }
+
+    fn bounds(&self, name: &str) -> String {
+        Self::find(name).bounds(name)
+    }
+
+    fn own(&self, bounds: &Bounds) -> Result<Box<dyn Catalogue>, String> {
+        self.own_with(bounds, &Events::default())
+    }
+
+    fn own_with(&self, bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {
+        Self::user_defined(bounds, events)
+    }
+
+    fn hints(&self, name: &str) -> Vec<String> {
+        if Self::IS_OF_STORE { Vec::new() } else { Self::find(name).hints(name) }
+    }
+
+    fn is_recorded(&self) -> bool {
+        Self::IS_OF_STORE
+    }
+
+    fn exhibits(&self) -> Vec<Exhibit> {
+        let exhibit =
+            |it: Original| Exhibit { scope: it.name.into(), property: AGREEMENT.into(), claim: it.claim.into() };
+        if Self::IS_OF_STORE { ORIGINALS.map(exhibit).to_vec() } else { Vec::new() }
+    }
+
+    fn marks(&self) -> Vec<(String, String, bool)> {
+        if Self::IS_OF_STORE { paxos_rules::verdict::coverage_points() } else { Vec::new() }
+    }
+}
