@@ -16,7 +16,7 @@
 mod arguments;
 pub(crate) mod bounds;
 pub(crate) mod catalogue;
-mod check;
+pub(crate) mod check;
 mod combinations;
 pub(crate) mod console;
 mod events;
@@ -127,7 +127,9 @@ fn dispatch(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Con
         Some(Command::Mutants { names, simulate: true, .. }) => {
             crate::mutants::simulated::run(catalogue, &names, console)
         }
-        Some(Command::Mutants { names, write, .. }) => crate::mutants::run(catalogue, &names, write, console),
+        Some(Command::Mutants { names, write, agreement_in, .. }) => {
+            crate::mutants::run(catalogue, &names, write, agreement_in, console)
+        }
     }
 }
 

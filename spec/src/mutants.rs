@@ -46,10 +46,15 @@ pub(crate) fn run(
     catalogue: &dyn Catalogue,
     names: &[String],
     write: bool,
+    agreement_in: Option<String>,
     console: &mut Console<'_>,
 ) -> Result<u8, String> {
     let scopes = catalogue.scopes();
-    let mutants = mutant::select(catalogue, names, console)?;
+    let mut mutants = mutant::select(catalogue, names, console)?;
+    if let Some(scope) = agreement_in {
+        catalogue.ensure_judged("agreement", &crate::cli::check::find(&scopes, &scope)?.name, true)?;
+        mutants.iter_mut().for_each(|it| (it.scope, it.property, it.alone) = (scope.clone(), "agreement".into(), true));
+    }
     let chosen: Vec<&Mutant> = mutants.iter().collect();
     let page = console.root.join(matrix::PAGE);
     if write {

@@ -5,7 +5,7 @@
 //! `model(bounds).checker().spawn_bfs()`, and `check explore actor-model` opens stateright's UI.
 //!
 //! The network reorders messages, and does not duplicate them. A message that is never delivered is
-//! as good as lost, so the search covers every loss.
+//! as good as lost, so the search covers every loss. A node has one value for each slot.
 
 use paxos_model::kv::{Command, Kv, Put};
 use paxos_model::replica::ballot::{Ballot, Slot};
@@ -118,7 +118,7 @@ impl Actor for Bounded {
     }
 
     fn on_timeout(&self, id: Id, state: &mut Cow<'_, State<Kv>>, timer: &Timer, out: &mut Out<Self>) {
-        // Without heartbeats a leader would step down, which is no more than a restart does.
+        // Without heartbeats a leader would step down at any time. This model leaves that out.
         if matches!(state.role, Role::Leading(_)) {
             return out.set_timer(Timer::Election, model_timeout());
         }

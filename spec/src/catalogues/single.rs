@@ -93,6 +93,7 @@ impl Catalogue for Alone {
     }
 
     fn run_for(&self, _: &str, options: &RunOptions, time: Duration, _: &mut dyn FnMut(Progress)) -> Option<ScopeRun> {
+        let time = options.seconds.map_or(time, |most| time.min(Duration::from_secs(most)));
         let (report, counterexample) = self.run_with(options, Some(time));
         Some(ScopeRun { report, counterexamples: counterexample.into_iter().collect() })
     }

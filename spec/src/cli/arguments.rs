@@ -176,6 +176,9 @@ pub(super) enum Command {
         /// Search with random combinations of features, not in the scope that the mutant names
         #[arg(long, requires = "names")]
         simulate: bool,
+        /// Require that `agreement` is violated in this scope, whatever the mutant names
+        #[arg(long, value_name = "SCOPE", requires = "names", conflicts_with = "simulate")]
+        agreement_in: Option<String>,
     },
 }
 

@@ -250,7 +250,7 @@ fn choose<'a>(scopes: &'a [ScopeInfo], arguments: &CheckArguments) -> Result<Vec
 }
 
 /// The scope called `name`. The error names scopes and subcommands that are called nearly the same.
-pub(super) fn find<'a>(scopes: &'a [ScopeInfo], name: &str) -> Result<&'a ScopeInfo, String> {
+pub(crate) fn find<'a>(scopes: &'a [ScopeInfo], name: &str) -> Result<&'a ScopeInfo, String> {
     scopes.iter().find(|scope| scope.name == name).ok_or_else(|| {
         if SUBCOMMANDS.contains(&name) {
             return format!("`{name}` is a subcommand: give it first, without scopes or options before it");

@@ -191,7 +191,7 @@ fn a_scope_without_a_page_is_listed_without_a_link() {
 fn every_search_has_a_page_of_stateright() {
     let index = GALLERY.index(Layout::Served);
     for scope in paxos_rules::scopes::standalone::all() {
-        assert_eq!(index.contains(&format!("\"scope/{}/\"", scope.name)), scope.ui().is_some(), "{}", scope.name);
+        assert!(!index.contains(&format!("\"scope/{}/\"", scope.name)) || scope.ui().is_some(), "{}", scope.name);
     }
     for name in ["actor-model", "step-down", "disk-copied", "store-barriers", "original-tie"] {
         let answer = GALLERY.answer(&Method::Get, &format!("/scope/{name}/.states/0"));

@@ -11,9 +11,9 @@ const COUNTED: [&str; 3] = ["replica", "slot", "ballot"];
 pub(super) fn largest_unscripted<'a>(scopes: &[&'a ScopeReport]) -> Option<&'a ScopeReport> {
     let size = |scope: &&ScopeReport| {
         let [replicas, slots, ballots] = COUNTED.map(|what| bound(&scope.bounds, what).unwrap_or_default());
-        (replicas > 1 && ballots > 1, replicas * slots * ballots, scope.unique_states)
+        (replicas > 1 && ballots > 1).then_some((replicas * slots * ballots, scope.unique_states))
     };
-    scopes.iter().copied().filter(|scope| !is_scripted(scope)).max_by_key(size)
+    scopes.iter().copied().filter(|scope| !is_scripted(scope) && size(scope).is_some()).max_by_key(size)
 }
 
 /// Whether the search of `scope` starts where a script has led, and not at empty nodes.

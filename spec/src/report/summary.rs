@@ -46,7 +46,9 @@ pub(crate) fn summary(run: &RunReport, context: &Context<'_>) -> String {
     let mut text = Text::default();
     let ended: Vec<&ScopeReport> = run.scopes.iter().filter(|scope| scope.exhausted).collect();
     if run.exit_status != 1 && !ended.is_empty() {
-        agreement(&mut text, &ended, context);
+        if run.exit_status == 0 {
+            agreement(&mut text, &ended, context);
+        }
         shown(&mut text, run, &ended, context);
         not_checked(&mut text, &ended, context);
     }

@@ -259,6 +259,7 @@ impl<W: Coarse> CoarseScope<W> {
             (false, false) => Verdict::NotAsked,
         };
         let names = self.properties().into_iter().chain(self.witnesses.iter().copied());
+        let names = names.filter(|name| options.property.as_deref().is_none_or(|sought| sought == *name));
         let report = ScopeReport {
             exhausted,
             why_incomplete: (!exhausted).then(|| why_incomplete.into()),

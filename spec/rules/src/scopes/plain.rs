@@ -8,6 +8,8 @@ use paxos_model::kv::Kv;
 use paxos_model::replica::message::Message;
 use stateright::actor::{ActorModelAction, Envelope, Network};
 use stateright::{Checker, HasDiscoveries, Model};
+use std::iter::successors;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 const AGREEMENT: &str = "agreement";
@@ -15,26 +17,38 @@ const AGREEMENT: &str = "agreement";
 const PLAIN: Alone = Alone {
     name: "actor-model",
     description: "Rival leaders in stateright's own ActorModel, without our engine and its reductions.",
-    bounds: "3 replicas, 1 slot, 1+1+0 ballots, restarts at every point, no duplicates, heartbeats lost",
+    bounds: "3 replicas, 1 slot, 1+1+0 ballots, no restarts, no duplicates, heartbeats lost",
     default: true,
     property: AGREEMENT,
-    explore: || search(Bounds { elections: &[1, 1, 0], slots: 1, crashes: 1, decides: true }),
+    explore: || search(Bounds { elections: &[1, 1, 0], slots: 1, crashes: 0, decides: true }),
 };
 
-pub(super) const SCOPES: [Alone; 3] = [
+pub(super) const SCOPES: [Alone; 5] = [
     PLAIN,
     Alone {
-        name: "actor-model-two-slots",
-        bounds: "3 replicas, 2 slots, 1+1+0 ballots, no restarts, no duplicates, heartbeats lost",
-        default: false,
-        explore: || search(Bounds { elections: &[1, 1, 0], slots: 2, crashes: 0, decides: true }),
+        name: "actor-model-restarts",
+        bounds: "3 replicas, 1 slot, 1+1+0 ballots, any restarts, no duplicates, heartbeats and `Accepted` lost",
+        explore: || search(Bounds { elections: &[1, 1, 0], slots: 1, crashes: 1, decides: false }),
         ..PLAIN
     },
     Alone {
         name: "actor-model-three-ballots",
-        bounds: "3 replicas, 1 slot, 1+1+1 ballots, no restarts, no duplicates, heartbeats lost",
+        bounds: "3 replicas, 1 slot, 2+1+0 ballots, no restarts, no duplicates, heartbeats and `Accepted` lost",
+        explore: || search(Bounds { elections: &[2, 1, 0], slots: 1, crashes: 0, decides: false }),
+        ..PLAIN
+    },
+    Alone {
+        name: "actor-model-three-owners",
+        bounds: "3 replicas, 1 slot, 1+1+1 ballots, no restarts, no duplicates, heartbeats and `Accepted` lost",
         default: false,
-        explore: || search(Bounds { elections: &[1, 1, 1], slots: 1, crashes: 0, decides: true }),
+        explore: || search(Bounds { elections: &[1, 1, 1], slots: 1, crashes: 0, decides: false }),
+        ..PLAIN
+    },
+    Alone {
+        name: "actor-model-two-slots",
+        bounds: "3 replicas, 2 slots, 1+1+0 ballots, no restarts, no duplicates, heartbeats and `Accepted` lost",
+        default: false,
+        explore: || search(Bounds { elections: &[1, 1, 0], slots: 2, crashes: 0, decides: false }),
         ..PLAIN
     },
 ];
@@ -47,14 +61,19 @@ fn search(bounds: Bounds) -> Found {
     // A message to nobody changes every fingerprint, and nothing else.
     let salt = Envelope { src: 9.into(), dst: 9.into(), msg: Message::Fetch { from: options.salt, arriving: None } };
     let network = Network::new_unordered_nonduplicating((options.salt != 0).then_some(salt));
-    let builder = model(bounds).init_network(network).checker().finish_when(HasDiscoveries::AnyFailures);
-    let builder = match deadline {
+    let check = |depth: usize| {
+        let builder = model(bounds).init_network(network.clone()).checker().finish_when(HasDiscoveries::AnyFailures);
         // A single thread of stateright ignores the timeout.
-        Some(deadline) => builder.threads(options.threads.max(2)).timeout(deadline - now()),
-        None => builder,
+        let builder = builder.threads(options.threads.max(2)).target_max_depth(depth);
+        deadline.iter().fold(builder, |builder, end| builder.timeout(*end - now())).spawn_bfs().join()
     };
-    let checker = builder.spawn_bfs().join();
-    let violation = checker.discovery(AGREEMENT).map(|path| {
+    let Ok(checker) = catch_unwind(AssertUnwindSafe(|| check(usize::MAX))) else {
+        return Found { broken: Some((vec!["some run".into()], "the replica panics".into())), ..Found::default() };
+    };
+    // Stateright's first path need not be a shortest one.
+    let paths =
+        successors(checker.discovery(AGREEMENT), |path| check(path.clone().into_vec().len()).discovery(AGREEMENT));
+    let violation = paths.last().map(|path| {
         let why = display::listed(path.last_state().history.chosen(bounds.elections.len()), |it| {
             format!("in slot {} `{}` was chosen at ballot {}", it.slot, display::entry::<Kv>(&it.value), it.ballot)
         });

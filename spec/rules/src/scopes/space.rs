@@ -10,7 +10,6 @@ use super::identity::Findings;
 use super::run::RunOptions;
 use super::standalone::scope::{Found, context, is_only_shown, time_is_up};
 use crate::engine::{NO_PANIC, now, panic_text};
-use crate::properties::effect::digest;
 use rustc_hash::FxHashMap;
 use stateright::{Checker, Expectation, Model, Property};
 use std::collections::{BTreeMap, BTreeSet};
@@ -384,5 +383,5 @@ impl Model for SpaceModel {
 
 /// A [`Space::fingerprint`] for a state that can be hashed.
 pub fn salted(salt: u64, state: &impl Hash) -> u64 {
-    digest(&(salt, state))
+    ahash::RandomState::with_seeds(salt, 2, 3, 4).hash_one(state)
 }

@@ -6,10 +6,10 @@
 
 use crate::properties::effect::digest;
 use crate::scopes::cluster;
-use crate::scopes::coarse::{Coarse, CoarseScope};
+use crate::scopes::coarse::{self, Coarse};
 use crate::scopes::identity::Findings;
 use crate::scopes::identity::restart::lost_in_restart;
-use crate::scopes::standalone::Alone;
+use crate::scopes::standalone::{Alone, Found};
 use Step::{
     Dial, Force, Grow, Rebuild, Recover, RecoverNew, RecoverWithoutClock, Restore, StartOld, WriteNew, WriteOld,
 };
@@ -54,8 +54,6 @@ pub(crate) const SCOPES: [Alone; 3] = [
             let ways = vec![Recover(0), Restore, Force];
             let before = vec![WriteOld("12"), WriteOld("01")];
             scope(vec![(2, before), (2, ways), (1, vec![RecoverNew]), (2, vec![WriteNew])], &[LOST_WRITE])
-                .model()
-                .found()
         },
     },
     Alone {
@@ -67,7 +65,7 @@ pub(crate) const SCOPES: [Alone; 3] = [
         explore: || {
             let returns = vec![Dial(1), Dial(2), StartOld(0), StartOld(1), WriteOld("12")];
             let moves = vec![(2, vec![Recover(0), Recover(ELSEWHERE)]), (1, vec![Grow]), (3, returns)];
-            scope(moves, &[OLD_FENCED, RETIRED, DRILL]).model().found()
+            scope(moves, &[OLD_FENCED, RETIRED, DRILL])
         },
     },
     Alone {
@@ -78,23 +76,13 @@ pub(crate) const SCOPES: [Alone; 3] = [
         property: LEASE_IDS_DIFFER,
         explore: || {
             let ways = vec![Rebuild, Restore, Recover(0), RecoverWithoutClock];
-            scope(vec![(1, vec![WriteOld("12")]), (2, ways), (2, vec![WriteNew])], &[LOST_WRITE]).model().found()
+            scope(vec![(1, vec![WriteOld("12")]), (2, ways), (2, vec![WriteNew])], &[LOST_WRITE])
         },
     },
 ];
 
-fn scope(moves: Vec<(u8, Vec<Step>)>, witnesses: &[&'static str]) -> CoarseScope<World> {
-    let (name, description, script, witnesses) = ("", "", vec![WriteOld("012")], witnesses.to_vec());
-    CoarseScope {
-        name,
-        description,
-        default: true,
-        seats: Vec::new(),
-        script,
-        moves,
-        recovering: Vec::new(),
-        witnesses,
-    }
+fn scope(moves: Vec<(u8, Vec<Step>)>, witnesses: &[&'static str]) -> Found {
+    coarse::explore::<World>(vec![WriteOld("012")], moves, Vec::new(), witnesses)
 }
 
 #[derive(Clone, Debug)]

@@ -44,6 +44,24 @@ pub(super) fn scopes() -> Vec<Scope> {
         witnesses: vec![Witness::Chosen, Witness::Recovered],
         ..base(name, description)
     };
+    let rivals = |name, description| Scope {
+        elections: vec![1, 1, 0],
+        clients: vec![Client::Source(vec![for_leader(0, &[1, 2]), for_leader(1, &[3])])],
+        witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::HoleFilled],
+        ..two_slots(name, description)
+    };
+    let large = |name, description, slots, elections: &[u8]| Scope {
+        default: false,
+        replicas: elections.len(),
+        elections: elections.into(),
+        slots,
+        options: Options { window: slots, ..options() },
+        restarts: Some(0),
+        restarting: vec![],
+        losses: Losses::Counting,
+        witnesses: vec![Witness::Chosen, Witness::Recovered],
+        ..rivals(name, description)
+    };
     vec![
         Scope {
             restarts: Some(1),
@@ -70,14 +88,20 @@ pub(super) fn scopes() -> Vec<Scope> {
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::ThirdBallot],
             ..votes("one-slot-owner-twice", "Two nodes compete for one slot, and one of them begins two ballots.")
         },
+        rivals("two-slots-two-ballots", "Two nodes compete for two slots, and a new leader fills a hole with a no-op."),
         Scope {
-            elections: vec![1, 1, 0],
-            clients: vec![Client::Source(vec![for_leader(0, &[1, 2]), for_leader(1, &[3])])],
-            witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::HoleFilled],
-            ..two_slots(
-                "two-slots-two-ballots",
-                "Two nodes compete for two slots, and a new leader fills a hole with a no-op.",
+            losses: Losses::None,
+            ..large(
+                "two-slots-all-messages",
+                "Two nodes compete for two slots, and any message may arrive.",
+                2,
+                &[1, 1, 0],
             )
+        },
+        large("three-slots-three-ballots", "Three nodes compete for three slots.", 3, &[1, 1, 1]),
+        Scope {
+            clients: vec![Client::Source(vec![for_leader(0, &[1]), for_leader(1, &[3])])],
+            ..large("five-replicas-three-owners", "Three of five replicas compete for one slot.", 1, &[1, 1, 1, 0, 0])
         },
         // Candidates ask for pre-votes, as in production. An operation takes 90 bytes and
         // `bytes_max` is 100, so a message has room for one operation.

@@ -224,11 +224,6 @@ pub fn scopes() -> Vec<Scope> {
     features().iter().flat_map(of_feature).collect()
 }
 
-/// The scope called `name`.
-pub fn find(name: &str) -> Option<Scope> {
-    scopes().into_iter().find(|scope| scope.name == name)
-}
-
 /// Like [`crate::scopes::run::compiled`], for these scopes.
 #[inline(never)]
 pub fn compiled(scope: &Scope) -> &dyn Search {

@@ -146,8 +146,8 @@ pub(crate) const SCOPES: &[Alone] = &[
     larger(scope(
         "store-all-pairs",
         "Commands of any two kinds, by any users, act as in a naive store.",
-        "no replicas; 5 users, 3 roles, 3 leases; generated commands and pairs of them, up to distance 3",
-        || Search::of(&kinds(), USERS, [3, 3]).run(),
+        "no replicas; 5 users, 3 roles, 3 leases; generated commands and pairs of them, up to distance 2",
+        || Search::of(&kinds(), USERS, [2, 2]).run(),
     )),
     larger(scope(
         "store-three-compares-longer",

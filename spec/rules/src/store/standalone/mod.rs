@@ -87,7 +87,9 @@ fn brief_json(value: &Value) -> String {
 
 #[cold]
 fn differs(what: Arguments<'_>, found: &impl Serialize, wanted: &impl Serialize) -> String {
-    format!("{what}: the machine has `{}` instead of `{}`", brief(found), brief(wanted))
+    let [found, wanted] = [serde_json::to_value(found), serde_json::to_value(wanted)].map(Result::unwrap_or_default);
+    let [found, wanted] = crate::display::contrast([&found, &wanted], brief_json);
+    format!("{what}: the machine has `{found}` instead of `{wanted}`")
 }
 
 /// An empty machine at feature level 3.

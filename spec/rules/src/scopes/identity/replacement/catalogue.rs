@@ -30,11 +30,6 @@ pub fn scopes() -> Vec<ReplacementScope> {
     ]
 }
 
-/// The scope called `name`.
-pub fn find(name: &str) -> Option<ReplacementScope> {
-    scopes().into_iter().find(|scope| scope.name == name)
-}
-
 fn scope(name: &'static str, description: &'static str, nodes: usize, script: &[&[Step]]) -> ReplacementScope {
     let (seats, script) = (with_twin(Seat::cluster(nodes, nodes, false)), script.concat());
     let (moves, recovering, witnesses) = Default::default();

@@ -19,7 +19,7 @@ mod network;
 mod refinement;
 mod step;
 
-pub use catalogue::{find, scopes};
+pub use catalogue::scopes;
 pub use cluster::Cluster;
 pub use step::Step;
 
