@@ -40,8 +40,10 @@ pub(crate) struct Gallery<'a> {
     /// The scopes that were asked for last, the latest at the back.
     open: Mutex<VecDeque<(String, Arc<dyn Source>)>>,
     /// The scopes that stateright's UI has shown. Its server cannot be stopped, so they stay.
-    shown: Mutex<BTreeMap<String, (Arc<dyn Source>, StaterightServer)>>,
+    shown: Mutex<BTreeMap<String, Shown>>,
 }
+
+type Shown = (Arc<dyn Source>, StaterightServer);
 
 /// Where the pages are, as seen from each other.
 #[derive(Clone, Copy, PartialEq, Eq)]

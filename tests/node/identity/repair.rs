@@ -254,6 +254,7 @@ fn the_scrub_reports_damage_and_the_commit_that_meets_it_begins_the_repair() {
 
 /// A probe gives up on a slow registration, so a busy machine may miss some nodes.
 #[test]
+#[allow(clippy::disallowed_methods, reason = "the probe is timed")]
 fn a_new_node_is_ready_once_it_can_be_repaired() {
     let cluster = Cluster::started(3, &[]);
     let is_repairable = |node| {

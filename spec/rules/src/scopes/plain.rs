@@ -16,7 +16,7 @@ const AGREEMENT: &str = "agreement";
 
 const PLAIN: Alone = Alone {
     name: "actor-model",
-    description: "Rival leaders in stateright's own ActorModel, without our engine and its reductions.",
+    description: "Rival leaders in stateright's own ActorModel, without pre-votes, resends and step-downs.",
     bounds: "3 replicas, 1 slot, 1+1+0 ballots, no restarts, no duplicates, heartbeats lost",
     default: true,
     property: AGREEMENT,

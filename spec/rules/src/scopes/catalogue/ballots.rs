@@ -91,6 +91,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         rivals("two-slots-two-ballots", "Two nodes compete for two slots, and a new leader fills a hole with a no-op."),
         Scope {
             losses: Losses::None,
+            overfull: true,
             ..large(
                 "two-slots-all-messages",
                 "Two nodes compete for two slots, and any message may arrive.",
@@ -98,6 +99,13 @@ pub(super) fn scopes() -> Vec<Scope> {
                 &[1, 1, 0],
             )
         },
+        Scope {
+            default: false,
+            slots: 3,
+            options: Options { window: 3, ..options() },
+            ..rivals("three-slots-two-ballots", "Two nodes compete for three slots, and any node restarts.")
+        },
+        large("five-replicas-two-slots", "Two of five replicas compete for two slots.", 2, &[1, 1, 0, 0, 0]),
         large("three-slots-three-ballots", "Three nodes compete for three slots.", 3, &[1, 1, 1]),
         Scope {
             clients: vec![Client::Source(vec![for_leader(0, &[1]), for_leader(1, &[3])])],

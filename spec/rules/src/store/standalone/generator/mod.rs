@@ -12,6 +12,7 @@ use crate::properties::effect::digest;
 use choices::variants;
 use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
 use paxos_model::mvcc::limits::{JUMP_MAX, TTL_MAX};
+#[allow(clippy::wildcard_imports, reason = "it makes a value of nearly every type")]
 use paxos_model::mvcc::*;
 use std::sync::Arc;
 
