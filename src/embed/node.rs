@@ -140,8 +140,8 @@ impl<M: Hosted> Node<M> {
     }
 
     /// Applies `command` at most once, and returns its reply. Such writes run side by side, in any
-    /// order. A [`Session`] has one under way at a time and a cluster has 4,096 sessions by default,
-    /// so use this for a high rate over slow links or disks.
+    /// order. A [`Session`] has one under way at a time and a cluster has 4,096 sessions by
+    /// default, so use this for a high rate over slow links or disks.
     pub async fn write(&self, command: M::Command) -> Result<M::Reply, Error> {
         super::session::write(&self.running.node, command, self.timeout).await
     }

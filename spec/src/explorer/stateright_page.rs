@@ -1,4 +1,5 @@
-//! Serves stateright's page, links it with ours, and keeps it from claiming more than its search has shown.
+//! Serves stateright's page, links it with ours, and keeps it from claiming more than its search
+//! has shown.
 //!
 //! Stateright says "Safety holds" of each property for which it has no counterexample. Its page is
 //! compiled into its crate, so `stateright_page.js` is added to its script on the way to the

@@ -82,7 +82,8 @@ impl Calling {
         self.awaits_call
     }
 
-    /// A peer was admitted. Returns whether that ends the wait; the node must then save its address.
+    /// A peer was admitted. Returns whether that ends the wait; the node must then save its
+    /// address.
     #[doc(hidden)]
     pub fn was_called(&mut self) -> bool {
         self.needs_call && std::mem::take(&mut self.awaits_call)

@@ -67,8 +67,9 @@ impl Identity {
         }
     }
 
-    /// Whether a node without a cluster ID follows a registration that a peer has `told`. A peer that
-    /// refuses this disk may be of a second cluster, and the pin is this node's evidence against it.
+    /// Whether a node without a cluster ID follows a registration that a peer has `told`. A peer
+    /// that refuses this disk may be of a second cluster, and the pin is this node's evidence
+    /// against it.
     pub(super) fn trusts_without_id(&self, told: &Testimony) -> bool {
         told.is_replacement && !self.is_refused_by(told)
     }

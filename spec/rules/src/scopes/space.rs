@@ -178,7 +178,6 @@ pub struct SpaceModel {
     /// The search takes no further states once it has this many.
     pub states_max: usize,
     options: RunOptions,
-    deadline: Option<Instant>,
     /// In the UI the search goes on after a discovery, and finds a path to each witness.
     is_shown: bool,
     recorder: Recorder,
@@ -190,6 +189,7 @@ pub type Start<S> = (Vec<String>, Check<S>);
 
 #[derive(Default)]
 struct Tally {
+    deadline: Option<Instant>,
     budgets: FxHashMap<u64, Vec<Vec<u8>>>,
     steps: usize,
     seen: BTreeSet<&'static str>,
@@ -222,7 +222,6 @@ impl SpaceModel {
             witnesses: Vec::new(),
             states_max: usize::MAX,
             options: RunOptions::default(),
-            deadline: None,
             is_shown: false,
             recorder: Recorder::current(),
             tally: Arc::default(),
@@ -232,7 +231,8 @@ impl SpaceModel {
     /// Searches up to the first violation. If `options` name a property or a witness, only that
     /// counts. One thread makes the path a shortest one, and the counts the same in each run.
     pub fn check(&self, options: &RunOptions, deadline: Option<Instant>) -> Outcome {
-        let model = SpaceModel { options: options.clone(), deadline, tally: Arc::default(), ..self.clone() };
+        let model = SpaceModel { options: options.clone(), tally: Arc::default(), ..self.clone() };
+        model.tally().deadline = deadline;
         let checker = model.checker().spawn_bfs().join();
         let model = checker.model();
         let Tally { budgets, steps: generated, seen, is_cut, discovered, .. } = std::mem::take(&mut *model.tally());
@@ -277,6 +277,14 @@ impl SpaceModel {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Cuts the search if its time is up.
+    fn is_late(&self) -> bool {
+        let mut tally = self.tally();
+        let is_late = tally.deadline.is_some_and(|deadline| now() >= deadline);
+        tally.is_cut |= is_late;
+        is_late
+    }
+
     fn names(&self) -> impl Iterator<Item = &'static str> {
         self.properties.iter().chain(&self.witnesses).copied()
     }
@@ -319,7 +327,7 @@ impl SpaceModel {
     fn condition<const N: usize>(&self, state: &State) -> bool {
         if N == 0 && !self.tally().is_over {
             self.recorder.enter();
-            let ends = !self.discovered(state).is_empty() || self.deadline.is_some_and(|deadline| now() >= deadline);
+            let ends = !self.discovered(state).is_empty() || self.is_late();
             if ends && !self.is_shown {
                 let mut tally = self.tally();
                 (tally.is_cut, tally.is_over, tally.discovered) = (true, true, self.discovered(state).clone());
@@ -347,6 +355,9 @@ impl Model for SpaceModel {
     }
 
     fn next_state(&self, _: &State, Action(inner, number): Action) -> Option<State> {
+        if self.is_late() {
+            return None;
+        }
         let (next, discovered) = self.judge(|findings| inner.take(number, findings));
         self.tally().steps += usize::from(!matches!(next, Some(Next::Skipped)));
         let inner = if let Some(Next::To(inner)) = next { Some(inner) } else { None };
