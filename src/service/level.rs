@@ -50,6 +50,13 @@ impl Gate {
         timers.catch_up(level, deadline).await
     }
 
+    /// Waits for this node's registration. At level 0 there is none.
+    pub(crate) async fn until_registered(&self) {
+        if self.node.common().borrow().settings.is_some() {
+            self.node.vitals().until_registered().await;
+        }
+    }
+
     /// Whether this node has applied the raise to level 2. The cluster may be ahead of it.
     fn has_revisions(&self) -> bool {
         self.node.status().borrow().level >= mvcc::LEVEL

@@ -132,7 +132,8 @@ fn a_panic_in_a_script_of_identity_is_its_last_step() {
 
 #[test]
 fn a_scope_that_is_no_search_says_what_it_checks() {
-    for alone in standalone::all().into_iter().filter(|alone| !Method::of(alone.bounds).is_search()) {
+    // Some lists of cases end with a search.
+    for alone in standalone::all().into_iter().filter(|it| !Method::of(it.bounds).is_search() && it.ui().is_none()) {
         let why = Scopes.begin(alone.name).unwrap_err();
         assert!(why.contains(alone.property) && !why.contains('\n'), "{why}");
     }

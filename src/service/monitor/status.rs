@@ -155,9 +155,9 @@ impl Monitor {
 
     async fn readiness(&self, context: &Context<'_>) -> Result<(), Error> {
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await;
-        if confirmed.is_ok() && self.node.common().borrow().settings.is_some() {
+        if confirmed.is_ok() {
             // Only a registered store is repaired. The node serves without, so this cannot fail.
-            let _ = timeout(REGISTRATION_TIME, self.node.vitals().until_registered()).await;
+            let _ = timeout(REGISTRATION_TIME, self.gate.until_registered()).await;
         }
         let peers: Vec<String> = self.refused_by().iter().map(|peer| format!("node {peer}")).collect();
         let refused = (!peers.is_empty()).then(|| {
