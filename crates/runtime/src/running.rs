@@ -222,7 +222,7 @@ impl<M: Hosted> Running<M> {
         let id = Id::from(number as usize);
         let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };
         let admission = if stays_out { watch::channel(Admission::too_small()).1 } else { pins.admission.subscribe() };
-        let (node, thread) = node::start_boxed(settings, store, peers, trace, admission)?;
+        let (node, thread) = node::start_boxed(settings, store, peers, trace, admission, config.names_pipeline())?;
         pins.follow(node.view.clone());
         pins.timeouts.follow(node.vitals());
         let scrubbing = scrub.map(|scrub| Scrubbing::start(scrub, node.vitals(), number)).transpose()?;

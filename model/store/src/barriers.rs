@@ -4,17 +4,19 @@
 //! serves all reads that arrived before then, and no later one: a write may have been answered
 //! between its beginning and that read. A later read waits for the next barrier.
 
-/// The reads that wait for a barrier. One barrier is under way at a time.
+use std::collections::BTreeMap;
+
+/// The reads that wait for a barrier. Several barriers may be under way, and end in any order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Barriers<R> {
-    /// The reads of the barrier that is under way.
-    under_way: Vec<R>,
+    /// The reads of each barrier that is under way, by its number.
+    under_way: BTreeMap<u64, Vec<R>>,
     next: Vec<R>,
 }
 
 impl<R> Default for Barriers<R> {
     fn default() -> Self {
-        Barriers { under_way: Vec::new(), next: Vec::new() }
+        Barriers { under_way: BTreeMap::new(), next: Vec::new() }
     }
 }
 
@@ -30,17 +32,14 @@ impl<R> Barriers<R> {
         self.next.retain(waits);
     }
 
-    /// If a barrier is to begin now, returns its reads. Begin it after this call.
-    pub fn begin(&mut self) -> Option<&[R]> {
-        if !self.under_way.is_empty() || self.next.is_empty() {
-            return None;
-        }
-        std::mem::swap(&mut self.under_way, &mut self.next);
-        Some(&self.under_way)
+    /// Returns the number of the next barrier, and its reads. Begin it after this call.
+    pub fn begin(&mut self) -> (u64, &[R]) {
+        let number = self.under_way.last_key_value().map_or(0, |(last, _)| last + 1);
+        (number, self.under_way.entry(number).or_insert(std::mem::take(&mut self.next)))
     }
 
-    /// Call this when the barrier has passed or failed. Returns the reads that get its result.
-    pub fn end(&mut self) -> Vec<R> {
-        std::mem::take(&mut self.under_way)
+    /// Call this once when a barrier has passed or failed. Returns the reads that get its result.
+    pub fn end(&mut self, number: u64) -> Vec<R> {
+        self.under_way.remove(&number).unwrap_or_default()
     }
 }

@@ -451,6 +451,9 @@ impl<M: Specified> OfReplica<'_, M> {
                     self.asks_level().or_else(|| self.leads().then(queued))?
                 }
             }
+            Message::ReadIndex { .. } if self.receivers(|sent| matches!(sent, Message::ReadSlot { .. })).is_some() => {
+                format!("{from} vouches for {me}, and the two are a majority, so {me} names its next free slot at once")
+            }
             Message::ReadIndex { .. } if self.leads() => {
                 format!("{me} queues the question of {from}, since only a leader that is sure to lead may answer it")
             }
@@ -607,6 +610,15 @@ impl<M: Specified> OfReplica<'_, M> {
         let me = &self.me;
         if let Some(learned) = self.learned() {
             return Some(format!("{me} has counted a majority of votes, and knows {learned}"));
+        }
+        match self.receivers(|sent| matches!(sent, Message::Accepted { .. })) {
+            Some(others) if self.leads() => {
+                return Some(format!("{me} has saved its own vote, and sends it to {others}"));
+            }
+            Some(_) => {
+                return Some(format!("{me} passes the leader's vote on to itself, to wait until its own is on disk"));
+            }
+            None => {}
         }
         let Role::Leading(leader) = &self.after.role else { return None };
         let whose = if usize::from(src) == self.step.node {

@@ -110,6 +110,18 @@ pub(super) const STORIES: &[Story] = &[
         plot: Plot::Goals(read),
     },
     Story {
+        name: "shortcuts",
+        title: "One round trip",
+        summary: "A follower answers a write and a read before its leader knows that the write is chosen.",
+        intro: "Node 0 leads, and the client writes and reads at node 1. The usual way takes two round trips between \
+                them: one for the request and its answer, and one in which the leader asks a majority. But these two \
+                nodes are a majority themselves.",
+        moral: "Whoever knows the votes of a majority may decide, leader or not. Node 0 has still not decided A, \
+                and the client has already read it. That is why a read waits for all that the leader has proposed. \
+                Two of five voters are no majority, so there a follower takes the usual way.",
+        plot: Plot::Goals(shortcuts),
+    },
+    Story {
         name: "snapshot",
         title: "A snapshot replaces the log",
         summary: "A node returns and asks for slots that the leader has already thrown away.",
@@ -315,6 +327,15 @@ fn read(base: Scope) -> (Scope, Vec<Goal>) {
         ..base
     };
     (scope, goals)
+}
+
+fn shortcuts(base: Scope) -> (Scope, Vec<Goal>) {
+    let is_done = until(|seen| matches!(&seen.local(3).state, ParticipantState::Client(client) if client.item == 3));
+    let is_ahead = until(|seen| node(seen, 1).durable.decided > node(seen, 0).durable.decided);
+    let script =
+        vec![item(Want::Session, 1), item(Want::Command(put(A)), 1), item(Want::Read(Query::Get("k".into())), 1)];
+    let scope = Scope { clients: vec![Client::Script(script)], ..read(base).0 };
+    (scope, vec![has_voted(0, 2, 0), has_voted(1, 2, 0), is_ahead, is_done])
 }
 
 fn snapshot(base: Scope) -> (Scope, Vec<Goal>) {

@@ -113,6 +113,13 @@ fn the_second_leader_proposes_the_value_of_the_first_and_its_own_comes_next() {
 }
 
 #[test]
+fn a_follower_serves_a_write_and_a_read_before_its_leader_decides() {
+    let path = Path::of("shortcuts");
+    assert!(path.says("passes the leader's vote on to itself") < path.says("names its next free slot at once"));
+    assert_eq!([0, 1].map(|node| &path.node(path.last(), node)["decided"]), [2, 3]);
+}
+
+#[test]
 fn a_vote_that_no_promise_reports_is_replaced() {
     let path = Path::of("too-late");
     let value = |step| &path.node(step, 0)["log"][0]["value"];

@@ -35,8 +35,9 @@ pub(super) struct Player<M: Traced> {
 
 /// Whether a step can depend on its allowance. To read that, its line is parsed a second time.
 fn uses_allowance<M: Traced>(input: &Input<MessageOf<M>, Timer>) -> bool {
-    use Message::{Fetch, Heartbeat, Part};
+    use Message::{Accepted, Fetch, Heartbeat, Part, ReadIndex};
     matches!(input, Input::Timeout(_) | Input::Deliver { msg: Part { .. } | Fetch { .. } | Heartbeat { .. }, .. })
+        || matches!(input, Input::Deliver { msg: Accepted { .. } | ReadIndex { .. }, .. })
 }
 
 impl<M: Traced> Player<M> {

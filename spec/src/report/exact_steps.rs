@@ -149,7 +149,10 @@ impl<M: Specified> Replay<M> {
     /// The same for a scope that need not be in the catalogue.
     pub fn of_scope(scope: &ScopeOf<M>, example: &Counterexample) -> Option<Replay<M>> {
         // A step does not say that the disk was lost before it, or what its flow was.
-        if scope.has_flow() || scope.prefix.iter().any(|play| matches!(play, Play::ReplaceDisk(..))) {
+        if scope.has_flow()
+            || scope.takes_shortcuts()
+            || scope.prefix.iter().any(|play| matches!(play, Play::ReplaceDisk(..)))
+        {
             return None;
         }
         let (mut steps, mut beginning) = (Vec::new(), 0);

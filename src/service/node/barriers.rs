@@ -14,38 +14,48 @@ use tokio::time::{Instant, timeout_at};
 
 /// After so many reads, those that were given up are forgotten.
 const SWEEP_READS: usize = 1024;
+/// No more barriers overlap. They would pile up while there is no leader.
+const BARRIERS_MAX: usize = 64;
 
-/// The task that passes the barriers while reads wait. If it is cancelled, they fail.
-struct Task(Option<Arc<Node>>, Consistency);
+/// The task that passes one barrier. It answers the reads when it ends, or is cancelled.
+struct Task {
+    node: Arc<Node>,
+    consistency: Consistency,
+    number: Option<u64>,
+    result: Option<Result<State, Error>>,
+}
 
 impl Task {
     async fn run(mut self) {
-        while let Task(Some(node), consistency) = &self {
-            // The other tasks that are ready run first, and their reads join, too.
-            yield_now().await;
-            let deadline = {
-                let mut reads = node.reads(*consistency);
-                let begun = reads.barriers.begin().unwrap_or_default();
-                let (deadline, count) = (begun.iter().map(|(deadline, _)| *deadline).max(), begun.len());
-                (reads.under_way, reads.next) = (deadline.map(|deadline| (deadline, count)), 0);
-                deadline.unwrap_or_else(Instant::now)
-            };
-            let result = node.state_after_barrier(deadline, *consistency).await;
-            let (served, goes_on) = {
-                let mut reads = node.reads(*consistency);
-                (reads.under_way, reads.has_task) = (None, reads.next > 0);
-                (reads.barriers.end(), reads.has_task)
-            };
-            served.into_iter().for_each(|(_, read)| drop(read.send(result.clone())));
-            self.0.take_if(|_| !goes_on);
+        self.until_due().await;
+        // The other tasks that are ready run first, and their reads join, too.
+        yield_now().await;
+        let (number, deadline) = self.node.reads(self.consistency).begin();
+        self.number = Some(number);
+        self.result = Some(self.node.state_after_barrier(deadline, self.consistency).await);
+    }
+
+    /// Waits for the barriers that are under way. Over long links it only keeps its distance.
+    async fn until_due(&self) {
+        let (mut under_way, last_begun) = {
+            let reads = self.node.reads(self.consistency);
+            (reads.under_way.subscribe(), reads.last_begun)
+        };
+        let due = last_begun.zip(self.node.timeouts().read_spacing).map(|(last, spacing)| last + spacing);
+        if let Some(due) = due.filter(|due| *due > Instant::now()) {
+            let _ = timeout_at(due, under_way.wait_for(|all| all.is_empty())).await;
         }
+        let most = if due.is_some() { BARRIERS_MAX } else { 1 };
+        let _ = under_way.wait_for(|all| all.len() < most).await;
     }
 }
 
 impl Drop for Task {
     fn drop(&mut self) {
-        if let Task(Some(node), consistency) = self {
-            *node.reads(*consistency) = Reads::default();
+        let number = self.number.unwrap_or_else(|| self.node.reads(self.consistency).begin().0);
+        let served = self.node.reads(self.consistency).end(number);
+        if let Some(result) = &self.result {
+            served.into_iter().for_each(|(_, read)| drop(read.send(result.clone())));
         }
     }
 }
@@ -59,7 +69,7 @@ impl Node {
     pub(crate) fn waiting_requests(&self) -> usize {
         let behind = [Consistency::Linearizable, Consistency::Local].map(|consistency| {
             let reads = self.reads(consistency);
-            reads.next + reads.under_way.map_or(0, |(_, count)| count - 1)
+            reads.next + reads.under_way.borrow().values().map(|(_, count)| count.saturating_sub(1)).sum::<usize>()
         });
         self.status().borrow().requests + behind.iter().sum::<usize>()
     }
@@ -96,11 +106,11 @@ impl Node {
             std::mem::replace(&mut reads.has_task, true)
         };
         if !has_task {
-            tokio::spawn(Task(Some(self.clone()), consistency).run());
+            tokio::spawn(Task { node: self.clone(), consistency, number: None, result: None }.run());
         }
         let result = match timeout_at(deadline, &mut result).await {
             Ok(result) => result,
-            Err(_) if self.reads(consistency).under_way.is_none_or(|(end, _)| end > deadline) => {
+            Err(_) if self.reads(consistency).under_way.borrow().values().all(|(end, _)| *end > deadline) => {
                 return result.try_recv().unwrap_or_else(|_| Err(Refusal::Deadline.into()));
             }
             // The barrier is late, too, and will say why.

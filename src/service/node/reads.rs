@@ -3,16 +3,37 @@
 use super::link::State;
 use crate::service::request::Error;
 use paxos_model::mvcc::Barriers;
-use tokio::sync::oneshot;
+use std::collections::BTreeMap;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
+
+/// The deadline of a read, and the place where it waits.
+type Read = (Instant, oneshot::Sender<Result<State, Error>>);
 
 #[derive(Default)]
 pub(super) struct Reads {
-    /// Each with its deadline and the place where it waits.
-    pub(super) barriers: Barriers<(Instant, oneshot::Sender<Result<State, Error>>)>,
+    pub(super) barriers: Barriers<Read>,
+    /// Whether a task is about to begin the next barrier.
     pub(super) has_task: bool,
-    /// The deadline of the barrier that is under way, and the number of its reads.
-    pub(super) under_way: Option<(Instant, usize)>,
+    pub(super) last_begun: Option<Instant>,
+    /// The deadline of each barrier that is under way, and the number of its reads.
+    pub(super) under_way: watch::Sender<BTreeMap<u64, (Instant, usize)>>,
     /// The number of those that wait for the next one.
     pub(super) next: usize,
+}
+
+impl Reads {
+    /// Returns the number and the deadline of a barrier that begins after this call.
+    pub(super) fn begin(&mut self) -> (u64, Instant) {
+        let ((number, begun), now) = (self.barriers.begin(), Instant::now());
+        let deadline = begun.iter().map(|(deadline, _)| *deadline).max().unwrap_or(now);
+        self.under_way.send_modify(|all| _ = all.insert(number, (deadline, begun.len())));
+        (self.has_task, self.last_begun, self.next) = (false, Some(now), 0);
+        (number, deadline)
+    }
+
+    pub(super) fn end(&mut self, number: u64) -> Vec<Read> {
+        self.under_way.send_modify(|all| _ = all.remove(&number));
+        self.barriers.end(number)
+    }
 }

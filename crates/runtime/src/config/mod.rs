@@ -145,6 +145,7 @@ options! {
         check |config| between(1..=WINDOW_MAX, config.window);
 
     /// A batch that is not full is proposed only while fewer than this many slots are undecided.
+    /// Unless this is set, batches overlap as far as the round trip calls for.
     pipeline: u64 = replica().pipeline,
         check |config| at_least(1, config.pipeline);
 
@@ -289,7 +290,7 @@ impl Config {
 
     fn parse_unchecked(text: &str) -> Result<Config, ConfigError> {
         // The nodes are read twice, since `NodeConfig` has only a part of their options.
-        let (mut config, nodes) = if text.trim_start().starts_with('[') {
+        let (mut config, nodes, pipeline) = if text.trim_start().starts_with('[') {
             let nodes: Vec<Object<NodeConfig>> = json::parse(text).map_err(|ConfigError(why)| {
                 // Prefix the error with `nodes`. An error in one element begins with its index, so
                 // the result is, for example, `nodes[0].rpc`. An error about the whole array needs
@@ -297,21 +298,31 @@ impl Config {
                 let join = if why.starts_with('[') { "" } else { ": " };
                 ConfigError(format!("nodes{join}{why}"))
             })?;
-            (Config::of_nodes(nodes.into_iter().map(|Object(node)| node).collect()), json::parse(text)?)
+            (Config::of_nodes(nodes.into_iter().map(|Object(node)| node).collect()), json::parse(text)?, None)
         } else {
             #[derive(Deserialize)]
             struct Nodes {
                 #[serde(default)]
                 nodes: Vec<NodeOptions>,
+                pipeline: Option<u64>,
             }
             let config = json::parse(text)?;
-            let Nodes { nodes } = json::parse(text)?;
-            (config, nodes)
+            let Nodes { nodes, pipeline } = json::parse(text)?;
+            (config, nodes, pipeline)
         };
         let level = initial_level::of(&config.details);
         config.details = nodes.into_iter().map(NodeDetails::from).collect();
         initial_level::set(&mut config.details, level);
+        if pipeline.is_some() {
+            config.details.resize_with(config.details.len().max(1), NodeDetails::default);
+            config.details[0].spelling.pipeline = true;
+        }
         Ok(config)
+    }
+
+    /// Whether the file sets `pipeline`, be it to the default.
+    pub(crate) fn names_pipeline(&self) -> bool {
+        self.details.first().is_some_and(|first| first.spelling.pipeline)
     }
 
     /// Whether the first release could read the file, as far as its options go.
@@ -331,6 +342,7 @@ impl Config {
     pub fn of_joining(self, cluster: String, node: NodeConfig, listen: Listen) -> Result<Config, ConfigError> {
         let mut details = NodeDetails::listening(listen);
         let hosts = (0..).zip(&self.nodes).filter_map(|(number, node)| Some((number, split(&node.rpc)?.0.to_owned())));
+        details.spelling.pipeline = self.names_pipeline();
         details.peer_hosts = hosts.collect();
         let config = Config { cluster, nodes: vec![node], details: vec![details], ..self };
         config.validate()?;

@@ -37,7 +37,7 @@ pub struct NodeDetails {
     pub peers: BTreeMap<u64, String>,
     /// The hosts that the certificates of peers may name, until a joining node has the log.
     pub(crate) peer_hosts: BTreeMap<u64, String>,
-    spelling: Spelling,
+    pub(super) spelling: Spelling,
     /// See [`Config::initial_feature_level`].
     pub(super) initial_level: Option<u32>,
     /// See [`Config::watch_progress`].
@@ -58,7 +58,11 @@ impl NodeDetails {
 
     /// The details of a node that listens there.
     pub(super) fn listening(listen: Listen) -> NodeDetails {
-        NodeDetails { listen, spelling: Spelling { badger: false, http: true }, ..NodeDetails::default() }
+        NodeDetails {
+            listen,
+            spelling: Spelling { badger: false, http: true, pipeline: false },
+            ..NodeDetails::default()
+        }
     }
 }
 
@@ -72,9 +76,10 @@ pub struct Listen {
     pub http: Option<String>,
 }
 
-/// Which of its two names the file uses for an option.
+/// Which of its two names the file uses for an option, and whether it spells out a default.
 #[derive(Clone, Copy, Debug, Default)]
-struct Spelling {
+pub(super) struct Spelling {
+    pub(super) pipeline: bool,
     badger: bool,
     http: bool,
 }
@@ -120,7 +125,7 @@ impl TryFrom<NodeOptions> for NodeConfig {
 
 impl From<NodeOptions> for NodeDetails {
     fn from(options: NodeOptions) -> Self {
-        let spelling = Spelling { badger: options.badger.is_some(), http: options.http.is_some() };
+        let spelling = Spelling { badger: options.badger.is_some(), http: options.http.is_some(), pipeline: false };
         NodeDetails { listen: options.listen, spelling, ..NodeDetails::default() }
     }
 }
@@ -186,7 +191,7 @@ impl Config {
     /// The path of a node's option as spelled in the file, such as `nodes[0].http`. `name` is the
     /// field's name in [`NodeConfig`].
     pub fn field(&self, index: usize, name: &str) -> String {
-        let Spelling { badger, http } = self.details(index).spelling;
+        let Spelling { badger, http, .. } = self.details(index).spelling;
         let name = match name {
             "data" if badger => "badger",
             "store" if http => "http",

@@ -25,6 +25,12 @@ fn the_original_is_accepted_as_it_is() {
 }
 
 #[test]
+fn a_pipeline_that_is_set_to_its_default_counts_as_set() {
+    let is_named = |more| Config::parse(&object(ORIGINAL, more)).unwrap().names_pipeline();
+    assert_eq!(["", r#", "pipeline": 1"#].map(is_named), [false, true]);
+}
+
+#[test]
 fn a_time_may_have_units() {
     let with = |[election, resend, request, session, raise]: [&str; 5]| {
         let times = format!(

@@ -65,7 +65,7 @@ pub fn start<M: Hosted, S: Store<M>>(
     peers: Arc<dyn Peers<M>>,
     trace: Option<Trace<M>>,
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
-    start_boxed(settings, Loaded::of(Box::new(store))?, peers, trace, watch::channel(Admission::default()).1)
+    start_boxed(settings, Loaded::of(Box::new(store))?, peers, trace, watch::channel(Admission::default()).1, false)
 }
 
 /// A store, and the value that was read from it.
@@ -89,6 +89,7 @@ pub(crate) fn start_boxed<M: Hosted>(
     peers: Arc<dyn Peers<M>>,
     trace: Option<Trace<M>>,
     admission: watch::Receiver<Admission>,
+    has_fixed_pipeline: bool,
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
     settings.options.validate()?;
     let differences = DifferenceLog::new(CommonSettings::of_file(&settings.configuration, &settings.options));
@@ -148,7 +149,10 @@ pub(crate) fn start_boxed<M: Hosted>(
     let actor = thread::Builder::new().name("actor".into());
     let actor = actor.spawn(move || {
         let _closing = CloseOnDrop(clients.clone());
-        let driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
+        let mut driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
+        if has_fixed_pipeline {
+            driver.fix_pipeline();
+        }
         let mut running = ActorThread {
             driver,
             router,

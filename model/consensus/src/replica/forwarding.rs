@@ -99,7 +99,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             operations = rest;
         }
         for read in reads {
-            self.out.send(peer, Message::ReadIndex { read, relayed: false });
+            self.out.send(peer, Message::ReadIndex { read, relayed: self.vouches(peer) });
         }
     }
 
@@ -262,6 +262,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// once a quorum has confirmed its leadership. A follower relays the request to its leader,
     /// unless it was already `relayed` or came from that leader.
     pub(super) fn on_read_index(&mut self, src: Id, read: ReadId, relayed: bool) {
+        if relayed && self.answers_at_once(src, read) {
+            return;
+        }
         match (&self.state.role, self.state.following) {
             (Role::Leading(_), _) => self.enqueue_read(src, read),
             (_, Some(leader)) if !relayed && leader.node != src => {

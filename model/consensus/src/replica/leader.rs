@@ -12,7 +12,7 @@
 
 use super::ballot::{Ballot, Slot};
 use super::configuration::{Configuration, Configurations};
-use super::flow::Proposals;
+use super::flow::{Flow, Proposals};
 use super::message::{Message, ReadId};
 use super::operation::{Entry, Operation, OperationKey, entry_bytes, fitting, operation_bytes};
 use super::{Handler, Role, Timer};
@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// An entry that is proposed and not decided yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -55,10 +56,9 @@ pub struct Leader<C: Value> {
     pub round: u64,
     /// For each member, the latest round that it has acknowledged.
     pub acknowledged: BTreeMap<Id, u64>,
-    /// The reads that wait for the next round, each with the node that asked. The next round begins
-    /// when the current one is confirmed.
+    /// The reads that wait for the next round, each with the node that asked.
     pub reads: Vec<(Id, ReadId)>,
-    /// The read round in progress, if any, keyed by its number. The value is the round's read index
+    /// The read rounds in progress, keyed by their numbers. The value is the round's read index
     /// and its reads, each with the node that asked.
     pub rounds: BTreeMap<u64, (Slot, Vec<(Id, ReadId)>)>,
     /// For each member, the highest feature level that it supports, if it has said so since the
@@ -169,14 +169,17 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Proposes the queued operations in batches until the window is full. The window limits the
     /// number and the total size of undecided proposals. Then begins a round of heartbeats to
-    /// confirm the waiting reads, unless a round is already in progress.
+    /// confirm the waiting reads, unless it must wait for a round that is in progress.
     ///
     /// A batch that is not full waits while [`super::Options::pipeline`] entries are undecided,
     /// because a few large entries cost less than many small ones. J. Nagle proposed the same for
-    /// TCP segments (RFC 896). Values also wait for the [credit](super::room) of a quorum.
+    /// TCP segments (RFC 896). Over long links the [`Flow`] ends both waits early. Values also wait
+    /// for the [credit](super::room) of a quorum.
     pub(super) fn flush_leader(&mut self) {
         let allowance = self.replica.allowance;
         let mut credit = if allowance.lacks_memory { Some(0) } else { allowance.credit };
+        let Flow { next_batch, next_round, .. } = allowance.flow.unwrap_or_default();
+        let mut batch_waits = None;
         while let Role::Leading(leader) = &self.state.role {
             if leader.queue.is_empty() {
                 break;
@@ -197,8 +200,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let is_full = count == most || count < waiting;
             let is_large = |least| leader.queue.iter().map(operation_bytes::<S>).sum::<usize>() >= least;
             let is_full = is_full || allowance.flow.and_then(|flow| flow.batch_bytes).is_some_and(is_large);
-            if !is_full && leader.proposals.len() as u64 >= self.replica.options.pipeline {
+            let is_due = is_full || next_batch == Some(Duration::ZERO);
+            if !is_due && leader.proposals.len() as u64 >= self.replica.options.pipeline {
                 CoveragePoint::BatchWaits.hit();
+                batch_waits = next_batch;
                 break;
             }
             if count < gathered {
@@ -215,24 +220,34 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let bytes = self.propose(Entry::Batch(batch));
             credit = credit.map(|credit| credit.saturating_sub(bytes as u64));
         }
-        if let Role::Leading(leader) = &self.state.role
-            && !leader.reads.is_empty()
-            && leader.rounds.is_empty()
-        {
-            let leader = self.leader_mut();
-            leader.round += 1;
-            let reads = std::mem::take(&mut leader.reads);
-            leader.rounds.insert(leader.round, (leader.next, reads));
-            self.send_heartbeats();
-            self.answer_confirmed_reads();
+        if let Some(wait) = batch_waits.into_iter().chain(self.begin_round(next_round)).min() {
+            self.out.set_timer(Timer::Flush, wait..wait);
         }
         self.fill_up();
+    }
+
+    /// Begins a round for the waiting reads, or returns when to try again if that depends on time.
+    fn begin_round(&mut self, wait: Option<Duration>) -> Option<Duration> {
+        let Role::Leading(leader) = &self.state.role else { return None };
+        if leader.reads.is_empty() || leader.rounds.len() as u64 >= self.state.executor.window(&self.replica.options) {
+            return None;
+        }
+        if !leader.rounds.is_empty() && wait != Some(Duration::ZERO) {
+            return wait;
+        }
+        let leader = self.leader_mut();
+        leader.round += 1;
+        let reads = std::mem::take(&mut leader.reads);
+        leader.rounds.insert(leader.round, (leader.next, reads));
+        self.send_heartbeats();
+        self.answer_confirmed_reads();
+        None
     }
 
     /// Counts a vote, once for each voter, and decides the entries that have a quorum.
     pub(super) fn on_accepted(&mut self, src: Id, ballot: Ballot, slot: Slot) {
         let Role::Leading(leader) = &self.state.role else {
-            return;
+            return self.on_shared_vote(src, ballot, slot);
         };
         if leader.ballot != ballot {
             CoveragePoint::VoteOutdated.hit();
@@ -248,6 +263,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         if counts && self.decide_chosen() {
             self.send_heartbeats();
+        } else if counts && src == self.id {
+            self.share_vote(ballot, slot);
         }
     }
 
@@ -328,8 +345,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Ends the current round of reads if a quorum has acknowledged it. The nodes that asked are
-    /// sent the round's read index.
+    /// Ends the rounds of reads that a quorum has acknowledged. The nodes that asked are
+    /// sent their round's read index.
     fn answer_confirmed_reads(&mut self) {
         while let Role::Leading(leader) = &self.state.role
             && let Some((round, (slot, reads))) = leader.rounds.first_key_value()
@@ -367,7 +384,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Sends heartbeats, and resends the `Accept` of undecided proposals to the voters that have
     /// not voted for them.
     ///
-    /// The [`Flow`](super::flow::Flow) chooses among them for the other voters. Without one, and
+    /// The [`Flow`] chooses among them for the other voters. Without one, and
     /// for this node's own vote, the oldest are resent, up to [`super::Options::bytes_max`] bytes.
     pub(super) fn resend_leader(&mut self) {
         self.send_heartbeats();

@@ -168,7 +168,8 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
     ReadIndex {
         /// The round of reads.
         read: ReadId,
-        /// Whether another node passed the message on to the leader. No message is passed on twice.
+        /// Whether the sender follows the receiver, which then does not pass the message on. A node
+        /// that relays a request sets this. So does the origin, to vouch for its leader.
         relayed: bool,
     },
     /// The leader's answer to a `ReadIndex`, sent to the node from which the leader received the
@@ -225,7 +226,8 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
         /// The entry proposed for the slot.
         entry: Entry<C>,
     },
-    /// Phase 2b: an acceptor has voted for the leader's entry.
+    /// Phase 2b: an acceptor has voted for the leader's entry. A leader also sends its own vote to
+    /// followers, and one that has cast the same vote passes the message on to itself.
     ///
     /// Saved before: **the vote with its entry**, and the promise of the ballot.
     Accepted {

@@ -31,6 +31,8 @@
 //!    slot to the origin (`answer_confirmed_reads` in [`leader`]).
 //! 4. The origin answers once it has applied every slot below that one (`serve_reads` in
 //!    [`client_requests`]).
+//!
+//! Among three voters, an origin that follows saves a round trip on both ways: see `shortcuts.rs`.
 
 pub mod acceptor;
 #[doc(hidden)]
@@ -66,6 +68,7 @@ pub mod retained;
 #[doc(hidden)]
 pub mod room;
 pub mod settings;
+mod shortcuts;
 pub mod snapshot;
 pub mod snapshot_items;
 

@@ -19,8 +19,8 @@ pub struct Options {
     /// How many slots a leader may have proposed and undecided at a time; at least 1.
     pub window: u64,
     /// A leader proposes a batch of operations that is not yet full only while fewer than this many
-    /// of its proposals are undecided. Must be at least 1. A value above 1 helps where the network
-    /// is slower than the disk.
+    /// of its proposals are undecided. Must be at least 1. With the default, a node goes beyond
+    /// this where the network is slower than the disk.
     pub pipeline: u64,
     /// An acceptor votes only in the first `horizon` slots from its first undecided slot on. A
     /// replica that is further behind must catch up before it votes, so a promise never reports

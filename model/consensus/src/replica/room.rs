@@ -143,6 +143,9 @@ pub struct Allowance {
     /// member would wait for it: [`super::Options::source_patience`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_memory: bool,
+    /// Whether the replica takes the shortcuts of `shortcuts.rs`. Releases up to 0.3.0 take none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_shortcuts: bool,
     /// What a flush or a resend tick sends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flow: Option<Flow>,

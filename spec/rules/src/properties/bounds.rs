@@ -209,7 +209,7 @@ fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
 ///
 /// A leader may propose such a partial batch only if that empties its queue and leaves at most
 /// `pipeline` slots undecided. No-ops are exempt from the `pipeline` limit, because the leader
-/// needs them to complete a membership change.
+/// needs them to complete a membership change. So is a batch that the flow lets overlap.
 fn too_eager<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
     let Role::Leading(leader) = &state.role else { return None };
     let (last, proposal) = leader.proposals.last_key_value()?;
@@ -223,7 +223,8 @@ fn too_eager<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<'_, S
     let is_full = operations >= options.batch_max
         || batch_bytes.is_some_and(|least| proposal.bytes >= least)
         || leader.queue.front().is_some_and(|next| proposal.bytes + operation_bytes::<S>(next) > bytes_max);
-    let waits_for_none = operations == 0 || leader.proposals.len() as u64 <= options.pipeline;
+    let overlaps = flow.and_then(|flow| flow.next_batch).is_some_and(|wait| wait.is_zero());
+    let waits_for_none = operations == 0 || overlaps || leader.proposals.len() as u64 <= options.pipeline;
     let may_go = waits_for_none && leader.queue.is_empty();
     (!is_full && !may_go).then(|| {
         format!(

@@ -51,6 +51,9 @@ pub fn heeds_another_ballot<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) ->
         (Role::Polling { ballot, .. }, Stance::ToPoller(answered)) => *ballot == answered,
         (Role::Preparing(proposer), Stance::ToCandidate(answered)) => proposer.ballot == answered,
         (Role::Leading(leader), Stance::ToLeader(answered)) => leader.ballot == answered,
+        (_, Stance::ToLeader(shared)) if matches!(message, Message::Accepted { .. }) => {
+            before.following == Some(shared)
+        }
         (_, Stance::ToPoller(_) | Stance::ToCandidate(_) | Stance::ToLeader(_)) => false,
         (_, Stance::Neutral | Stance::Polls(_) | Stance::Owns(_)) => true,
     };

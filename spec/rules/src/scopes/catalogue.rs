@@ -25,6 +25,7 @@ pub(super) mod recovery;
 mod repeated_reads;
 mod sessions;
 mod short;
+mod shortcuts;
 mod snapshots;
 
 use super::prefix::Play;
@@ -204,6 +205,7 @@ pub fn scopes() -> Vec<Scope> {
     all.extend(absences::scopes());
     all.extend(recovery::scopes());
     all.extend(invariant::scopes());
+    all.extend(shortcuts::scopes());
     all.extend(flows::scopes(&all));
     for scope in all.iter_mut().filter(|scope| LONG.contains(&scope.name)) {
         scope.default = false;

@@ -65,6 +65,7 @@ use crate::properties::specified::Specified;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};
 use paxos_model::replica::message::{Act, Message, Operation};
+use paxos_model::replica::room::Allowance;
 use paxos_model::replica::{Options, Replica, Timer};
 use prefix::{Beginning, Broken, Play};
 use referee::Referee;
@@ -175,7 +176,7 @@ impl Default for Variation<'_> {
 impl<M: Specified> ScopeOf<M> {
     /// The replicas, which are the very actors that nodes run.
     pub fn nodes(&self) -> Vec<Replica<AuditOf<M>>> {
-        let mut nodes = vec![Replica::new(self.configuration(), self.options.clone()); self.replicas];
+        let mut nodes = vec![self.replica(); self.replicas];
         for (node, options) in &self.differing {
             nodes[*node].options = options.clone();
         }
@@ -184,6 +185,18 @@ impl<M: Specified> ScopeOf<M> {
             nodes[*node].configurations = Configurations::new(Configuration::of_voters(0));
         }
         nodes
+    }
+
+    fn replica(&self) -> Replica<AuditOf<M>> {
+        let mut replica = Replica::new(self.configuration(), self.options.clone());
+        replica.allow(Allowance { takes_shortcuts: self.takes_shortcuts(), ..Allowance::default() });
+        replica
+    }
+
+    /// Whether followers decide and read in one round trip. This released type can gain no field.
+    #[doc(hidden)]
+    pub fn takes_shortcuts(&self) -> bool {
+        self.name.starts_with("shortcuts") || self.name == combinations::COMBINATIONS
     }
 
     /// The members at the beginning.
@@ -243,7 +256,7 @@ impl<M: Specified> ScopeOf<M> {
         let nodes = self.nodes();
         let differing = self.differing.iter().map(|(node, _)| node).chain(&self.joining);
         let mut judge = Judge {
-            replica: Replica::new(self.configuration(), self.options.clone()),
+            replica: self.replica(),
             configuration: self.configuration(),
             everybody: self.everybody(),
             names_members: false,
@@ -303,7 +316,7 @@ impl<M: Specified> ScopeOf<M> {
         }
         for (node, replica) in nodes.iter_mut().enumerate() {
             if let Some(allowance) = catalogue::flows::allowance(self.name, node) {
-                replica.allow(allowance);
+                replica.allow(Allowance { takes_shortcuts: self.takes_shortcuts(), ..allowance });
                 judge.differing.insert(Id::from(node), replica.clone());
             }
         }
@@ -314,13 +327,15 @@ impl<M: Specified> ScopeOf<M> {
         }
         let falls_behind = self.options.horizon < self.slots;
         let meets_unlisted = self.meets_unlisted(&judge, &beginning);
+        // A follower may heed the vote of its leader later, too.
+        let heeds_later = self.timers.step_down || self.takes_shortcuts();
         let settings = Settings {
             salt: variation.salt,
             reduce: variation.reduce,
             restarts,
             restarts_max: self.restarts,
             caps: self.elections.clone(),
-            reducible: network::reducible::<M>(self.timers.step_down, falls_behind, meets_unlisted),
+            reducible: network::reducible::<M>(heeds_later, falls_behind, meets_unlisted),
             once: |_, message| arrives_once(message),
             lost: self.losses.lost::<M>(),
             timers: |_, _| true,

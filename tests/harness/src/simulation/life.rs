@@ -130,7 +130,7 @@ impl Life {
             ),
             clients: scripts.zip(0..).map(client).collect(),
             operator: Operator::default(),
-            watch: Watch::new(plan.nodes),
+            watch: Watch::new(plan.nodes, plan.configuration.voters().count()),
             auditor: Auditor::default(),
             led: None,
             ruling: 0,

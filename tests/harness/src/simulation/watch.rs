@@ -1,14 +1,14 @@
 //! Invariants that must hold throughout a simulation run, whether or not a client would notice a
 //! violation. No slot has two different decided entries. Two nodes that have applied the same slots
 //! have the same state. No store forgets a promise. No message reports a promise or a vote that its
-//! sender has not stored.
+//! sender has not stored. No node applies a slot before a quorum has synced its votes there.
 
 use super::{Command, Msg, Stored};
 use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Entry, Message};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// All entries that were decided, and all states that were applied, at any node.
 pub(crate) struct Watch {
@@ -20,12 +20,26 @@ pub(crate) struct Watch {
     applied: Vec<Option<Slot>>,
     /// The ID of the cluster.
     cluster: Option<u64>,
+    /// The number of voters at feature level 0.
+    founders: usize,
+    /// The first slot that no node has applied, and who has synced a vote in each slot and ballot.
+    unapplied: Slot,
+    votes: BTreeMap<Slot, BTreeMap<Ballot, BTreeSet<usize>>>,
 }
 
 impl Watch {
-    pub(crate) fn new(nodes: usize) -> Watch {
-        let (decided, states) = Default::default();
-        Watch { decided, states, stored: vec![None; nodes], applied: vec![None; nodes], cluster: None }
+    pub(crate) fn new(nodes: usize, founders: usize) -> Watch {
+        let (decided, states, votes) = Default::default();
+        Watch {
+            decided,
+            states,
+            stored: vec![None; nodes],
+            applied: vec![None; nodes],
+            cluster: None,
+            founders,
+            unapplied: 0,
+            votes,
+        }
     }
 
     /// Checks a value that a node has just stored.
@@ -34,6 +48,9 @@ impl Watch {
         if value.promised < before.promised || value.decided < before.decided || value.incarnation < before.incarnation
         {
             return Err(format!("no store goes back: that of node {node} went from {before:?} to {value:?}"));
+        }
+        for (slot, ballot) in value.accepted.range(self.unapplied..).filter(|(_, it)| **it > Ballot::default()) {
+            self.votes.entry(*slot).or_default().entry(*ballot).or_default().insert(node);
         }
         for (slot, entry) in value.log.range(before.decided..value.decided) {
             match self.decided.get(slot) {
@@ -61,6 +78,18 @@ impl Watch {
             && *self.cluster.get_or_insert(cluster) != cluster
         {
             return Err(format!("no second cluster: node {node} is in cluster {cluster}, not in {:?}", self.cluster));
+        }
+        // A node publishes its applied state without waiting for its disk.
+        while self.unapplied < executor.applied {
+            let (slot, votes) = (self.unapplied, self.votes.remove(&self.unapplied).unwrap_or_default());
+            let voters: BTreeSet<usize> = match &executor.settings {
+                Some(settings) => settings.configurations.at(slot).voters().map(usize::from).collect(),
+                None => (0..self.founders).collect(),
+            };
+            if !votes.values().any(|synced| 2 * synced.intersection(&voters).count() > voters.len()) {
+                return Err(format!("synced before applied: node {node} applies slot {slot} with the votes {votes:?}"));
+            }
+            self.unapplied += 1;
         }
         self.state(node, executor)
     }

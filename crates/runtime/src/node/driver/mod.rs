@@ -11,6 +11,7 @@ pub(crate) mod disk_space;
 pub(crate) mod granted;
 pub(crate) mod keepalive;
 pub(crate) mod output_router;
+mod own_messages;
 pub(crate) mod pacing;
 mod requests;
 mod status;
@@ -26,6 +27,7 @@ use batch::Batch;
 use disk::{Order, Report};
 use disk_space::DiskSpace;
 use output_router::{Envelope, NOBODY, OutputRouter};
+use own_messages::OwnMessages;
 use pacing::Pace;
 use paxos_model::identity::Participation;
 use paxos_model::kv::Kv;
@@ -37,7 +39,6 @@ use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Command as Output, Id, Out};
 use std::borrow::Cow;
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -93,8 +94,7 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     /// `None` with a transport that measures nothing.
     flow: Option<FlowControl<M>>,
     batch: Batch<M>,
-    /// Messages of this node to itself that are released and not yet handled.
-    to_self: VecDeque<MessageOf<M>>,
+    to_self: OwnMessages<M>,
     disk: Disk,
     space: DiskSpace<M>,
     /// What the nodes have said about their space.
@@ -158,7 +158,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             timers: Timers::new(seed),
             flow,
             batch: Batch::default(),
-            to_self: VecDeque::new(),
+            to_self: OwnMessages::default(),
             disk: Disk::Idle,
             space: DiskSpace::new(granted, now),
             reports: Reports::default(),
@@ -203,7 +203,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             "the store is full: the replica restarts from what is stored, and drops inputs whose save does not fit"
         );
         self.batch = Batch::default();
-        self.to_self.clear();
+        self.to_self = OwnMessages::default();
         self.retained.keep(self.state.as_ref().expect("the state is back after every step"));
         self.start_replica(stored, now);
         self.router.clients().interrupt_admitted();
@@ -248,6 +248,8 @@ impl<M: Hosted> ReplicaDriver<M> {
             trace.step(input, allowance, &out, &state);
         }
         self.retained.release(&state);
+        self.to_self.advance(state.durable.decided);
+        self.flow.iter_mut().for_each(|flow| flow.note_rounds(&state, now));
         if allowance.credit.is_some() {
             self.reports.note_proposals(&state);
         }
@@ -277,10 +279,16 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// What the links, the memory and the space on the disks allow the replica in `step`.
     fn allowance(&mut self, step: &Step<M>, state: &State<M>, now: Instant) -> Allowance {
-        let mut allowance = Allowance::default();
+        // Traces record the allowance, so only the steps that read it get it.
+        let has_shortcut = matches!(
+            step,
+            Step::Timer(Timer::Flush | Timer::Resend)
+                | Step::Message(_, Message::Accepted { .. } | Message::ReadIndex { .. })
+        );
+        let mut allowance = Allowance { takes_shortcuts: has_shortcut && self.flow.is_some(), ..Allowance::default() };
         match step {
             Step::Timer(Timer::Flush) => {
-                allowance.flow = self.flow.as_ref().map(FlowControl::flush);
+                allowance.flow = self.flow.as_ref().map(|flow| flow.flush(now));
                 allowance.credit = self.reports.credit(&self.replica, state);
                 allowance.lacks_memory = self.pressure == Pressure::Exhausted;
             }
@@ -322,6 +330,11 @@ impl<M: Hosted> ReplicaDriver<M> {
     #[doc(hidden)]
     pub fn free_log(&mut self) {
         self.frees_log = true;
+    }
+
+    /// Keeps to [`Options::pipeline`] on every link, although it has the default value.
+    pub(super) fn fix_pipeline(&mut self) {
+        self.flow.iter_mut().for_each(|flow| flow.has_fixed_pipeline = true);
     }
 
     /// Says how short of memory the node is from now on.
@@ -405,24 +418,24 @@ impl<M: Hosted> ReplicaDriver<M> {
         if self.is_stalled() {
             return false;
         }
-        let Some(message) = self.to_self.pop_front() else { return false };
+        let Some(message) = self.to_self.pop(self.id, self.state().durable.decided) else { return false };
         self.deliver(self.id, message, now);
         true
     }
 
     /// Whether a message of this node to itself waits to be handled.
     pub fn has_own(&self) -> bool {
-        !self.to_self.is_empty()
+        !self.to_self.ready.is_empty()
     }
 
     /// The messages of this node to itself that wait to be handled, in order.
     pub fn own(&self) -> impl Iterator<Item = &MessageOf<M>> {
-        self.to_self.iter()
+        self.to_self.ready.iter()
     }
 
     /// Drops the node's messages to itself, since the node is stopping.
     pub(super) fn drop_own(&mut self) {
-        self.to_self.clear();
+        self.to_self = OwnMessages::default();
     }
 
     /// Handles a message from node `src`.
@@ -512,7 +525,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             return None;
         }
         let released = std::mem::take(&mut self.batch.before_save);
-        self.to_self.extend(self.router.release(released, now));
+        self.to_self.ready.extend(self.router.release(released, now));
         // A probe goes before a commit. Otherwise a steady load of small saves would never let the
         // disk look for room.
         let order = if self.space.next_probe().is_some_and(|at| at <= now) {
@@ -564,7 +577,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let (was_refusing, was_full) = (self.space.free() == 0, self.space.is_full());
         match report {
             Report::Committed(to_self, stored, usage) => {
-                self.to_self.extend(to_self);
+                self.to_self.ready.extend(to_self);
                 self.stored = stored.clone();
                 self.has_progressed = true;
                 self.follow_space(usage);

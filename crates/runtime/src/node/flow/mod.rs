@@ -10,6 +10,7 @@ mod commits;
 mod conditions;
 mod election;
 mod links;
+mod overlap;
 mod probe;
 mod proposals;
 mod retry;
@@ -29,7 +30,8 @@ use admission::Capacity;
 use catch_up::Transfer;
 use conditions::{Conditions, IDLE_TICKS, carried};
 use election::ElectionTimer;
-use paxos_model::replica::ballot::Ballot;
+use overlap::{Cadence, LONG_ROUND_TRIP, spacing};
+use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::flow::{Flow, Window};
 use paxos_model::replica::message::Message;
 use paxos_model::replica::operation::entry_bytes;
@@ -50,6 +52,8 @@ const BUSY_TICKS: u32 = 20;
 const BACKLOG_DECAY: f64 = 0.995;
 /// The value to which a node raises the default `replies_max` if its writes need more.
 const RAISED_REPLIES: u64 = 16 * 1024;
+/// A near follower is sent the leader's votes for so long after it has forwarded a write.
+const SHARING_TIME: Duration = Duration::from_secs(1);
 
 /// What is under way to one peer.
 #[derive(Default)]
@@ -59,6 +63,17 @@ struct Outgoing<M: Hosted> {
     promise: Option<SentPromise>,
     /// Whether the link took no values at the last tick.
     is_blocked: bool,
+    /// When the peer last forwarded a write.
+    forwarded: Option<Instant>,
+    lag: Option<LeaderLag>,
+}
+
+/// A leader that has decided less than this node. It usually has the entries, and the votes for
+/// them are on their way. So it is sent the entries only if it stands still.
+struct LeaderLag {
+    decided: Slot,
+    retry: Retry,
+    is_due: bool,
 }
 
 /// A candidate repeats its prepare on each tick, and the answer may be large.
@@ -82,6 +97,10 @@ pub(super) struct FlowControl<M: Hosted> {
     route: Route,
     election: ElectionTimer,
     capacity: Capacity,
+    batches: Cadence,
+    read_rounds: Cadence,
+    /// Whether the operator has chosen how far batches overlap.
+    pub(super) has_fixed_pipeline: bool,
     /// Whether this node used most of its budget at the last tick.
     is_origin: bool,
     /// Its unanswered writes at that time, and how many it can use.
@@ -108,6 +127,9 @@ impl<M: Hosted> FlowControl<M> {
         let conditions = Conditions { id, options, now, links: BTreeMap::new(), commits: Default::default() };
         let budget = carried(ASSUMED_BANDWIDTH, conditions.target_latency(id));
         FlowControl {
+            batches: Cadence::default(),
+            read_rounds: Cadence::default(),
+            has_fixed_pipeline: conditions.options.pipeline != Options::default().pipeline,
             links,
             conditions,
             outgoing: BTreeMap::new(),
@@ -178,8 +200,23 @@ impl<M: Hosted> FlowControl<M> {
     }
 
     /// The flow for a flush.
-    pub(super) fn flush(&self) -> Flow {
-        Flow { route: self.route.next_hop, batch_bytes: self.capacity.batch_bytes, ..Flow::default() }
+    pub(super) fn flush(&self, now: Instant) -> Flow {
+        let (next_batch, next_round) = (self.batches.wait(now), self.read_rounds.wait(now));
+        Flow {
+            route: self.route.next_hop,
+            batch_bytes: self.capacity.batch_bytes,
+            next_batch,
+            next_round,
+            ..Flow::default()
+        }
+    }
+
+    /// Call this after each step.
+    pub(super) fn note_rounds(&mut self, state: &State<M>, now: Instant) {
+        if let Role::Leading(leader) = &state.role {
+            self.batches.note(leader.next, now);
+            self.read_rounds.note(leader.round, now);
+        }
     }
 
     /// The flow for a resend tick.
@@ -202,7 +239,7 @@ impl<M: Hosted> FlowControl<M> {
         vitals.set_timeouts(timeouts, readings.filter_map(|(peer, link)| Some((*peer, link.reading()?))).collect());
 
         let mut flow =
-            Flow { requests_below: self.route.due(state, conditions, &timeouts, admitted.bytes), ..self.flush() };
+            Flow { requests_below: self.route.due(state, conditions, &timeouts, admitted.bytes), ..self.flush(now) };
         flow.awaits_chunk = state.source.is_some_and(|source| {
             let pause = conditions.options.resend + 4 * conditions.round(source);
             links::since(conditions.link(source).heard_large, now) < pause
@@ -214,6 +251,9 @@ impl<M: Hosted> FlowControl<M> {
             flow.awaits_chunk |= state.serving.contains_key(peer) && outgoing.transfer.expects_answer(conditions);
             if let Some(promise) = outgoing.promise.as_mut().filter(|promise| !promise.is_due) {
                 promise.is_due = promise.retry.is_due(conditions, promise.bytes, Duration::ZERO);
+            }
+            if let Some(lag) = outgoing.lag.as_mut().filter(|lag| !lag.is_due) {
+                lag.is_due = lag.retry.is_due(conditions, 0, Duration::ZERO);
             }
             if let Role::Leading(leader) = &state.role
                 && flow.proposals.is_none()
@@ -242,7 +282,14 @@ impl<M: Hosted> FlowControl<M> {
         self.capacity = measured.unwrap_or_else(|| Capacity::leaderless(members, conditions));
         self.capacity.backlog = self.capacity.backlog.max(draining);
         let Capacity { round, backlog, bandwidth, .. } = self.capacity;
-        Timeouts { election: self.election.tick(state, members, conditions), round, backlog, bandwidth }
+        let peer = conditions.limiting_peer(members, |peer| conditions.round(peer)).unwrap_or(conditions.id);
+        let (distance, window) = (conditions.link(peer).distance, state.executor.window(&conditions.options));
+        self.batches.spacing =
+            spacing(distance, conditions.round(peer) - distance, window).filter(|_| !self.has_fixed_pipeline);
+        let to_leader = self.route.next_hop.map_or(Duration::ZERO, |peer| conditions.link(peer).distance);
+        let read_spacing = spacing(distance.max(to_leader), Duration::ZERO, window);
+        self.read_rounds.spacing = read_spacing;
+        Timeouts { election: self.election.tick(state, members, conditions), round, backlog, bandwidth, read_spacing }
     }
 
     /// Notes `message` from `src`. Returns the window for its step, if that may send chunks.
@@ -253,7 +300,19 @@ impl<M: Hosted> FlowControl<M> {
         }
         let (from, arrived) = match message {
             Message::Fetch { from, arriving } => (*from, arriving.as_ref()),
-            Message::Heartbeat { decided, .. } if *decided < state.durable.decided => (*decided, None),
+            Message::Heartbeat { decided, .. } if *decided < state.durable.decided => {
+                let lag = &mut self.outgoing.entry(src).or_default().lag;
+                lag.take_if(|lag| lag.decided != *decided);
+                let retry = Retry::new(src, &self.conditions);
+                if !lag.get_or_insert(LeaderLag { decided: *decided, retry, is_due: false }).is_due {
+                    return Some(Window::default());
+                }
+                (*decided, None)
+            }
+            Message::Forward { .. } => {
+                self.outgoing.entry(src).or_default().forwarded = Some(self.conditions.now);
+                return None;
+            }
             _ => return None,
         };
         Some(self.outgoing.entry(src).or_default().transfer.open(src, from, arrived, &self.conditions))
@@ -266,7 +325,9 @@ impl<M: Hosted> FlowControl<M> {
 
     /// Whether `message`, which the replica in `state` has just sent, leaves for `dst`.
     pub(super) fn passes(&mut self, dst: Id, message: &MessageOf<M>, state: &State<M>) -> bool {
-        if let Message::Accepted { slot, .. } = message {
+        if let Message::Accepted { ballot, slot } = message
+            && dst == ballot.node
+        {
             self.conditions.commits.waiting_bytes += state.durable.log.get(slot).map_or(0, entry_bytes::<M>);
         }
         let conditions = &self.conditions;
@@ -281,6 +342,13 @@ impl<M: Hosted> FlowControl<M> {
             Message::Accept { slot, .. } if !outgoing.takes_proposals() => {
                 outgoing.replication.withhold(*slot);
                 return false;
+            }
+            // The leader's own vote. Releases that send no probes have no use for it.
+            Message::Accepted { ballot, .. } if dst != ballot.node => {
+                let link = conditions.link(dst);
+                let helps =
+                    link.distance >= LONG_ROUND_TRIP || links::since(outgoing.forwarded, conditions.now) < SHARING_TIME;
+                return helps && link.probe().is_some() && outgoing.takes_proposals();
             }
             Message::Promise { ballot, votes, .. } if !votes.is_empty() => match &mut outgoing.promise {
                 Some(promise) if promise.ballot == *ballot => return std::mem::take(&mut promise.is_due),

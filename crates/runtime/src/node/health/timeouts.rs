@@ -29,6 +29,8 @@ pub struct Timeouts {
     pub backlog: Duration,
     /// A cautious estimate of the bandwidth to a quorum, in bytes per second.
     pub bandwidth: u64,
+    /// The time between two read barriers that overlap. With `None`, each waits for the one before.
+    pub read_spacing: Option<Duration>,
 }
 
 impl Default for Timeouts {
@@ -41,7 +43,7 @@ impl Timeouts {
     /// The timeouts before anything is measured.
     pub(crate) fn configured(options: &Options) -> Self {
         let (round, backlog) = Default::default();
-        Timeouts { election: options.election.end, round, backlog, bandwidth: ASSUMED_BANDWIDTH }
+        Timeouts { election: options.election.end, round, backlog, bandwidth: ASSUMED_BANDWIDTH, read_spacing: None }
     }
 
     /// The time that a request of `bytes` bytes may take while there is a leader. Add it to a time

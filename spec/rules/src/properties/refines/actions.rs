@@ -31,14 +31,16 @@ pub(super) fn take_actions<S: Judged>(
         let value = after.durable.log.get(&slot);
         if !is_decided::<S>(known, slot, value) {
             let proposal = led.and_then(|leader| Some((leader.ballot, leader.proposals.get(&slot)?)));
-            let marked = match seen.delivered() {
-                Some((_, Message::Heartbeat { ballot, .. })) => known.accepted.get(&(node, slot)).zip(Some(*ballot)),
-                _ => None,
-            };
-            let action = match (proposal, marked) {
-                (Some((ballot, proposal)), _) => Action::Decide { ballot, slot, value: Some(proposal.entry.clone()) },
-                (None, Some(((_, value), ballot))) => Action::DecideMarked { node, ballot, slot, value: value.clone() },
-                (None, None) => return Err(format!("takes slot {slot} for decided, but no message said so")),
+            let action = match (proposal, seen.delivered(), known.accepted.get(&(node, slot)).cloned()) {
+                (Some((ballot, proposal)), ..) => Action::Decide { ballot, slot, value: Some(proposal.entry.clone()) },
+                (_, Some((_, &Message::Heartbeat { ballot, .. })), Some((_, value))) => {
+                    Action::DecideMarked { node, ballot, slot, value }
+                }
+                // Only a message from itself shows a follower that its own vote is synced.
+                (_, Some((src, Message::Accepted { .. })), Some((ballot, value))) if src == node => {
+                    Action::Decide { ballot, slot, value }
+                }
+                _ => return Err(format!("takes slot {slot} for decided, but no message said so")),
             };
             take(known, action)?;
         }

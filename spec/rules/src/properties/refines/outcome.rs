@@ -67,6 +67,10 @@ pub fn is_sent<S: Judged>(
 ) -> Result<(), String> {
     let node = seen.node;
     let told = match message {
+        // The sender vouches for the receiver.
+        Message::ReadIndex { relayed: true, .. } => {
+            dst != node && seen.after.following.is_some_and(|led| led.node == dst && known.promised(node) <= led)
+        }
         // A replica sends no such message to itself.
         Message::Prepare { .. } | Message::ReadIndex { .. } => dst != node,
         // A promise must list the node's vote for every slot from `first` on in which it has one.
@@ -84,8 +88,10 @@ pub fn is_sent<S: Judged>(
         Message::Accept { ballot, slot, entry } => {
             ballot.node == node && known.proposals.contains(&(*ballot, *slot, Some(entry.clone())))
         }
+        // To itself, a node also announces the vote of the ballot's owner.
         Message::Accepted { ballot, slot } => {
-            known.votes.iter().any(|(b, s, _, voter)| (b, s, voter) == (ballot, slot, &node))
+            let has_voted = |node| known.votes.iter().any(|(b, s, _, voter)| (b, s, *voter) == (ballot, slot, node));
+            has_voted(node) && (dst != node || has_voted(ballot.node))
         }
         Message::Heartbeat { ballot, decided, round } => {
             let leaders = [left(seen), Some(seen.after)].into_iter().flatten().filter_map(leader);

@@ -61,6 +61,13 @@ fn rests_on<S: Judged>(
         && (is_heard || is_member(configuration, seen.before, src) || is_past_level_0(message, seen))
     {
         tells(domain, &mut known, before, src, message);
+        // A ballot has one proposal in a slot, so its owner has voted for what this node has.
+        if let Message::Accepted { ballot, slot } = *message
+            && [ballot.node, node].contains(&src)
+            && let Some((_, value)) = known.accepted.get(&(node, slot)).filter(|(own, _)| *own == ballot)
+        {
+            known.votes.insert((ballot, slot, value.clone(), ballot.node));
+        }
     }
     known
 }

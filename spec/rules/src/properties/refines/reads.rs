@@ -20,7 +20,9 @@
 //!    requests that the leader has already received.
 //! 3. The leader counts a member's acknowledgement of a round only if it has received one.
 //! 4. A node is told a read index, and a read is answered, only after a quorum has acknowledged the
-//!    round.
+//!    round. The request stands for its origin's acknowledgement if the origin vouches for the
+//!    leader with it: see the theorem `VouchedReadMissesNothing`.
+//! 5. A node follows only a ballot in which its owner has led, since it vouches for that one.
 
 use super::known::{is_member, leader, left};
 use crate::display;
@@ -43,9 +45,16 @@ pub(super) fn keeps<S: Judged>(
     seen: &Seen<'_, S>,
 ) -> Result<(), String> {
     let led = left(seen).and_then(leader);
+    let delivered = seen.delivered();
+    if let Some(ballot) = seen.after.following
+        && left(seen).and_then(|before| before.following) != Some(ballot)
+        && leader(seen.after).is_none_or(|leads| leads.ballot != ballot)
+        && !matches!(delivered, Some((src, Message::Heartbeat { ballot: of, .. })) if (src, *of) == (ballot.node, ballot))
+    {
+        return Err(format!("follows ballot {ballot}, but has had no heartbeat of its leader"));
+    }
     // Any node, even a removed one, may request a read or relay an answer. But an acknowledgement
     // of the leader's heartbeat round counts only if it comes from a member.
-    let delivered = seen.delivered();
     let by_member = delivered.filter(|(src, _)| is_member(configuration, seen.before, *src));
     let reads = Reads { domain, seen, led, delivered, acknowledged: acknowledged::<S>(led, by_member) };
     reads.numbers().and_then(|()| reads.rounds()).and_then(|()| reads.slots()).and_then(|()| reads.answers())
@@ -196,6 +205,14 @@ impl<S: Judged> Reads<'_, S> {
         self.led.is_some_and(|led| led.next <= slot) && self.is_acknowledged(slot, None)
     }
 
+    /// The same if the origin of `read` vouches for the leader in this step.
+    fn is_vouched_for(&self, read: ReadId, slot: Slot) -> bool {
+        let both = [self.seen.node, read.origin].into();
+        self.delivered == Some((read.origin, &Message::ReadIndex { read, relayed: true }))
+            && self.led.is_some_and(|led| led.next == slot)
+            && self.domain.quorums_at(slot).iter().any(|quorum| quorum.is_subset(&both))
+    }
+
     /// The slots that the replica was told for its own reads of this number.
     fn told(&self, round: u64) -> Vec<Slot> {
         let (node, incarnation) = (self.seen.node, self.seen.after.gateway.incarnation);
@@ -222,8 +239,9 @@ impl<S: Judged> Reads<'_, S> {
             }
             if let Message::ReadSlot { read, slot } = message {
                 let relays = self.delivered.is_some_and(|(_, delivered)| delivered == message);
-                let alone = self.is_alone(*slot) && self.was_asked(&(*dst, *read));
-                if !relays && !alone && !self.confirmed(*dst, |other| other == read).contains(slot) {
+                let at_once =
+                    self.is_alone(*slot) && self.was_asked(&(*dst, *read)) || self.is_vouched_for(*read, *slot);
+                if !relays && !at_once && !self.confirmed(*dst, |other| other == read).contains(slot) {
                     return Err(format!(
                         "lets node {} serve {} from slot {slot} on, but no quorum confirmed that",
                         usize::from(*dst),

@@ -6,9 +6,11 @@
 
 use crate::properties::progress::Links;
 use crate::scopes::Scope;
+use crate::scopes::blocks::{put_at, read_at, script, session};
 use crate::scopes::witness::Witness;
 use paxos_model::replica::flow::{Flow, Proposals, Window};
 use paxos_model::replica::room::Allowance;
+use std::time::Duration;
 
 struct Version {
     name: &'static str,
@@ -60,6 +62,16 @@ const VERSIONS: &[Version] = &[
             let proposals = Some(Proposals { voter: 1.into(), from: 0, below: 2 });
             (Flow { proposals, batch_bytes: Some(1), ..Flow::default() }, chunks(1))
         },
+    },
+    Version {
+        name: "shortcuts-overlap",
+        original: "shortcuts-read",
+        description: "Two rounds of reads overlap at a leader whose follower takes over and answers a write.",
+        change: |scope| {
+            (scope.rounds, scope.options.window) = (2, 2);
+            scope.clients = vec![script([session(0), put_at(1), read_at(0)]), script([read_at(0)])];
+        },
+        allow: |node| (Flow { next_round: Some(Duration::ZERO), ..via(usize::from(node == 0)) }, chunks(1)),
     },
     Version {
         name: "window-of-entries",

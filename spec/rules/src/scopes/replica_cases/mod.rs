@@ -13,6 +13,7 @@ mod members;
 mod request_fields;
 mod requests;
 mod room;
+mod shortcuts;
 mod sizes;
 mod stores;
 mod threes;
@@ -148,5 +149,5 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     run(&[limits::CASES, request_fields::CASES, threes::CASES, members::CASES, stores::CASES, levels::CASES])?;
     run(&[elections::CASES, leading::CASES, requests::CASES, transfers::CASES])?;
     room::cases(tally)?;
-    run(&[sizes::CASES, flows::CASES])
+    run(&[sizes::CASES, flows::CASES, shortcuts::CASES])
 }

@@ -13,8 +13,8 @@ enum Event {
     Read,
     GiveUp(u8),
     Begin,
-    Pass,
-    Fail,
+    /// The barrier at this position among those under way.
+    End(usize),
 }
 
 impl Step for Event {
@@ -23,9 +23,8 @@ impl Step for Event {
             Event::Write => "another node answers a write".into(),
             Event::Read => "a read arrives".into(),
             Event::GiveUp(read) => format!("the client of read {read} gives up"),
-            Event::Begin => "the node begins a barrier, if one is due".into(),
-            Event::Pass => "the barrier passes, with the writes that were answered before it began".into(),
-            Event::Fail => "the barrier fails".into(),
+            Event::Begin => "the node begins a barrier, unless two are under way".into(),
+            Event::End(at) => format!("barrier {at} ends, with the writes that were answered before it began"),
         }
     }
 }
@@ -35,9 +34,11 @@ struct Node {
     barriers: Barriers<u8>,
     writes: u8,
     reads: u8,
-    /// For each read that waits, and for the barrier: the writes that were answered before it.
+    /// For each read that waits, and for each barrier: the writes that were answered before it.
     waiting: BTreeMap<u8, u8>,
-    barrier: Option<u8>,
+    under_way: Vec<(u64, u8)>,
+    /// Whether a read has arrived since the last barrier began.
+    is_due: bool,
 }
 
 impl Node {
@@ -45,36 +46,36 @@ impl Node {
         match event {
             Event::Write => self.writes = WRITES.min(self.writes + 1),
             Event::Read if self.reads < READS => {
-                self.reads += 1;
+                (self.reads, self.is_due) = (self.reads + 1, true);
                 self.waiting.insert(self.reads, self.writes);
                 self.barriers.join(self.reads);
             }
-            Event::Read => {}
             Event::GiveUp(read) => {
                 self.waiting.remove(&read);
                 self.barriers.retain(|read| self.waiting.contains_key(read));
             }
-            Event::Begin => {
-                if let Some(reads) = self.barriers.begin() {
-                    ensure!(self.barrier.replace(self.writes).is_none(), "a second barrier begins");
-                    ensure!(reads.iter().all(|read| self.waiting.contains_key(read)), "it keeps an abandoned read");
-                }
-                ensure!(self.barrier.is_some() || self.waiting.is_empty(), "reads wait, and no barrier begins");
+            Event::Begin if self.is_due && self.under_way.len() < 2 => {
+                let (number, reads) = self.barriers.begin();
+                ensure!(reads.iter().all(|read| self.waiting.contains_key(read)), "it keeps an abandoned read");
+                self.under_way.push((number, self.writes));
+                self.is_due = false;
             }
-            Event::Pass | Event::Fail => {
-                let Some(shown) = self.barrier.take() else { return Ok(()) };
-                for read in self.barriers.end() {
-                    let due = self.waiting.remove(&read).filter(|_| matches!(event, Event::Pass)).unwrap_or(0);
+            Event::End(at) if at < self.under_way.len() => {
+                let (number, shown) = self.under_way.remove(at);
+                for read in self.barriers.end(number) {
+                    let due = self.waiting.remove(&read).unwrap_or(0);
                     ensure!(due <= shown, "read {read} sees {shown} writes, but {due} were answered before it");
                 }
+                ensure!(self.is_due || !self.under_way.is_empty() || self.waiting.is_empty(), "a read is left behind");
             }
+            Event::Read | Event::Begin | Event::End(_) => {}
         }
         Ok(())
     }
 }
 
 pub(super) fn explore() -> Found {
-    let mut steps = vec![Event::Write, Event::Read, Event::Begin, Event::Pass, Event::Fail];
+    let mut steps = vec![Event::Write, Event::Read, Event::Begin, Event::End(0), Event::End(1)];
     steps.extend((1..=READS).map(Event::GiveUp));
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
     commands.search(vec![(Vec::new(), Ok(Node::default()))], |node, event| node.apply(*event), |_, _| Ok(()))

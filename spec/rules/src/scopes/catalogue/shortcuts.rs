@@ -1,0 +1,98 @@
+//! Scopes whose replicas take the shortcuts of a follower, as deployed ones do. Their names say so:
+//! see [`Scope::takes_shortcuts`].
+
+use super::decisions::succession;
+use super::members::{RAISED, begun, name, named, narrow};
+use super::{CORE, elect, for_leader, one_operation_each, options};
+use crate::properties::participants::{Client, Want};
+use crate::properties::progress::Links;
+use crate::scopes::blocks::{elect_without, put_at, read_at, script, session, takeover};
+use crate::scopes::prefix::Play;
+use crate::scopes::witness::Witness;
+use crate::scopes::{Losses, Scope, Timers};
+use paxos_model::replica::Options;
+
+/// The scopes of this file.
+pub(super) fn scopes() -> Vec<Scope> {
+    let rivals = |name, description| Scope { witnesses: vec![Witness::Chosen], ..succession(name, description) };
+    let moved_on = |cut: &[usize], client| {
+        vec![elect(), Play::Admit(client), elect_without(2, cut), Play::AdmitWithout(client, cut.to_vec())]
+    };
+    let deposed = |name, description| Scope {
+        elections: vec![0; 3],
+        timers: Timers { resend: true, ..CORE },
+        prefix: moved_on(&[0], 3),
+        clients: vec![script([session(0), put_at(2), read_at(1)])],
+        witnesses: vec![Witness::CommandDone],
+        ..takeover(name, description)
+    };
+    vec![
+        Scope {
+            losses: Losses::Third,
+            progress: vec![Links::among(&[0, 1])],
+            ..rivals("shortcuts-write", "A follower decides before its leader, and takes over. Either may restart.")
+                .with_restart(&[0, 1])
+        },
+        Scope {
+            elections: vec![0, 0, 1],
+            losses: Losses::Chain,
+            clients: vec![one_operation_each(&[0, 2])],
+            ..rivals("shortcuts-two-leaders", "Two leaders send their votes to the same follower.").with_restart(&[1])
+        },
+        Scope {
+            default: false,
+            restarts: None,
+            restarting: vec![0, 1, 2],
+            ..rivals("shortcuts-all-messages", "Two leaders send their votes to all, and any node restarts.")
+        },
+        Scope {
+            slots: 2,
+            elections: vec![0; 3],
+            options: Options { window: 2, ..options() },
+            losses: Losses::Third,
+            clients: vec![Client::Source(vec![for_leader(0, &[1, 2])])],
+            progress: vec![Links::among(&[0, 1])],
+            ..rivals("shortcuts-two-slots", "The leader's votes in two slots arrive in any order.").with_restart(&[1])
+        },
+        Scope {
+            clients: vec![script([session(0), put_at(1), read_at(0), read_at(1)])],
+            ..takeover("shortcuts-read", "A client writes at a follower, which may take over, and reads at both nodes.")
+        },
+        Scope {
+            elections: vec![0; 3],
+            clients: vec![script([session(0), put_at(1), read_at(1)])],
+            ..takeover("shortcuts-ahead", "A follower answers a write before its leader decides, restarts, and reads.")
+                .with_restart(&[1])
+        },
+        Scope {
+            prefix: [moved_on(&[0], 3), vec![Play::Restart(1)]].concat(),
+            ..deposed("shortcuts-deposed", "A node that has forgotten a write asks a deposed leader for a read.")
+        },
+        deposed("shortcuts-deposed-followed", "The follower of a new leader also asks the deposed one for a read."),
+        Scope {
+            replicas: 5,
+            elections: vec![0; 5],
+            losses: Losses::Sides,
+            prefix: moved_on(&[0, 1], 5),
+            clients: vec![script([session(0), put_at(2), read_at(1)]), Client::Source(vec![for_leader(0, &[2])])],
+            witnesses: vec![Witness::CommandDone],
+            ..takeover("shortcuts-five-voters", "A deposed leader and its last follower are no quorum of five.")
+        },
+        Scope {
+            name: "shortcuts-members",
+            description: "A follower reads while it is demoted.",
+            elections: vec![1, 0],
+            rounds: 1,
+            ..begun(narrow(), (&[0, 1], &[], &[])).sending(0, 2, vec![name(RAISED, &[0], &[1])]).with_client(read_at(1))
+        },
+        Scope {
+            name: "shortcuts-members-missed",
+            description: "A follower reads that has not heard of its demotion.",
+            losses: Losses::Third,
+            rounds: 1,
+            ..begun(narrow(), (&[0, 1, 2], &[], &[]))
+                .after(Want::Members(RAISED, named(&[0, 2], &[1])), vec![Play::AdmitWithout(3, vec![1])])
+                .with_client(read_at(1))
+        },
+    ]
+}

@@ -1,0 +1,91 @@
+//! Cases of when a replica takes a shortcut, and when its rounds overlap.
+
+use super::requests::CLIENT;
+use super::{COMPLETE, Case, Cluster, ballot, elected, heartbeat, read, to};
+use crate::properties::participants::Msg;
+use crate::scopes::probe::{Broken, configuration, naming, openings, operation};
+use paxos_model::replica::flow::Flow;
+use paxos_model::replica::message::{Act, Entry, Message, ReadId};
+use paxos_model::replica::{Replica, Timer};
+use std::time::Duration;
+
+pub(super) const CASES: &[Case] = &[leading, following, overlap];
+
+fn asks(origin: usize, number: u64, relayed: bool) -> Msg {
+    Message::ReadIndex { read: ReadId { origin: origin.into(), incarnation: 1, number }, relayed }
+}
+
+fn leading(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let change = naming(1, cluster.settings.latest());
+    for (situation, snapshot, act, should) in [
+        ("the members are steady", cluster.changed(&[0, 1, 2], &[3], COMPLETE), Act::OpenSession, true),
+        ("a change is incomplete", cluster.changed(&[0, 1, 2], &[3], COMPLETE - 1), Act::OpenSession, false),
+        ("a change is proposed", cluster.raised(1), change, false),
+        ("there are four voters", cluster.changed(&[0, 1, 2, 3], &[], COMPLETE), Act::OpenSession, false),
+    ] {
+        let (slot, mut node) = (snapshot.applied, elected(cluster.start(0, snapshot, situation)));
+        node.forward(&operation(slot, act));
+        node.allowance.takes_shortcuts = true;
+        let only = |kinds: &[_]| if should { kinds.to_vec() } else { Vec::new() };
+        let vote = Message::Accepted { ballot: node.ballot(), slot };
+        node.clone().expect_kinds("what another's vote makes it send", (1, vote.clone()), vec![])?;
+        node.expect_kinds("who gets its vote", (0, vote.clone()), only(&[(1, "Accepted"), (2, "Accepted")]))?;
+        node.expect_kinds("who gets it again", (0, vote), vec![])?;
+        node.expect_kinds("its answer to a follower", (1, asks(1, 1, true)), only(&[(1, "ReadSlot")]))?;
+        node.expect("whether it also begins a round", node.will_flush, !should)?;
+        for request in [(1, asks(1, 2, false)), (1, asks(2, 1, true)), (3, asks(3, 1, true))] {
+            node.expect_kinds("its answer to a read that needs a round", request, vec![])?;
+        }
+    }
+    Ok(())
+}
+
+fn following(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let five = Replica::new(configuration(&[0, 1, 2, 3, 4], &[]), cluster.options());
+    let three = &cluster.listed;
+    for (replica, is_allowed, leader, should) in
+        [(three, true, 1, true), (three, false, 1, false), (three, true, 2, false), (&five, true, 1, false)]
+    {
+        let mut node = cluster.empty(replica, 0, "node 0 has decided nothing");
+        node.allowance.takes_shortcuts = is_allowed;
+        node.deliver(1, Message::Accept { ballot: ballot(1), slot: 0, entry: Entry::Noop });
+        node.deliver(leader, heartbeat(leader, 0));
+        for src in [2, 1, 0] {
+            let sends = node.deliver(src, Message::Accepted { ballot: ballot(1), slot: 0 });
+            let should = (Vec::from_iter((should && src == 1).then_some((0, "Accepted"))), should && src == 0);
+            node.expect(
+                "what it sends, and whether it decides",
+                (to(&sends), node.state.durable.decided == 1),
+                should,
+            )?;
+        }
+        node.deliver(CLIENT, read(1));
+        let sends = node.flush();
+        node.expect("how it asks for a read", sends, vec![(leader, asks(0, 1, is_allowed))])?;
+    }
+    Ok(())
+}
+
+fn overlap(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let (now, soon) = (Some(Duration::ZERO), Some(Duration::from_millis(1)));
+    // For each of three requests: whether it leaves, and whether a flush is set for it.
+    for (wait, should) in
+        [(None, [(false, false); 2]), (soon, [(false, true); 2]), (now, [(true, false), (false, false)])]
+    {
+        let leader = elected(cluster.start(0, cluster.raised(1), "the window is 2, and the pipeline is 1"));
+        let (mut writes, mut reads) = (leader.clone(), leader);
+        writes.allowance.flow = Some(Flow { next_batch: wait, ..Flow::default() });
+        reads.allowance.flow = Some(Flow { next_round: wait, ..Flow::default() });
+        for (should, (number, open)) in [(true, false)].into_iter().chain(should).zip((1..).zip(openings(5).skip(2))) {
+            reads.deliver(1, asks(1, number, false));
+            let is = (!reads.fire(Timer::Flush).is_empty(), reads.timers.contains(&Timer::Flush));
+            reads.expect(&format!("a round that may overlap after {wait:?}"), is, should)?;
+            // The third write would fill a batch.
+            if number < 3 {
+                let is = (!writes.forward(&open).is_empty(), writes.will_flush);
+                writes.expect(&format!("a batch that may overlap after {wait:?}"), is, should)?;
+            }
+        }
+    }
+    Ok(())
+}
