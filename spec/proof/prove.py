@@ -192,6 +192,20 @@ def broken(report: Report, what: str, questions: Iterable[tuple[str, Callable[[]
     print(f"  {what:<56} {found or 'NOTHING FAILS'}  ({time.monotonic() - started:.2f} s)", flush=True)
 
 
+def run(script: str, prove: Callable[[Report], None], doubt: Callable[[Report], None]) -> int:
+    """Asks the obligations and vacuity checks of another script. Returns the exit status."""
+    report = Report()
+    prove(report)
+    obligations = report.asked
+    doubt(report)
+    told = f"{obligations} obligations and runs {report.asked - obligations} vacuity checks"
+    print(f"\n{script} asks {told}; {report.wrong} failed")
+    if told not in " ".join(README.read_text().split()):
+        print(f"spec/tla/README.md does not say: {told}", file=sys.stderr)
+        return 1
+    return 1 if report.wrong else 0
+
+
 def main() -> int:
     """Returns the exit status."""
     report = Report()

@@ -25,7 +25,7 @@ from typing import Any
 
 import z3
 from protocol import Action, Node, Slot, State, added, before, every, implies, no, relation, some
-from prove import README, Report, ask, broken
+from prove import Report, ask, broken, run
 
 same_number = relation("same_number", Node, Node)
 registered = relation("registered", Node, Slot)  # the entry in the slot gives the store its number
@@ -232,19 +232,5 @@ def doubt(report: Report) -> None:
         broken(report, part, [("CountedIsMember does not follow", lambda: miscounted(part)), *steps])
 
 
-def main() -> int:
-    """Returns the exit status."""
-    report = Report()
-    prove(report)
-    obligations = report.asked
-    doubt(report)
-    told = f"{obligations} obligations and runs {report.asked - obligations} vacuity checks"
-    print(f"\nreplacement.py asks {told}; {report.wrong} failed")
-    if told not in " ".join(README.read_text().split()):
-        print(f"spec/tla/README.md does not say: {told}", file=sys.stderr)
-        return 1
-    return 1 if report.wrong else 0
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run("replacement.py", prove, doubt))
