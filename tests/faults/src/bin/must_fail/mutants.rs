@@ -14,7 +14,8 @@ const OF_SPEC: [(&str, &str); 3] = [
 ];
 /// The mutants that the simulator must detect, each with a part of the expected failure message.
 /// Mutants of HTTP and of sockets are left out, since neither is simulated.
-const BY_SIMULATION: [(&str, &str); 24] = [
+const BY_SIMULATION: [(&str, &str); 25] = [
+    ("shortcut-before-own-sync", "synced before applied"),
     ("reply-before-commit", DURABLE),
     ("full-taken-for-done", "what was committed is stored"),
     ("votes-not-loaded", "what was committed is stored"),
