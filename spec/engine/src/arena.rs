@@ -53,7 +53,8 @@ impl<T: Eq + Hash> Arena<T> {
 }
 
 /// A hash that is the same in every process.
-pub(crate) fn stable_hash(item: &impl Hash) -> u64 {
+#[doc(hidden)]
+pub fn stable_hash(item: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     item.hash(&mut hasher);
     hasher.finish()

@@ -41,7 +41,7 @@ mod system;
 mod text;
 mod universe;
 
-pub use arena::Arena;
+pub use arena::{Arena, stable_hash};
 pub use beginning::{Beginning, InitialNode};
 pub use ghost::{
     Cost, Depends, Ghost, NoGhost, Observed, Part, Predicate, Rule, StepView, TopicFacts, TopicFactsOf, View,

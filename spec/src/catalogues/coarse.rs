@@ -6,16 +6,10 @@ use crate::explorer::source::Source;
 use crate::explorer::stateright_page::BesideStateright;
 use crate::explorer::stepwise;
 use crate::report::Counterexample;
-use crate::report::progress::Progress;
+use crate::report::progress::Observer;
 use paxos_rules::scopes::coarse::CoarseScope;
 use std::path::Path;
 use std::time::Duration;
-
-fn search<W: Described>(scope: &CoarseScope<W>, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
-    let mut run = scope.check(&scope.model(), options, time);
-    run.counterexamples.iter_mut().for_each(|example| elaborate(scope, example));
-    run
-}
 
 impl<W: Described> Catalogue for CoarseScope<W> {
     fn scopes(&self) -> Vec<ScopeInfo> {
@@ -23,17 +17,19 @@ impl<W: Described> Catalogue for CoarseScope<W> {
         vec![ScopeInfo { name, description, default: self.default, small: false }]
     }
 
-    fn run(&self, _: &str, options: &RunOptions, _: &mut dyn FnMut(Progress)) -> ScopeRun {
-        search(self, options, options.seconds.map(Duration::from_secs))
+    fn run(&self, name: &str, options: &RunOptions, progress: Observer<'_>) -> ScopeRun {
+        self.run_for(name, options, Duration::MAX, progress).expect("it can be stopped")
     }
 
-    fn run_for(&self, _: &str, options: &RunOptions, time: Duration, _: &mut dyn FnMut(Progress)) -> Option<ScopeRun> {
-        Some(search(self, options, Some(options.seconds.map_or(time, |max| time.min(Duration::from_secs(max))))))
+    fn run_for(&self, _: &str, options: &RunOptions, time: Duration, _: Observer<'_>) -> Option<ScopeRun> {
+        let mut run = self.search(options, Some(options.seconds.map_or(time, |it| time.min(Duration::from_secs(it)))));
+        run.counterexamples.iter_mut().for_each(|example| elaborate(self, example));
+        Some(run)
     }
 
     /// These scopes have no random runs, so this searches for as long.
-    fn simulate(&self, _: &str, options: &SimulateOptions, _: &mut dyn FnMut(Progress)) -> ScopeRun {
-        search(self, &RunOptions::default(), Some(Duration::from_secs(options.seconds)))
+    fn simulate(&self, name: &str, options: &SimulateOptions, progress: Observer<'_>) -> ScopeRun {
+        self.run(name, &RunOptions { seconds: Some(options.seconds), ..RunOptions::default() }, progress)
     }
 
     fn properties(&self, _: &str, _: bool) -> Vec<String> {
@@ -41,12 +37,8 @@ impl<W: Described> Catalogue for CoarseScope<W> {
     }
 
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
-        let (model, walk) = (self.model(), Box::new(self.clone()));
-        Ok(Box::new(BesideStateright {
-            walk: Some(walk),
-            ui: model.ui(),
-            unexercised: Box::new(move || model.unexercised()),
-        }))
+        let (model, walk) = (W::model(self), Some(Box::new(self.clone()) as _));
+        Ok(Box::new(BesideStateright { walk, ui: model.ui(), unexercised: Box::new(move || model.unexercised()) }))
     }
 
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {

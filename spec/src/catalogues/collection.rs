@@ -3,7 +3,7 @@
 use crate::cli::{Bounds, Catalogue, Events, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::original::{ORIGINALS, Original};
 use crate::explorer::source::Source;
-use crate::report::{Counterexample, files, progress::Progress, violations::Violation};
+use crate::report::{Counterexample, files, progress::Observer, violations::Violation};
 use paxos_original::AGREEMENT;
 use std::path::Path;
 use std::time::Duration;
@@ -36,21 +36,15 @@ impl<C: Collection> Catalogue for C {
         Self::all().flat_map(|one| one.scopes()).collect()
     }
 
-    fn run(&self, name: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+    fn run(&self, name: &str, options: &RunOptions, progress: Observer<'_>) -> ScopeRun {
         Self::find(name).run(name, options, progress)
     }
 
-    fn run_for(
-        &self,
-        name: &str,
-        options: &RunOptions,
-        time: Duration,
-        progress: &mut dyn FnMut(Progress),
-    ) -> Option<ScopeRun> {
+    fn run_for(&self, name: &str, options: &RunOptions, time: Duration, progress: Observer<'_>) -> Option<ScopeRun> {
         Self::find(name).run_for(name, options, time, progress)
     }
 
-    fn simulate(&self, name: &str, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+    fn simulate(&self, name: &str, options: &SimulateOptions, progress: Observer<'_>) -> ScopeRun {
         Self::find(name).simulate(name, options, progress)
     }
 

@@ -1,14 +1,14 @@
 //! The catalogue of one scope of the Go original.
 
 use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun};
-use crate::engine;
 use crate::explorer::original::Original;
 use crate::explorer::source::Source;
 use crate::explorer::stateright_page::BesideStateright;
 use crate::explorer::stepwise;
-use crate::report::progress::Progress;
-use crate::report::{Counterexample, PropertyReport, ScopeReport, Verdict, collision_odds};
+use crate::report::progress::Observer;
+use crate::report::{Counterexample, PropertyReport, Verdict};
 use paxos_original::AGREEMENT;
+use paxos_rules::scopes::standalone::Found;
 use std::path::Path;
 
 impl Catalogue for Original {
@@ -16,26 +16,15 @@ impl Catalogue for Original {
         vec![ScopeInfo { name: self.name.into(), description: self.claim.into(), default: false, small: false }]
     }
 
-    fn run(&self, _: &str, _: &RunOptions, _: &mut dyn FnMut(Progress)) -> ScopeRun {
-        let (found, example) = self.refute().unzip();
+    fn run(&self, _: &str, _: &RunOptions, _: Observer<'_>) -> ScopeRun {
+        let (start, (found, example)) = (crate::engine::now(), self.refute().unzip());
         let verdict = if found.is_some() { Verdict::Violated } else { Verdict::Holds };
-        let (unique, generated) =
-            found.as_ref().map_or((0, 0), |e| (e.unique_states as u64, e.generated_states as u64));
-        let report = ScopeReport {
-            name: self.name.into(),
-            description: self.claim.into(),
-            bounds: Original::bounds(self),
-            exhausted: found.is_none(),
-            why_incomplete: found.as_ref().map(|_| "stopped at a violation".into()),
-            unique_states: unique,
-            generated_states: generated,
-            depth: found.as_ref().map_or(0, |e| e.steps.len() as u64),
-            seconds: 0.0,
-            states_per_second: 0.0,
-            peak_memory_bytes: engine::resident_bytes(),
-            collision_odds: collision_odds(unique),
-            properties: vec![PropertyReport { name: AGREEMENT.into(), verdict }],
-        };
+        let found = found.map_or_else(Found::default, |it| {
+            let broken = Some(Default::default());
+            Found { unique: it.unique_states, generated: it.generated_states, depth: it.steps.len(), broken }
+        });
+        let mut report = found.report(self.name, self.claim, Original::bounds(self), start.elapsed().as_secs_f64());
+        report.properties.push(PropertyReport { name: AGREEMENT.into(), verdict });
         ScopeRun { report, counterexamples: example.into_iter().collect() }
     }
 

@@ -3,7 +3,7 @@
 use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::stateright_page::BesideStateright;
 use crate::explorer::{self, source::Source};
-use crate::report::progress::Progress;
+use crate::report::progress::Observer;
 use crate::report::violations::Violation;
 use crate::report::{Counterexample, OWN};
 use paxos_rules::properties::specified::Specified;
@@ -27,22 +27,16 @@ impl<M: Specified> Catalogue for Single<M> {
         vec![ScopeInfo { name: name.into(), description: description.into(), default, small }]
     }
 
-    fn run(&self, _: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+    fn run(&self, _: &str, options: &RunOptions, progress: Observer<'_>) -> ScopeRun {
         (self.search)(&self.scope).search(options, options.seconds.map(Duration::from_secs), progress)
     }
 
-    fn run_for(
-        &self,
-        _: &str,
-        options: &RunOptions,
-        time: Duration,
-        progress: &mut dyn FnMut(Progress),
-    ) -> Option<ScopeRun> {
+    fn run_for(&self, _: &str, options: &RunOptions, time: Duration, progress: Observer<'_>) -> Option<ScopeRun> {
         let time = options.seconds.map_or(time, |max| time.min(Duration::from_secs(max)));
         Some((self.search)(&self.scope).search(options, Some(time), progress))
     }
 
-    fn simulate(&self, _: &str, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+    fn simulate(&self, _: &str, options: &SimulateOptions, progress: Observer<'_>) -> ScopeRun {
         (self.search)(&self.scope).simulate(options, progress)
     }
 
@@ -87,12 +81,11 @@ impl Catalogue for Alone {
         vec![ScopeInfo { name, description, default: self.default, small: false }]
     }
 
-    fn run(&self, _: &str, options: &RunOptions, _: &mut dyn FnMut(Progress)) -> ScopeRun {
-        let (report, counterexample) = self.run_with(options, options.seconds.map(Duration::from_secs));
-        ScopeRun { report, counterexamples: counterexample.into_iter().collect() }
+    fn run(&self, name: &str, options: &RunOptions, progress: Observer<'_>) -> ScopeRun {
+        self.run_for(name, options, Duration::MAX, progress).expect("it can be stopped")
     }
 
-    fn run_for(&self, _: &str, options: &RunOptions, time: Duration, _: &mut dyn FnMut(Progress)) -> Option<ScopeRun> {
+    fn run_for(&self, _: &str, options: &RunOptions, time: Duration, _: Observer<'_>) -> Option<ScopeRun> {
         let time = options.seconds.map_or(time, |most| time.min(Duration::from_secs(most)));
         let (report, counterexample) = self.run_with(options, Some(time));
         Some(ScopeRun { report, counterexamples: counterexample.into_iter().collect() })
@@ -108,8 +101,10 @@ impl Catalogue for Alone {
 
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
         let (property, what) = (self.property, self.description.trim_end_matches('.'));
-        let ui = self.ui().ok_or(format!("it is no search, but checks `{property}` case by case (\"{what}\")"))?;
-        Ok(Box::new(BesideStateright { walk: None, ui, unexercised: Box::new(Vec::new) }))
+        let (ui, model) =
+            self.ui().ok_or(format!("it is no search, but checks `{property}` case by case (\"{what}\")"))?;
+        let unexercised = Box::new(move || model.iter().flat_map(|model| model.unexercised()).collect());
+        Ok(Box::new(BesideStateright { walk: None, ui, unexercised }))
     }
 
     fn bounds(&self, _: &str) -> String {

@@ -4,7 +4,7 @@
 
 use super::Events;
 use super::nearest::unknown;
-use crate::report::{Counterexample, files, progress::Progress, violations::Violation};
+use crate::report::{Counterexample, files, progress::Observer, violations::Violation};
 use paxos_rules::bounds::Bounds;
 pub use paxos_rules::scopes::run::{RunOptions, SimulateOptions};
 pub use paxos_rules::verdict::ScopeRun;
@@ -49,17 +49,11 @@ pub trait Catalogue: Sync {
     /// Visits every state of scope `name`. The name comes from [`Self::scopes`], or from
     /// [`Self::exhibits`], which lists scopes whose protocol is known to be wrong. Calls `progress`
     /// at most a few times per second.
-    fn run(&self, name: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun;
+    fn run(&self, name: &str, options: &RunOptions, progress: Observer<'_>) -> ScopeRun;
 
     /// Like [`Self::run`], with the time limit `time`. If the scope's search cannot be stopped
     /// early, returns `None` and does not run it.
-    fn run_for(
-        &self,
-        name: &str,
-        options: &RunOptions,
-        time: Duration,
-        progress: &mut dyn FnMut(Progress),
-    ) -> Option<ScopeRun> {
+    fn run_for(&self, name: &str, options: &RunOptions, time: Duration, progress: Observer<'_>) -> Option<ScopeRun> {
         let seconds = time.as_secs_f64().ceil() as u64;
         let seconds = Some(options.seconds.map_or(seconds, |max| max.min(seconds)));
         Some(self.run(name, &RunOptions { seconds, ..options.clone() }, progress))
@@ -68,7 +62,7 @@ pub trait Catalogue: Sync {
     /// Follows random runs of scope `name`. A property that none of them breaks gets the verdict
     /// [`crate::report::Verdict::Incomplete`], since an untried run might still break it. By
     /// default, a scope has no random runs and is searched whole.
-    fn simulate(&self, name: &str, _options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+    fn simulate(&self, name: &str, _options: &SimulateOptions, progress: Observer<'_>) -> ScopeRun {
         self.run(name, &RunOptions::default(), progress)
     }
 

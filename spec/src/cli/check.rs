@@ -74,7 +74,7 @@ pub(super) fn run(
     let task = |scope: &&ScopeInfo| Task {
         name: scope.name.clone(),
         options: options(arguments, scope),
-        small: scope.default || has_one_thread(scope),
+        small: scope.default,
         weight: weights.get(&scope.name).copied().unwrap_or(relevance::UNRELATED),
     };
     let mut tasks: Vec<Task> = chosen.iter().map(task).collect();
@@ -220,17 +220,12 @@ fn compare(
     (status.map_or_else(|error| error, |status| format!("{kept}{status}")), fails)
 }
 
-/// Such scopes run side by side, and the larger ones may take as long as they need.
-fn has_one_thread(scope: &ScopeInfo) -> bool {
-    paxos_rules::scopes::standalone::find(&scope.name).is_some()
-}
-
 fn options(arguments: &CheckArguments, scope: &ScopeInfo) -> RunOptions {
     let default = RunOptions::default();
     let (seconds, memory_mib) = if scope.default { (SECONDS, MEMORY_MIB) } else { (SECONDS_LARGE, MEMORY_MIB_LARGE) };
     RunOptions {
         threads: arguments.threads.unwrap_or(default.threads),
-        seconds: arguments.seconds.or(Some(seconds).filter(|_| scope.default || !has_one_thread(scope))),
+        seconds: arguments.seconds.or(Some(seconds)),
         memory_mib: arguments.memory_mib.or(Some(memory_mib)),
         shortening_seconds: arguments.shortening_seconds.unwrap_or(match arguments.total_seconds {
             Some(_) => SHORTENING_SECONDS_QUICK,

@@ -213,8 +213,8 @@ impl<W: Described> Stepwise for CoarseScope<W> {
         if name.ends_with("is fenced") && first.shows(name) {
             return Ok(Vec::new());
         }
-        let options = RunOptions { property: Some(name.into()), ..RunOptions::default() };
-        let outcome = self.model().check(&options, Some(now() + SEARCH_TIME));
+        let options = RunOptions { property: Some(name.into()), threads: 1, ..RunOptions::default() };
+        let outcome = W::model(self).check(&options, Some(now() + SEARCH_TIME));
         match (outcome.discovered.is_empty(), outcome.is_exhausted) {
             (false, _) => Ok(outcome.path),
             (true, true) => Err("It happens in no run of this scope.".into()),

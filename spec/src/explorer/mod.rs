@@ -32,7 +32,7 @@ pub(crate) mod source;
 pub(crate) mod stateright_page;
 pub(crate) mod stepwise;
 #[cfg(test)]
-mod stepwise_tests;
+pub(crate) mod stepwise_tests;
 pub(crate) mod vocabulary;
 mod walk;
 #[cfg(test)]

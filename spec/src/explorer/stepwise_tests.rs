@@ -11,7 +11,7 @@ fn moments(data: &Value) -> &[Value] {
     data["moments"].as_array().unwrap()
 }
 
-fn broken(moment: &Value) -> Vec<&str> {
+pub(crate) fn broken(moment: &Value) -> Vec<&str> {
     let rules = moment["rules"].as_array().unwrap().iter();
     rules.filter(|rule| rule["broken"].is_string()).map(|rule| rule["name"].as_str().unwrap()).collect()
 }

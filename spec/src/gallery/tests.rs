@@ -61,8 +61,7 @@ impl Path {
     }
 
     fn broken(&self, step: usize) -> Vec<&str> {
-        let rules = self.0[step]["rules"].as_array().unwrap().iter();
-        rules.filter(|rule| rule["broken"].is_string()).map(|rule| rule["name"].as_str().unwrap()).collect()
+        crate::explorer::stepwise_tests::broken(&self.0[step])
     }
 }
 

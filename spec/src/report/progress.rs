@@ -7,6 +7,9 @@ use super::table::{duration, thousands};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::Write;
 
+/// Is told how far a search has come.
+pub(crate) type Observer<'a> = &'a mut dyn FnMut(Progress);
+
 /// Seconds between two lines if standard error is no terminal.
 const LINE_EVERY_SECONDS: f64 = 10.0;
 

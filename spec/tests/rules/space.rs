@@ -4,12 +4,16 @@ use paxos_rules::scopes::identity;
 use paxos_rules::scopes::run::RunOptions;
 
 #[test]
-fn the_states_depend_neither_on_the_salt_nor_on_the_reduction() {
-    let (scope, plain) = (identity::find("lost-without-witness").unwrap(), RunOptions::default());
-    let reduced = scope.check(&scope.model(), &plain, None).report;
-    let whole = scope.check(&scope.model(), &RunOptions { salt: 7, reductions: false, ..plain.clone() }, None).report;
+fn the_states_depend_on_no_option_but_a_limit() {
+    let (mut scope, plain) = (identity::find("lost-without-witness").unwrap(), RunOptions::default());
+    scope.default = false;
+    let search = |options| scope.search(&options, None).report;
+    let [reduced, shared] = [1, 3].map(|threads| search(RunOptions { threads, ..plain.clone() }));
+    let whole = search(RunOptions { salt: 7, reductions: false, ..plain.clone() });
     assert!(reduced.exhausted && whole.generated_states > reduced.generated_states);
-    for other in [whole, scope.search(&plain, None).report] {
+    assert_eq!(shared.generated_states, reduced.generated_states);
+    for other in [whole, shared] {
         assert_eq!((other.unique_states, &other.properties), (reduced.unique_states, &reduced.properties));
     }
+    assert!(search(RunOptions { memory_mib: Some(0), ..plain }).why_incomplete.unwrap().contains("--memory-mib"));
 }

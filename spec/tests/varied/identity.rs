@@ -42,7 +42,7 @@ fn every_field_of_records_and_handshakes_is_varied() {
     let mut fields = Fields::new(&LAYOUT);
     for name in SEARCHED {
         let scope = identity::find(name).unwrap();
-        fields.add(name, || assert!(scope.check(&scope.model(), &RunOptions::default(), None).report.exhausted));
+        fields.add(name, || assert!(scope.search(&RunOptions::default(), None).report.exhausted));
     }
     ["identity-cases", ONLY_WIDTH].into_iter().for_each(|name| fields.add_standalone(name));
     let enums = [

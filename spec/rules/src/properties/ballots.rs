@@ -14,7 +14,7 @@ use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::{Role, State};
 
 /// The ballot for which a replica counts promises, or in which it leads.
-fn ballot<S: StateMachine>(state: &State<S>) -> Option<Ballot> {
+pub(crate) fn ballot<S: StateMachine>(state: &State<S>) -> Option<Ballot> {
     match &state.role {
         Role::Preparing(proposer) => Some(proposer.ballot),
         Role::Leading(leader) => Some(leader.ballot),

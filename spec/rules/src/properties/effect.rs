@@ -18,7 +18,6 @@ use paxos_model::replica::{State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 /// The effect of a step on the record. The rules that need the record see nothing else of the step.
@@ -138,10 +137,5 @@ impl<M: Specified> Answering<M> {
     }
 }
 
-/// A hash that is the same in every process.
 #[doc(hidden)]
-pub fn digest(item: &impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    item.hash(&mut hasher);
-    hasher.finish()
-}
+pub use crate::engine::stable_hash as digest;

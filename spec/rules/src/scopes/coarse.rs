@@ -39,6 +39,13 @@ pub trait Coarse: Clone + 'static {
         salted(salt, &self.fingerprint())
     }
 
+    /// The model of `scope`. Our worlds return `scope.model()` here, which also has it
+    /// compiled in this optimised crate.
+    #[doc(hidden)]
+    fn model(scope: &CoarseScope<Self>) -> SpaceModel {
+        scope.model_with(|_| None)
+    }
+
     /// The state, for stateright's UI.
     #[doc(hidden)]
     fn show(&self) -> String {
@@ -130,9 +137,9 @@ impl<W: Coarse> Space for Worlds<W> {
         if set.is_some_and(|set| visit.left[set] == 0) {
             return Ok(Next::Skipped);
         }
-        let (mut world, mut left, mut path) = (self.world(visit).into_owned(), visit.left.clone(), visit.path.clone());
+        let (mut world, mut left) = (self.world(visit).into_owned(), visit.left.clone());
         set.iter().for_each(|set| left[*set] -= 1);
-        path.push(action.clone());
+        let path = visit.path.iter().chain(visit.world.is_none().then_some(action)).cloned().collect();
         *findings = world.apply(action);
         Ok(Next::To(Visit { world: (self.share)(world), left, path }))
     }
@@ -201,14 +208,8 @@ impl<W: Coarse> CoarseScope<W> {
         format!("{hosts} hosts, {script}{}{recovery}", steps.join(", "))
     }
 
-    /// Visits every state, for `time` at most. Stops at the first violation.
-    pub fn search(&self, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
-        self.check(&self.model_with(|_| None), options, time)
-    }
-
     /// The scope as a model of stateright.
-    #[doc(hidden)]
-    pub fn model(&self) -> SpaceModel
+    pub(crate) fn model(&self) -> SpaceModel
     where
         W: Send + Sync,
     {
@@ -242,14 +243,12 @@ impl<W: Coarse> CoarseScope<W> {
         model
     }
 
-    /// Like [`Self::search`], with the scope's `model`.
-    #[doc(hidden)]
-    pub fn check(&self, model: &SpaceModel, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
+    /// Visits every state, for `time` at most. Stops at the first violation.
+    pub fn search(&self, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
         let start = now();
-        let Outcome { found, is_exhausted: exhausted, seen, discovered, .. } =
-            model.check(options, time.and_then(|time| start.checked_add(time)));
+        let Outcome { found, is_exhausted: exhausted, limit, seen, discovered, .. } =
+            W::model(self).check(&options.for_stateright(self.default), time.and_then(|time| start.checked_add(time)));
         let seconds = start.elapsed().as_secs_f64();
-        let why_incomplete = if discovered.is_empty() { "stopped at the time limit" } else { "stopped at a violation" };
         let verdict = |name: &&str| match (self.witnesses.contains(name), seen.contains(name) || *name == NO_PANIC) {
             _ if discovered.contains_key(name) => Verdict::Violated,
             (true, true) => Verdict::Witnessed,
@@ -262,7 +261,7 @@ impl<W: Coarse> CoarseScope<W> {
         let names = names.filter(|name| options.property.as_deref().is_none_or(|sought| sought == *name));
         let report = ScopeReport {
             exhausted,
-            why_incomplete: (!exhausted).then(|| why_incomplete.into()),
+            why_incomplete: (!exhausted).then(|| limit.unwrap_or("stopped at a violation").into()),
             properties: names.map(|name| PropertyReport { name: name.into(), verdict: verdict(&name) }).collect(),
             ..found.report(self.name, self.description, self.bounds(), seconds)
         };

@@ -9,7 +9,7 @@ use super::cluster::{self, InputOf, Network};
 use super::coarse::{self, Coarse};
 use super::identity::Findings;
 use super::standalone::{Alone, Found};
-use crate::properties::effect::digest;
+use crate::scopes::space::salted;
 use Step::{Ask, Elect, Fill, Restart, Run};
 use paxos_model::kv::{Command, Kv, Put, Query};
 use paxos_model::machine::StateMachine;
@@ -364,7 +364,7 @@ impl Coarse for World {
     }
 
     fn salted(&self, salt: u64) -> u64 {
-        digest(&(salt, &self.nodes, &self.network))
+        salted(salt, &(&self.nodes, &self.network))
     }
 
     fn show(&self) -> String {

@@ -10,7 +10,7 @@ use super::coarse::{self, Coarse};
 use super::full_disks::{DELETE_IS_ANSWERED, asking, is_value, members, write};
 use super::identity::Findings;
 use super::standalone::Alone;
-use crate::properties::effect::digest;
+use crate::scopes::space::salted;
 use Step::{Probe, Restart, Run, Write};
 use paxos_model::kv::Kv;
 use paxos_model::replica::catching_up::has_skipped;
@@ -188,7 +188,7 @@ impl Coarse for World {
     }
 
     fn salted(&self, salt: u64) -> u64 {
-        digest(&(salt, &self.nodes, self.is_full))
+        salted(salt, &(&self.nodes, self.is_full))
     }
 
     fn show(&self) -> String {

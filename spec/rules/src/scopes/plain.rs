@@ -54,7 +54,7 @@ pub(super) const SCOPES: [Alone; 5] = [
 ];
 
 fn search(bounds: Bounds) -> Found {
-    if is_only_shown(Arc::new(move |address| drop(model(bounds).checker().serve(address)))) {
+    if is_only_shown(Arc::new(move |address| drop(model(bounds).checker().serve(address))), None) {
         return Found::default();
     }
     let (options, deadline) = context();

@@ -225,15 +225,25 @@ fn report<M: Specified>(scope: &ScopeOf<M>, system: &SystemOf<M>, outcome: &Outc
         exhausted: outcome.exhausted,
         why_incomplete: outcome.stop.as_ref().map(|stop| match stop {
             Stop::Violation => "stopped at a violation".into(),
-            Stop::Time => "the time was up (see --seconds)".into(),
+            Stop::Time => OUT_OF_TIME.into(),
             Stop::Unique => "too many states".into(),
-            Stop::Memory => "the memory limit was reached (see --memory-mib)".into(),
+            Stop::Memory => OUT_OF_MEMORY.into(),
             Stop::Panic(said) => format!("the checker panicked: {said}"),
         }),
         states_per_second: outcome.rate(),
         peak_memory_bytes: outcome.memory_max,
         properties: rules.chain(predicates).collect(),
         ..found.report(scope.name, scope.description, scope.bounds(), outcome.seconds)
+    }
+}
+
+pub(super) const OUT_OF_TIME: &str = "the time was up (see --seconds)";
+pub(super) const OUT_OF_MEMORY: &str = "the memory limit was reached (see --memory-mib)";
+
+impl RunOptions {
+    /// A default scope gets one thread of stateright, so that each run inspects the same steps.
+    pub(super) fn for_stateright(&self, is_default: bool) -> RunOptions {
+        RunOptions { threads: if is_default { 1 } else { self.threads }, ..self.clone() }
     }
 }
 

@@ -7,9 +7,9 @@
 
 use super::fields::Recorder;
 use super::identity::Findings;
-use super::run::RunOptions;
-use super::standalone::scope::{Found, context, is_only_shown, time_is_up};
-use crate::engine::{NO_PANIC, now, panic_text};
+use super::run::{OUT_OF_MEMORY, OUT_OF_TIME, RunOptions};
+use super::standalone::scope::{Found, context, is_only_shown, note_limit};
+use crate::engine::{NO_PANIC, now, panic_text, resident_bytes};
 use rustc_hash::FxHashMap;
 use stateright::{Checker, Expectation, Model, Property};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +17,10 @@ use std::fmt::{self, Debug};
 use std::hash::{Hash, Hasher};
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc::{RecvTimeoutError::Timeout, channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// An error explains a violation of the scope's first property.
 pub type Check<T = ()> = Result<T, String>;
@@ -182,6 +184,7 @@ pub struct SpaceModel {
     is_shown: bool,
     recorder: Recorder,
     tally: Arc<Mutex<Tally>>,
+    is_at_limit: Arc<AtomicBool>,
 }
 
 /// An initial state, and the story of how it came about.
@@ -189,8 +192,10 @@ pub type Start<S> = (Vec<String>, Check<S>);
 
 #[derive(Default)]
 struct Tally {
-    deadline: Option<Instant>,
-    budgets: FxHashMap<u64, Vec<Vec<u8>>>,
+    /// The greatest budgets of each state, and the steps taken with each. Steps with a smaller
+    /// budget do not count, because the order of the search decides whether they are taken.
+    budgets: FxHashMap<u64, Vec<(Vec<u8>, usize)>>,
+    /// The steps of states that the reduction does not apply to.
     steps: usize,
     seen: BTreeSet<&'static str>,
     /// Stateright judges a state when it leaves the queue, and stops only between blocks of states.
@@ -205,6 +210,8 @@ pub struct Outcome {
     pub found: Found,
     /// Whether the queue ran empty, and every state got its successors.
     pub is_exhausted: bool,
+    /// The limit of time or memory that ended the search, in words.
+    pub limit: Option<&'static str>,
     /// The properties that had something to judge, and the witnesses that were seen.
     pub seen: BTreeSet<&'static str>,
     /// What was discovered at the end of `path`, which has the number of each action.
@@ -225,17 +232,43 @@ impl SpaceModel {
             is_shown: false,
             recorder: Recorder::current(),
             tally: Arc::default(),
+            is_at_limit: Arc::default(),
         }
     }
 
     /// Searches up to the first violation. If `options` name a property or a witness, only that
-    /// counts. One thread makes the path a shortest one, and the counts the same in each run.
+    /// counts.
     pub fn check(&self, options: &RunOptions, deadline: Option<Instant>) -> Outcome {
-        let model = SpaceModel { options: options.clone(), tally: Arc::default(), ..self.clone() };
-        model.tally().deadline = deadline;
-        let checker = model.checker().spawn_bfs().join();
+        let threads = if self.states_max == usize::MAX { options.threads.max(1) } else { 1 };
+        let first = self.search(options, threads, deadline);
+        // Only a single thread finds a shortest path.
+        let again = (threads > 1 && !first.discovered.is_empty()).then(|| self.search(options, 1, deadline));
+        again.filter(|again| !again.discovered.is_empty()).unwrap_or(first)
+    }
+
+    fn search(&self, options: &RunOptions, threads: usize, deadline: Option<Instant>) -> Outcome {
+        let reached = || {
+            let is_full = options.memory_mib.is_some_and(|mib| resident_bytes() >> 20 >= mib);
+            deadline.filter(|end| now() >= *end).map(|_| OUT_OF_TIME).or(is_full.then_some(OUT_OF_MEMORY))
+        };
+        let (mut limit, (done, ended)) = (reached(), channel());
+        let stop = Arc::new(AtomicBool::new(limit.is_some()));
+        let (options, is_at_limit) = (options.clone(), stop.clone());
+        let model = SpaceModel { options, tally: Arc::default(), is_at_limit, ..self.clone() };
+        let checker = model.checker().threads(threads).spawn_bfs();
+        std::thread::spawn(move || drop(done.send(checker.join())));
+        let checker = loop {
+            match ended.recv_timeout(Duration::from_millis(20)) {
+                Err(Timeout) => limit = limit.or_else(reached),
+                checker => break checker.expect("the checker has panicked"),
+            }
+            stop.store(limit.is_some(), Relaxed);
+        };
+        stop.store(false, Relaxed);
         let model = checker.model();
-        let Tally { budgets, steps: generated, seen, is_cut, discovered, .. } = std::mem::take(&mut *model.tally());
+        let Tally { budgets, steps, seen, is_cut, discovered, .. } = std::mem::take(&mut *model.tally());
+        let generated = steps + budgets.values().flatten().map(|(_, steps)| steps).sum::<usize>();
+        let limit = limit.filter(|_| is_cut && discovered.is_empty());
         let unique = if budgets.is_empty() { checker.unique_state_count() } else { budgets.len() };
         // Stateright takes the path again, and panics if the scope is not deterministic.
         let path = catch_unwind(AssertUnwindSafe(|| checker.discoveries().into_values().next()));
@@ -245,19 +278,22 @@ impl SpaceModel {
         let story = self.starts[start.unwrap_or(0)].0.iter().cloned().chain(actions().map(|it| format!("{it:?}")));
         let broken = discovered.values().next().map(|why| (story.collect(), why.clone()));
         let found = Found { unique, generated, depth: checker.max_depth().saturating_sub(1), broken };
-        Outcome { found, is_exhausted: !is_cut, seen, discovered, path: actions().map(|action| action.1).collect() }
+        let path = actions().map(|action| action.1).collect();
+        Outcome { found, is_exhausted: !is_cut, limit, seen, discovered, path }
     }
 
     /// The search of an [`Alone`](super::standalone::Alone). A missing witness counts against its
     /// one property.
     pub(crate) fn found(mut self) -> Found {
         self.properties[0] = super::standalone::scope::property().unwrap_or(self.properties[0]);
-        if is_only_shown(self.ui()) {
+        if is_only_shown(self.ui(), Some(self.clone())) {
             return Found::default();
         }
         let (options, deadline) = context();
-        let Outcome { found, is_exhausted, seen, .. } = self.check(&RunOptions { property: None, ..options }, deadline);
-        assert!(is_exhausted || found.broken.is_some() || time_is_up(), "a search has ended without a reason");
+        let Outcome { found, is_exhausted, limit, seen, .. } =
+            self.check(&RunOptions { property: None, ..options }, deadline);
+        assert!(is_exhausted || found.broken.is_some() || limit.is_some(), "a search has ended without a reason");
+        note_limit(limit);
         let missing = self.witnesses.iter().find(|witness| is_exhausted && !seen.contains(*witness));
         let missing = missing.map(|witness| (vec!["every run".into()], format!("not so: {witness}")));
         Found { broken: found.broken.or(missing), ..found }
@@ -268,21 +304,15 @@ impl SpaceModel {
         Arc::new(move |address| drop(model.clone().checker().serve(address)))
     }
 
-    /// The properties that have had nothing to judge in the UI so far.
+    /// The properties that have had nothing to judge in the UI so far. Every step judges a
+    /// model's only property.
     pub fn unexercised(&self) -> Vec<&'static str> {
-        self.properties.iter().copied().filter(|name| *name != NO_PANIC && !self.tally().seen.contains(name)).collect()
+        let named = self.properties.iter().copied().filter(|name| *name != NO_PANIC && self.properties.len() > 1);
+        named.filter(|name| !self.tally().seen.contains(name)).collect()
     }
 
     fn tally(&self) -> MutexGuard<'_, Tally> {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Cuts the search if its time is up.
-    fn is_late(&self) -> bool {
-        let mut tally = self.tally();
-        let is_late = tally.deadline.is_some_and(|deadline| now() >= deadline);
-        tally.is_cut |= is_late;
-        is_late
     }
 
     fn names(&self) -> impl Iterator<Item = &'static str> {
@@ -296,18 +326,19 @@ impl SpaceModel {
             Err(said) => Err((NO_PANIC, format!("it panics: {}", panic_text(&*said)))),
         };
         let result = result.map_err(|(name, why)| findings.violated.insert(name, why)).ok();
+        if findings.violated.is_empty() && findings.seen.is_empty() {
+            return (result, Discovered::new());
+        }
         let sought = self.options.property.as_deref();
         // Stateright must not miss a violation because the scope does not list its property.
         let listed = |(name, why)| (if self.properties.contains(&name) { name } else { first }, why);
         let mut discovered: Discovered = findings.violated.into_iter().map(listed).collect();
         discovered.retain(|name, _| sought.is_none_or(|sought| sought == *name));
         let result = result.filter(|_| discovered.is_empty());
-        for name in findings.seen {
-            if self.witnesses.contains(&name) && (self.is_shown || sought == Some(name)) {
-                discovered.insert(name, "seen".into());
-            }
-            self.tally().seen.insert(name);
-        }
+        let is_sought =
+            |name: &&&'static str| (self.is_shown || sought == Some(**name)) && self.witnesses.contains(name);
+        discovered.extend(findings.seen.iter().filter(is_sought).map(|name| (*name, "seen".into())));
+        self.tally().seen.extend(findings.seen);
         (result, discovered)
     }
 
@@ -316,21 +347,18 @@ impl SpaceModel {
         State { inner, key, by_step, by_inspection: OnceLock::new() }
     }
 
-    fn discovered<'a>(&self, state: &'a State) -> &'a Discovered {
-        state.by_inspection.get_or_init(|| {
-            let inspected = state.inner.iter().flat_map(|inner| self.judge(|findings| inner.inspect(findings)).1);
-            inspected.chain(state.by_step.clone()).collect()
-        })
-    }
-
     /// The condition of property `N`. Stateright takes function pointers, which capture nothing.
     fn condition<const N: usize>(&self, state: &State) -> bool {
         if N == 0 && !self.tally().is_over {
             self.recorder.enter();
-            let ends = !self.discovered(state).is_empty() || self.is_late();
-            if ends && !self.is_shown {
-                let mut tally = self.tally();
-                (tally.is_cut, tally.is_over, tally.discovered) = (true, true, self.discovered(state).clone());
+            let inspected = state.inner.iter().flat_map(|inner| self.judge(|findings| inner.inspect(findings)).1);
+            let discovered: Discovered = inspected.chain(state.by_step.clone()).collect();
+            // Another thread may have ended the search meanwhile, and its path must stand.
+            if let Some(mut tally) = Some(self.tally()).filter(|tally| !tally.is_over) {
+                if (!discovered.is_empty() || self.is_at_limit.load(Relaxed)) && !self.is_shown {
+                    (tally.is_cut, tally.is_over, tally.discovered) = (true, true, discovered.clone());
+                }
+                state.by_inspection.get_or_init(|| discovered);
             }
         }
         let is_discovered =
@@ -354,12 +382,19 @@ impl Model for SpaceModel {
         }
     }
 
-    fn next_state(&self, _: &State, Action(inner, number): Action) -> Option<State> {
-        if self.is_late() {
+    fn next_state(&self, state: &State, Action(inner, number): Action) -> Option<State> {
+        if self.is_at_limit.load(Relaxed) {
+            self.tally().is_cut = true;
             return None;
         }
         let (next, discovered) = self.judge(|findings| inner.take(number, findings));
-        self.tally().steps += usize::from(!matches!(next, Some(Next::Skipped)));
+        if !matches!(next, Some(Next::Skipped)) {
+            let ((fingerprint, budget), mut tally) = (&state.key, self.tally());
+            match tally.budgets.get_mut(fingerprint).filter(|_| self.options.reductions) {
+                Some(all) => all.iter_mut().for_each(|(of, steps)| *steps += usize::from(of == budget)),
+                None => tally.steps += 1,
+            }
+        }
         let inner = if let Some(Next::To(inner)) = next { Some(inner) } else { None };
         (inner.is_some() || !discovered.is_empty()).then(|| self.state(inner, discovered))
     }
@@ -374,8 +409,10 @@ impl Model for SpaceModel {
             return false;
         }
         let earlier = tally.budgets.entry(*fingerprint).or_default();
-        let is_covered = earlier.iter().any(|then| then.iter().zip(budget).all(|(then, now)| then >= now));
-        earlier.extend((!is_covered).then(|| budget.clone()));
+        let covers = |more: &[u8], less: &[u8]| more.iter().zip(less).all(|(more, less)| more >= less);
+        let is_covered = earlier.iter().any(|(then, _)| covers(then, budget));
+        earlier.retain(|(then, _)| is_covered || !covers(budget, then));
+        earlier.extend((!is_covered).then(|| (budget.clone(), 0)));
         !(is_covered && self.options.reductions)
     }
 

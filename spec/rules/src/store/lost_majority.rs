@@ -4,11 +4,11 @@
 //! the only survivor. The other two may have gone on without it, and may come back. A lock's
 //! fencing token is the revision of a write, so the revisions stand for both.
 
-use crate::properties::effect::digest;
 use crate::scopes::cluster;
 use crate::scopes::coarse::{self, Coarse};
 use crate::scopes::identity::Findings;
 use crate::scopes::identity::restart::lost_in_restart;
+use crate::scopes::space::salted;
 use crate::scopes::standalone::{Alone, Found};
 use Step::{
     Dial, Force, Grow, Rebuild, Recover, RecoverNew, RecoverWithoutClock, Restore, StartOld, WriteNew, WriteOld,
@@ -404,7 +404,7 @@ impl Coarse for World {
     }
 
     fn salted(&self, salt: u64) -> u64 {
-        digest(&(salt, self))
+        salted(salt, self)
     }
 
     fn show(&self) -> String {

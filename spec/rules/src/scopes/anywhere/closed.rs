@@ -12,9 +12,9 @@ use super::messages::messages;
 use super::states::{Bounds, Local};
 use crate::messages::{Load, Stance, row};
 use crate::properties::audit::{Audit, Tagged};
-use crate::properties::effect::digest;
 use crate::properties::participants::Msg;
 use crate::scopes::display;
+use crate::scopes::space::salted;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::leader::{Leader, Proposal};
@@ -37,22 +37,17 @@ pub struct Closed {
     begun: State<Audit>,
     states: BTreeSet<u64>,
     pub messages: BTreeSet<u64>,
+    /// The hashes of the states after steps that have passed. Most steps end in one of them.
+    pub(super) passed: dashmap::DashSet<u64, rustc_hash::FxBuildHasher>,
 }
 
 impl Closed {
     pub fn new(bounds: &Bounds, replica: &Replica<Audit>, node: Id, states: &[Local]) -> Self {
         let begun = replica.on_start(node, &None, &mut Out::new());
-        let empty = Closed {
-            bounds: bounds.clone(),
-            replica: replica.clone(),
-            node,
-            begun,
-            states: BTreeSet::new(),
-            messages: BTreeSet::new(),
-        };
-        let states = states.iter().map(|(state, stored)| empty.state(state, stored)).collect();
-        let messages = messages(bounds, node).iter().map(|message| digest(&plain(message))).collect();
-        Closed { states, messages, ..empty }
+        let messages = messages(bounds, node).iter().map(|message| salted(0, &plain(message))).collect();
+        let (bounds, replica, passed) = (bounds.clone(), replica.clone(), Default::default());
+        let empty = Closed { bounds, replica, node, begun, states: BTreeSet::new(), messages, passed };
+        Closed { states: states.iter().map(|(state, stored)| empty.state(state, stored)).collect(), ..empty }
     }
 
     /// Says so if a state after a step is neither listed nor beyond the bounds.
@@ -65,7 +60,8 @@ impl Closed {
 
     /// Says so if a message that was sent is neither listed nor beyond the bounds.
     pub(super) fn leaves_out_sent(&self, sends: &[(Id, Msg)]) -> Option<String> {
-        let is_there = |message: &Msg| self.is_told_beyond(message) || self.messages.contains(&digest(&plain(message)));
+        let is_there =
+            |message: &Msg| self.is_told_beyond(message) || self.messages.contains(&salted(0, &plain(message)));
         let (_, message) = sends.iter().find(|(_, message)| !is_there(message))?;
         let message = display::message::<Audit>(message);
         Some(format!("{message} is within the bounds, but not among the messages that may come"))
@@ -107,7 +103,7 @@ impl Closed {
             }
         }
         let durable = Arc::new(lasting(&state.durable));
-        digest(&(State { durable, role, following: state.following, ..self.begun.clone() }, lasting(stored)))
+        salted(0, &(State { durable, role, following: state.following, ..self.begun.clone() }, lasting(stored)))
     }
 
     /// Whether a state exceeds the bounds, and so need not be among the enumerated states. It does

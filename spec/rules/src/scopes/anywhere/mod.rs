@@ -67,9 +67,8 @@ pub const SCOPE_AT_WORK: Alone = Alone {
     name: "one-step-from-anywhere-at-work",
     description: "As one-step-from-anywhere, while the replica fetches, was outbid, receives a snapshot, heard only some nodes, has an operation to propose, or serves a request.",
     bounds: "as in one-step-from-anywhere, but with two ballots of one replica and one of another; one of these conditions at a time",
-    default: false,
-    property: "refines-spec",
     explore: || explore(&[Bounds::of(&OF_TWO)], &at_rest().map(|(options, _)| (options, true))),
+    ..SCOPE
 };
 
 /// The scope in which a replica may have voted in two slots. A slot may hold either of two values.
@@ -79,13 +78,12 @@ pub const SCOPE_OF_TWO_SLOTS: Alone = Alone {
     name: "one-step-from-anywhere-two-slots",
     description: "As one-step-from-anywhere, with votes in two slots, values whose operations have the same names, and snapshots.",
     bounds: "as in one-step-from-anywhere, and also with two ballots of one replica and one of another",
-    default: false,
-    property: "refines-spec",
     explore: || {
         let [(wide, at_work), narrow] = at_rest();
         let snapshots = Options { snapshot_every: 1, tail: 0, ..wide };
         explore(&[OF_TWO, OF_ALL].map(|ballots| Bounds::of_two_slots(&ballots)), &[(snapshots, at_work), narrow])
     },
+    ..SCOPE
 };
 
 /// The enumerated states use three ballots. This scope varies their rounds and their owners. For
@@ -95,8 +93,6 @@ pub const SCOPE_OF_OWNERS: Alone = Alone {
     name: "one-step-from-anywhere-owners",
     description: "As one-step-from-anywhere, with all ballots in one round, or several ballots of one replica.",
     bounds: "as in one-step-from-anywhere, but with three ballots in one round, of one replica, or of two replicas in each order",
-    default: false,
-    property: "refines-spec",
     explore: || {
         let all = [
             [(1, 0), (1, 1), (1, 2)],
@@ -107,6 +103,7 @@ pub const SCOPE_OF_OWNERS: Alone = Alone {
         ];
         explore(&all.map(|ballots| Bounds::of(&ballots)), &at_rest())
     },
+    ..SCOPE
 };
 
 /// The scope in which every replica has already decided and truncated two slots. The votes that a
@@ -115,9 +112,8 @@ pub const SCOPE_TRUNCATED: Alone = Alone {
     name: "one-step-from-anywhere-truncated",
     description: "As one-step-from-anywhere, behind two slots that are decided and truncated.",
     bounds: "as in one-step-from-anywhere, two slots later",
-    default: false,
-    property: "refines-spec",
     explore: || explore(&[Bounds::of(&OF_ALL).behind(2)], &at_rest()),
+    ..SCOPE
 };
 
 /// One ballot for each replica. Two are in the first round, and one in the second.
@@ -151,28 +147,30 @@ pub const LOCAL: [&str; 5] = ["OneProposal", "VoteIsProposed", "AcceptedIsVote",
 /// point consists of the replica's storage, its memory, and the message that arrived.
 #[doc(hidden)]
 pub fn is_allowed(configuration: &Configuration, seen: &Seen<'_>) -> bool {
-    let (domain, known) = refines::premises(configuration, seen, Extent::Everywhere);
-    allows(&domain, known, seen)
+    let (domain, mut known) = refines::premises(configuration, seen, Extent::Everywhere);
+    allows(&domain, &mut known, seen)
 }
 
 /// As [`is_allowed`], but `known` already has the premises of the step as an abstract state.
-fn allows(domain: &Domain, mut known: Known<Audit>, seen: &Seen<'_>) -> bool {
+fn allows(domain: &Domain, known: &mut Known<Audit>, seen: &Seen<'_>) -> bool {
     // A node never sends itself a `Heartbeat`, a `Prepare` or a `ReadIndex`.
     let is_told = |message: &Msg| {
         matches!(message, Message::Heartbeat { .. } | Message::Prepare { .. } | Message::ReadIndex { .. })
     };
     if seen.delivered().is_some_and(|(src, message)| src == seen.node && is_told(message))
-        || refines::remembers(&known, seen.before).is_err()
+        || refines::remembers(known, seen.before).is_err()
     {
         return false;
     }
     // Keep only this node's votes. The invariant compares a vote with the voter's storage, and the
     // other nodes' storage is unknown. If a promise reports a vote, that value must have been
     // proposed in the vote's ballot, so add the proposal.
+    let premises = (known.votes.clone(), known.proposals.clone());
     known.votes.retain(|(.., node)| *node == seen.node);
     let reported = known.reports.iter().filter_map(|((_, _, slot), vote)| Some((*slot, vote.clone()?)));
     known.proposals.extend(reported.map(|(slot, (ballot, value))| (ballot, slot, value)));
-    let holds = clauses().iter().filter(|(name, _)| LOCAL.contains(name)).all(|(_, holds)| holds(&known, domain));
+    let holds = clauses().iter().filter(|(name, _)| LOCAL.contains(name)).all(|(_, holds)| holds(known, domain));
+    (known.votes, known.proposals) = premises;
     let mut values = BTreeMap::new();
     let agree = known.decided.iter().filter(|(_, value)| value.is_some());
     holds && agree.into_iter().all(|(slot, value)| *values.entry(slot).or_insert(value) == value)
@@ -344,16 +342,20 @@ pub fn take(
         return Ok(false);
     }
     let seen = Seen { after, stored_after: &stored_now, sends: &sends, ..offered };
-    let (domain, known) = refines::premises(configuration, &seen, Extent::Everywhere);
-    if !allows(&domain, known.clone(), &seen) {
+    let (domain, mut known) = refines::premises(configuration, &seen, Extent::Everywhere);
+    if !allows(&domain, &mut known, &seen) {
         return Ok(false);
     }
     let broken = refines::broken_from(configuration, &domain, known, &seen).or_else(|| breaks_promises(&seen));
     // An unchanged state needs no check: the invariant allowed it before the step.
+    let new = is_other.then(|| salted(0, &(after, &stored_now))).filter(|hash| !closed.passed.contains(hash));
     let rests = || is_allowed(configuration, &resting(node, (after, &stored_now), &AT_REST));
     let broken = broken
-        .or_else(|| (is_other && !rests()).then(|| "the invariant does not allow what is after it".into()))
-        .or_else(|| if is_other { closed.leaves_out(after, &stored_or_empty(&stored_now)) } else { None })
+        .or_else(|| (new.is_some() && !rests()).then(|| "the invariant does not allow what is after it".into()))
+        .or_else(|| new.and_then(|_| closed.leaves_out(after, &stored_or_empty(&stored_now))))
         .or_else(|| closed.leaves_out_sent(&sends));
+    if let (Some(hash), None) = (new, &broken) {
+        closed.passed.insert(hash);
+    }
     broken.map_or(Ok(true), Err)
 }

@@ -144,6 +144,7 @@ fn second_cluster_raised() -> IdentityScope {
             (3, vec![Call(1, 0), Call(2, 0), write("02"), write("20")]),
         ],
         witnesses: vec![FOREIGN_MET],
+        default: false,
         ..scope("second-cluster-raised", description, Seat::cluster(3, 3, false), &[&founded("012", Init), &second])
     }
 }

@@ -49,6 +49,7 @@ pub use world::{Seat, World};
 
 pub(super) use super::coarse::story;
 use super::coarse::{Coarse, CoarseScope};
+use crate::scopes::space::SpaceModel;
 
 /// A scope of identity.
 pub type IdentityScope = CoarseScope<World>;
@@ -75,6 +76,10 @@ impl Coarse for World {
 
     fn fingerprint(&self) -> u64 {
         self.salted(0)
+    }
+
+    fn model(scope: &CoarseScope<Self>) -> SpaceModel {
+        scope.model()
     }
 
     fn salted(&self, salt: u64) -> u64 {

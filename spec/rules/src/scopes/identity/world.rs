@@ -6,7 +6,7 @@ use super::meeting::{Handled, Held, Meeting};
 use super::past::{Judge, Past, disk_id, scrambled};
 use super::repair::Repairs;
 use crate::properties::audit::{Audit, Tagged};
-use crate::properties::effect::digest;
+use crate::scopes::space::salted;
 use paxos_model::identity::{
     Abandoned, Addresses, Calling, History, Identity, Opened, Origin, Participation, Record, StoreNumber, View, is_pair,
 };
@@ -173,7 +173,7 @@ impl World {
     }
 
     pub(super) fn salted(&self, salt: u64) -> u64 {
-        digest(&(salt, &self.hosts, &self.held, self.writes, &self.judge))
+        salted(salt, &(&self.hosts, &self.held, self.writes, &self.judge))
     }
 
     /// Takes a step, and returns what the judge has found in it. Any action may be given: one that

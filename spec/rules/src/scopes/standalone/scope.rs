@@ -2,8 +2,8 @@
 
 use crate::engine::{now, resident_bytes};
 use crate::scopes::coarse::story;
-use crate::scopes::run::RunOptions;
-use crate::scopes::space::Ui;
+use crate::scopes::run::{OUT_OF_TIME, RunOptions};
+use crate::scopes::space::{SpaceModel, Ui};
 use crate::verdict::{Counterexample, PropertyReport, ScopeReport, Verdict, collision_odds};
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
@@ -14,10 +14,10 @@ struct Context {
     property: Option<&'static str>,
     options: RunOptions,
     deadline: Option<Instant>,
-    /// Whether the scope has been told to end.
-    is_stopped: bool,
+    /// The limit at which the scope has been told to end.
+    limit: Option<&'static str>,
     wants_ui: bool,
-    ui: Option<Ui>,
+    ui: Option<(Ui, Option<SpaceModel>)>,
 }
 
 thread_local! {
@@ -27,10 +27,13 @@ thread_local! {
 /// Whether the scope must return what it has found so far. It is then not exhausted. A scope that
 /// never asks runs to its end.
 pub(crate) fn time_is_up() -> bool {
-    CONTEXT.with_borrow_mut(|context| {
-        context.is_stopped = context.deadline.is_some_and(|deadline| now() >= deadline);
-        context.is_stopped
-    })
+    let is_up = CONTEXT.with_borrow(|context| context.deadline).is_some_and(|deadline| now() >= deadline);
+    note_limit(is_up.then_some(OUT_OF_TIME));
+    is_up
+}
+
+pub(crate) fn note_limit(limit: Option<&'static str>) {
+    CONTEXT.with_borrow_mut(|context| context.limit = context.limit.or(limit));
 }
 
 /// The options and the deadline of the scope that this thread runs.
@@ -43,9 +46,9 @@ pub(crate) fn property() -> Option<&'static str> {
 }
 
 /// Hands over the `ui` of the scope. Returns true if the caller wants only that, and no search.
-pub(crate) fn is_only_shown(ui: Ui) -> bool {
+pub(crate) fn is_only_shown(ui: Ui, model: Option<SpaceModel>) -> bool {
     CONTEXT.with_borrow_mut(|context| {
-        context.ui = Some(ui).filter(|_| context.wants_ui);
+        context.ui = Some((ui, model)).filter(|_| context.wants_ui);
         context.wants_ui
     })
 }
@@ -91,9 +94,9 @@ impl Alone {
         self.run_with(&RunOptions::default(), Some(time))
     }
 
-    /// Stateright's UI. A list of cases or of seeded runs has none.
+    /// Stateright's UI, and its model if that is a space. A list of cases or of seeded runs has none.
     #[doc(hidden)]
-    pub fn ui(&self) -> Option<Ui> {
+    pub fn ui(&self) -> Option<(Ui, Option<SpaceModel>)> {
         self.explore_in(Context { wants_ui: true, deadline: Some(now()), ..Context::default() }).1.ui
     }
 
@@ -104,15 +107,13 @@ impl Alone {
 
     #[doc(hidden)]
     pub fn run_with(&self, options: &RunOptions, time: Option<Duration>) -> (ScopeReport, Option<Counterexample>) {
-        let (start, options) = (now(), options.clone());
+        let (start, options) = (now(), options.for_stateright(self.default));
         let deadline = time.and_then(|time| start.checked_add(time));
         let (found, context) = self.explore_in(Context { options, deadline, ..Context::default() });
         let mut report = found.report(self.name, self.description, self.bounds.into(), start.elapsed().as_secs_f64());
         let mut verdict = if found.broken.is_some() { Verdict::Violated } else { Verdict::Holds };
-        if context.is_stopped && found.broken.is_none() {
-            report.exhausted = false;
-            report.why_incomplete = Some("the time was up".into());
-            verdict = Verdict::Incomplete;
+        if let (Some(limit), None) = (context.limit, &found.broken) {
+            (report.exhausted, report.why_incomplete, verdict) = (false, Some(limit.into()), Verdict::Incomplete);
         }
         report.properties.push(PropertyReport { name: self.property.into(), verdict });
         (report, found.broken.map(|(path, why)| story(self.name, self.property, &path, &why)))
@@ -121,7 +122,8 @@ impl Alone {
 
 impl Found {
     /// The report of a search that has run to its end or to a violation, without its properties.
-    pub(crate) fn report(&self, name: &str, description: &str, bounds: String, seconds: f64) -> ScopeReport {
+    #[doc(hidden)]
+    pub fn report(&self, name: &str, description: &str, bounds: String, seconds: f64) -> ScopeReport {
         ScopeReport {
             name: name.into(),
             description: description.into(),

@@ -5,10 +5,10 @@ use super::clients::Clients;
 use super::judge::{Judge, PROPERTIES, SET_BACK, SNAPSHOT_INSTALLED};
 use super::leases::Clock;
 use super::watches::Watcher;
-use crate::properties::effect::digest;
 use crate::scopes::cluster::{self, InputOf, Network};
-use crate::scopes::coarse::Coarse;
+use crate::scopes::coarse::{Coarse, CoarseScope};
 use crate::scopes::identity::{Event, Findings};
+use crate::scopes::space::{SpaceModel, salted};
 use paxos_model::mvcc::Mvcc;
 use paxos_model::mvcc::dispatcher::Dispatcher;
 use paxos_model::replica::ballot::Slot;
@@ -144,8 +144,12 @@ impl Coarse for World {
         self.salted(0)
     }
 
+    fn model(scope: &CoarseScope<Self>) -> SpaceModel {
+        scope.model()
+    }
+
     fn salted(&self, salt: u64) -> u64 {
-        digest(&(salt, &self.hosts, &self.clients, &self.watchers, &self.judge))
+        salted(salt, &(&self.hosts, &self.clients, &self.watchers, &self.judge))
     }
 
     fn show(&self) -> String {

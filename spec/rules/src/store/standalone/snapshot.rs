@@ -1,8 +1,8 @@
 //! Checks that a store survives snapshots and that its values survive messages.
 
 use super::{Check, brief};
-use crate::properties::effect::digest;
 use crate::scopes::fields;
+use crate::scopes::space::salted;
 use paxos_model::machine::{StateMachine, Value};
 use paxos_model::mvcc::{Caller, Item, ItemKey, KeyRange, Maintenance, Mvcc, Record};
 use rustc_hash::FxHashSet;
@@ -16,7 +16,7 @@ thread_local! {
 
 /// Checks that `value` comes back from postcard and from JSON, and takes `size` bytes at most.
 pub(super) fn travels<T: Value>(value: &T, size: usize) -> Check {
-    let hash = digest(&(std::any::type_name::<T>(), value, size));
+    let hash = salted(0, &(std::any::type_name::<T>(), value, size));
     if TRAVELLED.with_borrow(|known| known.contains(&hash)) {
         return Ok(());
     }

@@ -1,16 +1,18 @@
 //! The hosts of a [`World`] with a network of single messages between them.
 
 use super::network::{Key, Network, Sent, is_answer, is_counted, is_outdated};
-use super::refinement::{Account, BELOW_FLOOR};
+use super::refinement::{Account, BELOW_FLOOR, PROPERTIES};
 use super::step::Step;
+use crate::display::listed;
 use crate::properties::audit::{Audit, Tagged};
-use crate::properties::effect::digest;
 use crate::properties::participants::Msg;
 use crate::scopes::cluster::{self, Stepped};
+use crate::scopes::coarse::{Coarse, CoarseScope};
 use crate::scopes::identity::chores::SAVE;
 use crate::scopes::identity::meeting::{CLIENT, Meeting};
 use crate::scopes::identity::world::{ActOf, change_of_members};
 use crate::scopes::identity::{Action, Event, Findings, Seat, World};
+use crate::scopes::space::{SpaceModel, salted};
 use paxos_model::identity::{self, Contact, Identity, Refusal};
 use paxos_model::kv::{Command, Put, Query};
 use paxos_model::replica::ballot::Slot;
@@ -48,8 +50,16 @@ pub struct Cluster {
     digests: Vec<u64>,
 }
 
-impl Cluster {
-    pub(super) fn new(seats: &[Seat]) -> Cluster {
+impl Coarse for Cluster {
+    type Seat = Seat;
+    type Action = Step;
+    const STEPS: &'static str = "faults and requests";
+
+    fn properties() -> Vec<&'static str> {
+        PROPERTIES.into()
+    }
+
+    fn new(seats: &[Seat]) -> Cluster {
         let mut world = World::new(seats);
         world.handled = Some(Vec::new());
         for (_, replica) in Arc::make_mut(&mut world.seats) {
@@ -60,34 +70,8 @@ impl Cluster {
         Cluster { world, network, account, active, end: 0, digests: vec![0; seats.len()] }
     }
 
-    /// The hosts.
-    pub fn world(&self) -> &World {
-        &self.world
-    }
-
-    /// The message that `step` would deliver.
-    pub fn message<'a>(&'a self, step: &'a Step) -> Option<&'a Msg> {
-        match step {
-            Step::Deliver(from, to, kind) => self.network.get(&(*from, *to, *kind)).map(|sent| &*sent.0),
-            Step::Stray(.., message) => Some(message),
-            _ => None,
-        }
-    }
-
-    pub(super) fn salted(&self, salt: u64) -> u64 {
-        digest(&(salt, &self.digests, &self.network, &self.account))
-    }
-
-    fn state(&self, host: usize) -> &State<Audit> {
-        self.world.hosts[host].state()
-    }
-
-    fn identity(&self, host: usize) -> &Identity {
-        &self.world.hosts[host].process().identity
-    }
-
     /// A step that is impossible changes nothing.
-    pub(super) fn apply(&mut self, step: &Step) -> Findings {
+    fn apply(&mut self, step: &Step) -> Findings {
         let mut findings = Findings::default();
         self.take(step, &mut findings);
         // The judge of the coarse steps knows nothing of this network.
@@ -113,10 +97,86 @@ impl Cluster {
                 _ => host == step.host(),
             };
             if is_touched {
-                self.digests[host] = digest(&(&at.process, at.disk.as_ref().map(|disk| &disk.durable)));
+                self.digests[host] = salted(0, &(&at.process, at.disk.as_ref().map(|disk| &disk.durable)));
             }
         }
         findings
+    }
+
+    fn fingerprint(&self) -> u64 {
+        self.salted(0)
+    }
+
+    fn model(scope: &CoarseScope<Self>) -> SpaceModel {
+        scope.model()
+    }
+
+    fn salted(&self, salt: u64) -> u64 {
+        salted(salt, &(&self.digests, &self.network, &self.account))
+    }
+
+    fn show(&self) -> String {
+        self.world().show()
+    }
+
+    /// The deliveries, resend and flush timers, handshakes and chores that would have an effect.
+    ///
+    /// A step that only adds messages is taken first and alone: all other steps stay possible.
+    /// So is the delivery of a host's message to itself, which is a bound of these scopes.
+    fn free_steps(&self) -> Vec<Step> {
+        let deliveries = self.network.keys().map(|(from, to, kind)| Step::Deliver(*from, *to, kind));
+        let timers =
+            self.active.iter().flat_map(|host| [Timer::Resend, Timer::Flush].map(|timer| Step::Fire(*host, timer)));
+        let mut steps = Vec::new();
+        for step in deliveries.chain(timers) {
+            match self.effect(&step) {
+                Effect::Idle => {}
+                _ if matches!(step, Step::Deliver(from, to, _) if !self.is_open(from, to)) => {}
+                Effect::Sends => return vec![step],
+                Effect::Changes if matches!(step, Step::Deliver(from, to, _) if from == to) => return vec![step],
+                Effect::Changes => steps.push(step),
+            }
+        }
+        let hosts = || self.active.iter().copied().filter(|host| self.shakes_hands(*host));
+        for (caller, callee) in hosts().flat_map(|caller| hosts().map(move |callee| (caller, callee))) {
+            let is_same =
+                |[first, second]: [Identity; 2]| first == *self.identity(caller) && second == *self.identity(callee);
+            if caller != callee && !is_same(self.handshake(caller, callee).0) {
+                steps.push(Step::Call(caller, callee));
+            }
+        }
+        steps.extend(hosts().filter(|host| self.chore(*host).is_some()).map(Step::Chore));
+        steps
+    }
+
+    fn free_bounds(script: &[Step]) -> Option<String> {
+        let Some(Step::Open { hosts, slots }) = script.last() else { return None };
+        let hosts = listed(hosts, usize::to_string).replace(", ", "+");
+        Some(format!("single steps of hosts {hosts} in {slots} more slots, outdated messages lost"))
+    }
+}
+
+impl Cluster {
+    /// The hosts.
+    pub fn world(&self) -> &World {
+        &self.world
+    }
+
+    /// The message that `step` would deliver.
+    pub fn message<'a>(&'a self, step: &'a Step) -> Option<&'a Msg> {
+        match step {
+            Step::Deliver(from, to, kind) => self.network.get(&(*from, *to, *kind)).map(|sent| &*sent.0),
+            Step::Stray(.., message) => Some(message),
+            _ => None,
+        }
+    }
+
+    fn state(&self, host: usize) -> &State<Audit> {
+        self.world.hosts[host].state()
+    }
+
+    fn identity(&self, host: usize) -> &Identity {
+        &self.world.hosts[host].process().identity
     }
 
     fn take(&mut self, step: &Step, findings: &mut Findings) {
@@ -285,35 +345,5 @@ impl Cluster {
         } else {
             effect
         }
-    }
-
-    /// The deliveries, resend and flush timers, handshakes and chores that would have an effect.
-    ///
-    /// A step that only adds messages is taken first and alone: all other steps stay possible.
-    /// So is the delivery of a host's message to itself, which is a bound of these scopes.
-    pub(super) fn free_steps(&self) -> Vec<Step> {
-        let deliveries = self.network.keys().map(|(from, to, kind)| Step::Deliver(*from, *to, kind));
-        let timers =
-            self.active.iter().flat_map(|host| [Timer::Resend, Timer::Flush].map(|timer| Step::Fire(*host, timer)));
-        let mut steps = Vec::new();
-        for step in deliveries.chain(timers) {
-            match self.effect(&step) {
-                Effect::Idle => {}
-                _ if matches!(step, Step::Deliver(from, to, _) if !self.is_open(from, to)) => {}
-                Effect::Sends => return vec![step],
-                Effect::Changes if matches!(step, Step::Deliver(from, to, _) if from == to) => return vec![step],
-                Effect::Changes => steps.push(step),
-            }
-        }
-        let hosts = || self.active.iter().copied().filter(|host| self.shakes_hands(*host));
-        for (caller, callee) in hosts().flat_map(|caller| hosts().map(move |callee| (caller, callee))) {
-            let is_same =
-                |[first, second]: [Identity; 2]| first == *self.identity(caller) && second == *self.identity(callee);
-            if caller != callee && !is_same(self.handshake(caller, callee).0) {
-                steps.push(Step::Call(caller, callee));
-            }
-        }
-        steps.extend(hosts().filter(|host| self.chore(*host).is_some()).map(Step::Chore));
-        steps
     }
 }

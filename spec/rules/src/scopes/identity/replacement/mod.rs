@@ -23,49 +23,7 @@ pub use catalogue::scopes;
 pub use cluster::Cluster;
 pub use step::Step;
 
-use super::{Findings, Seat};
-use crate::display::listed;
-use crate::scopes::coarse::{Coarse, CoarseScope};
+use crate::scopes::coarse::CoarseScope;
 
 /// A scope of replacement.
 pub type ReplacementScope = CoarseScope<Cluster>;
-
-impl Coarse for Cluster {
-    type Seat = Seat;
-    type Action = Step;
-    const STEPS: &'static str = "faults and requests";
-
-    fn properties() -> Vec<&'static str> {
-        refinement::PROPERTIES.into()
-    }
-
-    fn new(seats: &[Seat]) -> Cluster {
-        Cluster::new(seats)
-    }
-
-    fn apply(&mut self, step: &Step) -> Findings {
-        Cluster::apply(self, step)
-    }
-
-    fn fingerprint(&self) -> u64 {
-        self.salted(0)
-    }
-
-    fn salted(&self, salt: u64) -> u64 {
-        Cluster::salted(self, salt)
-    }
-
-    fn show(&self) -> String {
-        self.world().show()
-    }
-
-    fn free_steps(&self) -> Vec<Step> {
-        Cluster::free_steps(self)
-    }
-
-    fn free_bounds(script: &[Step]) -> Option<String> {
-        let Some(Step::Open { hosts, slots }) = script.last() else { return None };
-        let hosts = listed(hosts, usize::to_string).replace(", ", "+");
-        Some(format!("single steps of hosts {hosts} in {slots} more slots, outdated messages lost"))
-    }
-}

@@ -5,8 +5,8 @@
 
 use crate::messages::{Stance, row};
 use crate::properties::audit::Audit;
-use crate::properties::effect::digest;
 use crate::properties::participants::Msg;
+use crate::scopes::space::salted;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::{Role, State};
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ pub(super) struct Sent(pub(super) Arc<Msg>, u64);
 
 impl Sent {
     pub(super) fn new(message: &Msg) -> Sent {
-        Sent(Arc::new(message.clone()), digest(message))
+        Sent(Arc::new(message.clone()), salted(0, message))
     }
 }
 

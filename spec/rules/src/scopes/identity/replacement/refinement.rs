@@ -11,8 +11,8 @@
 //! asks no identity.
 
 use crate::properties::audit::Audit;
-use crate::properties::refines;
 use crate::properties::seen::{Extent, Seen};
+use crate::properties::{ballots, refines};
 use crate::scopes::identity::meeting::Handled;
 use crate::scopes::identity::past::registered_store;
 use crate::scopes::identity::{Findings, World};
@@ -51,15 +51,6 @@ pub(super) struct Account {
     promises: BTreeMap<(usize, Id), usize>,
     /// The host that has led in each ballot.
     leaders: BTreeMap<Ballot, usize>,
-}
-
-/// The ballot of a candidate or leader.
-fn own_ballot(state: &State<Audit>) -> Option<Ballot> {
-    match &state.role {
-        Role::Preparing(proposer) => Some(proposer.ballot),
-        Role::Leading(leader) => Some(leader.ballot),
-        Role::Following | Role::Polling { .. } => None,
-    }
 }
 
 impl Account {
@@ -130,8 +121,8 @@ impl Account {
 
     fn note_promises(&mut self, world: &World, step: &Handled, findings: &mut Findings) {
         let Handled { host, states: [(before, _), (after, _)], .. } = step;
-        let ballot = own_ballot(after);
-        if own_ballot(before) != ballot {
+        let ballot = ballots::ballot(after);
+        if ballots::ballot(before) != ballot {
             let held_lost = self.promises.iter().any(|((owner, _), giver)| owner == host && world.is_lost(*giver));
             let has_learned =
                 matches!(before.role, Role::Preparing(_)) && after.durable.decided > before.durable.decided;
@@ -168,7 +159,7 @@ impl Account {
         let is_stale = |sender: usize| {
             let state = world.hosts[sender].state();
             let voter = self.voter(state.durable.decided, world.node(*host));
-            own_ballot(state).is_some() && voter.is_some_and(|voter| world.is_lost(voter))
+            ballots::ballot(state).is_some() && voter.is_some_and(|voter| world.is_lost(voter))
         };
         let (is_successor, has_learned) = (world.is_successor(*host), after.durable.decided > before.durable.decided);
         let has_installed = has_learned && after.durable.snapshot.applied == after.durable.decided;
