@@ -1,29 +1,19 @@
 //! A report and a counterexample for the unit tests of the texts that are made of them.
 
-use super::{
-    Counterexample, PropertyReport, RunReport, ScopeReport, StepKind, StoryStep, Totals, Verdict, collision_odds,
-};
+use super::{Counterexample, PropertyReport, RunReport, ScopeReport, StepKind, StoryStep, Totals, Verdict};
+use paxos_rules::scopes::standalone::Found;
 
 /// The report of an exhausted scope in which every property holds.
 pub(crate) fn report(name: &str) -> ScopeReport {
+    let found = Found { unique: 4408, generated: 20123, depth: 31, broken: None };
     ScopeReport {
-        name: name.into(),
-        description: format!("what {name} is for"),
-        bounds: "3 replicas, 1 slot, 3 ballots".into(),
-        exhausted: true,
-        why_incomplete: None,
-        unique_states: 4408,
-        generated_states: 20123,
-        depth: 31,
-        seconds: 0.5,
-        states_per_second: 40246.0,
         peak_memory_bytes: 64 << 20,
-        collision_odds: collision_odds(4408),
         properties: vec![
             PropertyReport { name: "agreement".into(), verdict: Verdict::Holds },
             PropertyReport { name: "validity".into(), verdict: Verdict::Holds },
             PropertyReport { name: "value recovered".into(), verdict: Verdict::Witnessed },
         ],
+        ..found.report(name, &format!("what {name} is for"), "3 replicas, 1 slot, 3 ballots".into(), 0.5)
     }
 }
 
