@@ -111,6 +111,10 @@ class Cluster:
             self.start(node)
         for node in self.nodes:
             await self.ready(node)
+        await self.restore_leader()
+
+    async def restore_leader(self) -> None:
+        """Makes node 0 the leader, and writes through each node."""
 
         async def hand_over() -> None:
             if leader := await self.leader():

@@ -6,13 +6,17 @@ import ctypes
 import itertools
 import mmap
 import os
+import shutil
+import signal
 import subprocess
 from pathlib import Path
 
+import common
 from launcher import Processes, Untried
 
 HOSTS_MAX = 5
 CLONE_NEWUSER, CLONE_NEWNET = 0x10000000, 0x40000000
+TOOLS = {"cc": "gcc", "ip": "iproute2", "nsenter": "util-linux", "setpriv": "util-linux", "unshare": "util-linux"}
 
 
 class Link(ctypes.Structure):
@@ -25,6 +29,16 @@ class Disk(ctypes.Structure):
 
 class Control(ctypes.Structure):
     _fields_ = (("links", Link * HOSTS_MAX * HOSTS_MAX), ("disks", Disk * HOSTS_MAX))
+
+
+def build_shaper(folder: Path) -> Path:
+    """Checks that all tools are installed, and compiles shaper.c into `folder`."""
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    for tool, package in TOOLS.items():
+        if not shutil.which(tool):
+            raise Untried(f"`{tool}` is missing: install {package}")
+    common.setup("cc", "-O2", "-o", folder / "shaper", Path(__file__).with_name("shaper.c"))
+    return folder / "shaper"
 
 
 def isolate() -> None:
@@ -54,6 +68,9 @@ class Hosts:
 
     def __init__(self, processes: Processes, shaper: Path, count: int) -> None:
         isolate()
+        # asyncio would swallow a handler's exception. The children end with this process anyway.
+        for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+            signal.signal(number, signal.SIG_DFL)
         self.processes = processes
         memory = os.memfd_create("control")
         os.ftruncate(memory, ctypes.sizeof(Control))

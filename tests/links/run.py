@@ -9,9 +9,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import multiprocessing
-import os
 import shutil
-import signal
 import sys
 import tempfile
 import time
@@ -21,10 +19,9 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 sys.path.append(str(Path(__file__).resolve().parents[1] / "etcd"))
 
-import common
 from client import Failed
 from cluster import Cluster, Setup
-from hosts import Hosts
+from hosts import Hosts, build_shaper
 from launcher import FAILURES, Processes, Untried
 from scenarios import SCENARIOS, Report, Scenario
 
@@ -32,7 +29,6 @@ SCENARIO_SECONDS_MAX = 180
 PROGRAMS = ["paxos-etcd", "node", "etcd", "embedded"]
 # An embedded machine has no watches and no leases.
 OF_THE_STORE = {"watches", "lease-renewals"}
-TOOLS = {"cc": "gcc", "ip": "iproute2", "nsenter": "util-linux", "setpriv": "util-linux", "unshare": "util-linux"}
 
 
 @dataclass
@@ -56,9 +52,6 @@ class Runner:
         scenario, report, start = SCENARIOS[name], Report(), time.monotonic()
         tempfile.tempdir = self.on_disk if scenario.on_disk else self.in_memory
         with Processes() as processes:
-            # asyncio would swallow a handler's exception. The children end with this process anyway.
-            for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
-                signal.signal(number, signal.SIG_DFL)
             try:
                 asyncio.run(self.play(scenario, Hosts(processes, self.shaper, len(self.setup.binaries)), report))
                 verdict = "RIGHT" if report.passed else "WRONG"
@@ -112,19 +105,13 @@ def main() -> int:
         for name, scenario in SCENARIOS.items():
             print(f"{name:22}{scenario.body.__doc__}")
         return 0
-    os.environ["PATH"] += ":/usr/sbin:/sbin"
-    for tool, package in TOOLS.items():
-        if not shutil.which(tool):
-            raise Untried(f"`{tool}` is missing: install {package}")
     folders = [dict(arguments.member).get(str(node), arguments.bin) for node in range(arguments.voters)]
     setup = Setup([Path(it).resolve() / arguments.program for it in folders], arguments.transport, arguments.level)
     for binary in setup.binaries:
         if not binary.exists():
             raise Untried(f"{binary} is missing")
     with Processes() as processes, tempfile.TemporaryDirectory(dir="/dev/shm") as in_memory:
-        shaper = processes.folder / "shaper"
-        common.setup("cc", "-O2", "-o", shaper, Path(__file__).with_name("shaper.c"))
-        runner = Runner(setup, shaper, str(processes.folder), in_memory, arguments.logs)
+        runner = Runner(setup, build_shaper(processes.folder), str(processes.folder), in_memory, arguments.logs)
         with multiprocessing.get_context("spawn").Pool(arguments.jobs, maxtasksperchild=1) as pool:
             verdicts = pool.map(runner.run, arguments.names or SCENARIOS, chunksize=1)
     return 1 if "WRONG" in verdicts else 2 if "NOT TRIED" in verdicts else 0
