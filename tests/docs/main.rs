@@ -279,6 +279,7 @@ fn every_option_that_a_page_names_belongs_to_some_program() {
         "spec/tests/browser.py",
         "tests/faults",
         "tests/harness",
+        "tests/links",
         "benches",
         "examples",
         ".ci",
