@@ -58,6 +58,8 @@ pub(super) struct Exchange {
     pub(super) slack_ms: u64,
     /// Whether the node must answer a report, or repeat its own.
     must_report: bool,
+    /// By how much the last report lagged too far, while the allowance excuses that.
+    excused_ms: Option<u64>,
     /// The time from which its report counts as answered. `None` until that report is applied.
     answered_at: Option<u64>,
     /// The serial number of the last report that it has seen; 0 for none. `None` at its start.
@@ -94,15 +96,23 @@ impl LeaseTimers {
     }
 
     fn adopt(&mut self, report: &AgeReport) {
-        // A report ages on its way. Without the allowance, slow nodes would answer for ever.
-        let lag_ms_max = LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()) + self.allowance_ms);
+        let lag_ms_max = LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()));
+        let mut lag_ms = 0;
         for (id, lease) in self.seen.0.clone() {
             let (own, reported) = (self.remaining_ms(id, lease), report.remaining_ms(lease));
             if reported < own {
                 self.start(id, reported);
             }
-            self.exchange.must_report |= reported.saturating_sub(own) >= lag_ms_max;
+            lag_ms = reported.saturating_sub(own).max(lag_ms);
         }
+        self.exchange.excused_ms = lag_ms.checked_sub(lag_ms_max);
+        self.answer_unless_excused();
+    }
+
+    /// A report ages on its way. Without the allowance, slow nodes would answer for ever. But one
+    /// stall inflates the allowance, and nobody reports twice, so the answer follows when it falls.
+    pub(super) fn answer_unless_excused(&mut self) {
+        self.exchange.must_report |= self.exchange.excused_ms.take_if(|ms| *ms >= self.allowance_ms).is_some();
     }
 
     /// The age of each lease's last renewal, the newest first.

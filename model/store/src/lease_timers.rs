@@ -74,6 +74,7 @@ impl LeaseTimers {
     #[doc(hidden)]
     pub fn set_allowance(&mut self, ms: u32) {
         self.allowance_ms = ms.into();
+        self.answer_unless_excused();
     }
 
     /// The lease with this ID, as of the last tick.

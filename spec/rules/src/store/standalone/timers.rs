@@ -118,6 +118,10 @@ fn slow_cluster() -> Check {
             timers.observe(ms, Contact::Quorum, &state);
             same!(timers.due(true).len(), due, "the expiries half an allowance after the TTL");
         }
+        for (ms, answers) in [(3000, false), (2999, !is_answered), (0, false)] {
+            timers.set_allowance(ms);
+            same!(timers.take_report().is_some(), answers, "whether an allowance of {ms} ms causes a late answer");
+        }
     }
     Ok(())
 }
