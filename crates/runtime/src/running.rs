@@ -15,6 +15,7 @@ use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::memory::{self, headroom};
 use crate::node::health::differing_state;
+use crate::node::vitals::Reading;
 use crate::node::{self, Admission, Ended, NodeHandle, Peers, Settings, Status};
 use crate::storage::disk::DiskStore;
 use crate::storage::process_limits::{SmallerStore, store_mib_max};
@@ -324,8 +325,16 @@ impl<M: Hosted> Running<M> {
             // The successor may still need entries that only this node knows to be decided.
             let follows = |status: &Status| status.leader.is_some() && !leads(status);
             let timeouts = self.node.timeouts();
+            // If the nearest voter hangs, a farther one is asked on a later tick.
+            let vitals = self.node.vitals();
+            let Reading { peers, resend_ms, .. } = vitals.read();
+            let trips = peers.iter().filter(|peer| !peer.silent).filter_map(|peer| match peer.link {
+                Some(link) => Some(Duration::from_millis(link.round_trip_ms as u64)),
+                None => vitals.last_round_trip((peer.node as usize).into()),
+            });
+            let retry = 2 * Duration::from_millis(resend_ms as u64) + 3 * trips.max().unwrap_or_default();
             // A longer wait would cost more than the election that it saves.
-            let time = HAND_OVER_TIMEOUT + timeouts.request(0).min(2 * timeouts.election);
+            let time = HAND_OVER_TIMEOUT + timeouts.extend(retry).min(2 * timeouts.election);
             let _ = timeout(time, status.wait_for(follows)).await;
         }
     }

@@ -487,7 +487,7 @@ pub(crate) struct How {
 pub(crate) enum LeaderTask {
     /// Moves the leadership. Clients wait for some hundredths of a second.
     Move {
-        /// The node that is to lead, counted from 0. Without it, any other one.
+        /// The node that is to lead, counted from 0. Without it, the nearest other voter.
         #[arg(value_parser = number)]
         node: Option<u64>,
     },

@@ -26,7 +26,8 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
-/// How long a probe waits for a new node's registration. Kubernetes gives a probe one second.
+/// How long a probe waits for a new node's registration, on fast links and disks. Kubernetes gives
+/// a probe one second.
 const REGISTRATION_TIME: Duration = Duration::from_millis(500);
 
 /// How long a request waits for the disk to tell how much it holds.
@@ -157,7 +158,9 @@ impl Monitor {
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await;
         if confirmed.is_ok() {
             // Only a registered store is repaired. The node serves without, so this cannot fail.
-            let _ = timeout(REGISTRATION_TIME, self.gate.until_registered()).await;
+            let half = context.deadline.saturating_duration_since(Instant::now()) / 2;
+            let time = self.node.timeouts().extend(REGISTRATION_TIME).min(half).max(REGISTRATION_TIME);
+            let _ = timeout(time, self.gate.until_registered()).await;
         }
         let peers: Vec<String> = self.refused_by().iter().map(|peer| format!("node {peer}")).collect();
         let refused = (!peers.is_empty()).then(|| {

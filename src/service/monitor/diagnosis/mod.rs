@@ -4,6 +4,7 @@
 //! This file merges the answers into one overview, which `findings.rs` judges. Both are pure.
 
 mod clusters;
+mod far_leader;
 mod findings;
 mod small_members;
 pub(super) mod status;

@@ -161,3 +161,23 @@ fn a_few_slots_are_no_lag_in_a_slow_cluster() {
         |slot: u64| codes(&diagnose(3, |all| (all[0]["allowance_ms"], all[1]["applied"]) = (9000.into(), slot.into())));
     assert_eq!([at(89), at(1)], ["", "lagging"]);
 }
+
+#[test]
+fn a_leader_is_far_only_if_another_voter_is_much_nearer_to_a_majority() {
+    // The nodes below `split` are at one site, and the others at a second.
+    let with = |count: u64, split: u64, within_ms: u32, between_ms: u32| {
+        diagnose(count, |all| {
+            for (from, status) in (0..).zip(all) {
+                let to = |to| json!([to, if (from < split) == (to < split) { within_ms } else { between_ms }]);
+                status["vitals"]["distances_ms"] = (0..count).map(to).collect();
+            }
+        })
+    };
+    for (far, best) in [(with(3, 1, 2, 30), 1), (with(5, 1, 2, 100), 1), (with(5, 2, 2, 100), 2)] {
+        assert_eq!(codes(&far), "far_leader");
+        assert!(far.findings[0].remedy.contains(&format!("`kv leader move {best}`")));
+    }
+    for fine in [with(3, 1, 100, 100), with(3, 1, 70, 100), with(3, 1, 1, 15), with(3, 2, 2, 100), with(5, 3, 2, 100)] {
+        assert_eq!(codes(&fine), "");
+    }
+}

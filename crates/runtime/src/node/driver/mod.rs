@@ -460,9 +460,27 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.deliver(src, message, now);
     }
 
-    /// Asks the replica to let another node lead: `to`, or any other voter.
+    /// Asks the replica to let another node lead: `to`, or the nearest voter that has caught up.
     pub fn hand_over(&mut self, to: Option<Id>, now: Instant) {
+        if let (Some(flow), Some(state)) = (&mut self.flow, &self.state) {
+            flow.begin_handover(to, state, now);
+            if to.is_none() {
+                return self.continue_handover(now);
+            }
+        }
         self.deliver(Id::from(CLIENT), Message::HandOver { to }, now);
+    }
+
+    /// Asks the next voter to take over, if that is due.
+    fn continue_handover(&mut self, now: Instant) {
+        let is_leaving = self.is_leaving_leader(self.state());
+        let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return };
+        if is_leaving {
+            flow.begin_handover(None, state, now);
+        }
+        if let to @ Some(_) = flow.next_successor(state, &self.router.vitals, now) {
+            self.deliver(Id::from(CLIENT), Message::HandOver { to }, now);
+        }
     }
 
     /// Handles the timers that have run out by `now`, and answers the client requests that have
@@ -507,6 +525,9 @@ impl<M: Hosted> ReplicaDriver<M> {
             self.timers.set(timer.clone(), HELD_PAUSE, now);
         } else if !self.step(Step::Timer(timer.clone()), now) {
             self.timers.set(timer.clone(), FULL_PAUSE..FULL_PAUSE, now);
+        } else if *timer == Timer::Resend {
+            self.router.clients().set_timeouts(self.timeouts());
+            self.continue_handover(now);
         }
         true
     }

@@ -177,7 +177,7 @@ impl<M: Hosted> OutputRouter<M> {
                 message if dst == self.id => mine.push(message),
                 _ if dst == Id::from(NOBODY) => {}
                 message => {
-                    self.round_trips.sent::<M>(dst, &message);
+                    self.round_trips.sent::<M>(dst, &message, now);
                     self.keepalive.sent(dst, &message, now);
                     match others.last_mut() {
                         Some((to, same)) if *same == message => to.push(dst),

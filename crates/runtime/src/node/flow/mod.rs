@@ -9,6 +9,7 @@ mod catch_up;
 mod commits;
 mod conditions;
 mod election;
+mod handover;
 mod links;
 mod overlap;
 mod probe;
@@ -95,6 +96,7 @@ pub(super) struct FlowControl<M: Hosted> {
     conditions: Conditions,
     outgoing: BTreeMap<Id, Outgoing<M>>,
     route: Route,
+    handover: Option<handover::Handover>,
     election: ElectionTimer,
     capacity: Capacity,
     batches: Cadence,
@@ -134,6 +136,7 @@ impl<M: Hosted> FlowControl<M> {
             conditions,
             outgoing: BTreeMap::new(),
             route: Route::default(),
+            handover: None,
             election: ElectionTimer::new(now),
             capacity: Capacity { budget, ..Capacity::unmeasured(Duration::ZERO) },
             is_origin: false,
@@ -357,6 +360,7 @@ impl<M: Hosted> FlowControl<M> {
                     *promise = Some(SentPromise { ballot: *ballot, bytes, retry, is_due: false });
                 }
             },
+            Message::TakeOver { .. } => return self.is_successor(dst),
             Message::Fetch { .. } => return self.only_source(state).is_none_or(|source| source == dst),
             _ => outgoing.transfer.sent(dst, message, state.durable.decided, conditions),
         }

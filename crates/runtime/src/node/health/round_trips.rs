@@ -4,7 +4,6 @@
 use super::vitals::{Trip, Vitals};
 use crate::MessageOf;
 use crate::machine::Hosted;
-use crate::node::driver::timers::now;
 use metrics::Histogram;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::Message;
@@ -40,9 +39,8 @@ impl RoundTrips {
     }
 
     /// Begins to measure if `message`, which leaves for `peer`, is a proposal or a heartbeat.
-    pub(crate) fn sent<M: Hosted>(&self, peer: Id, message: &MessageOf<M>) {
+    pub(crate) fn sent<M: Hosted>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
         let (Message::Accept { ballot, .. } | Message::Heartbeat { ballot, .. }) = *message else { return };
-        let now = now();
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         let measured = peers.entry(peer).or_default();
         match *message {
@@ -87,6 +85,7 @@ impl RoundTrips {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::driver::timers::now;
     use paxos_model::kv::Kv;
     use paxos_model::replica::message::Entry;
 
@@ -96,7 +95,7 @@ mod tests {
         let ballot = Ballot { round: 1, node: Id::from(0) };
         let awaited = || trips.peers.lock().expect("no panic")[&peer].awaited.map(|(_, slot, _)| slot);
         for slot in [5, 6] {
-            trips.sent::<Kv>(peer, &Message::Accept { ballot, slot, entry: Entry::Noop });
+            trips.sent::<Kv>(peer, &Message::Accept { ballot, slot, entry: Entry::Noop }, now());
             assert_eq!(awaited(), Some(5));
         }
         trips.received::<Kv>(peer, &Message::Accepted { ballot, slot: 6 }, now());

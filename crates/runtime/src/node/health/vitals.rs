@@ -30,6 +30,8 @@ const PROBE_HANGS: Duration = Duration::from_millis(800);
 const COMMIT_HANGS: Duration = Duration::from_secs(5);
 /// A disk that has had too few syncs in this time is probed.
 const PROBE_AFTER: Duration = Duration::from_secs(2);
+/// On a busier link, a round trip shows the queues rather than the distance.
+const UTILIZATION_MAX: f64 = 0.5;
 const EVENTS_MAX: usize = 32;
 
 /// The measurements of one node.
@@ -107,6 +109,8 @@ pub struct Reading {
     pub has_files_aside: bool,
     pub resend_ms: f64,
     pub peers: Vec<Contact>,
+    /// Unlike `peers`, it has followers that have exchanged only probes.
+    pub distances_ms: Vec<(u64, f64)>,
     pub decided_earlier: Slot,
     pub votes: Vec<(Slot, String)>,
     pub events: Vec<Event>,
@@ -281,6 +285,13 @@ impl Vitals {
         self.lock().round_trips.entry((peer, trip)).or_default().add(sent, now);
     }
 
+    /// The latest round trip of a proposal or a heartbeat to `peer`, however old.
+    pub(crate) fn last_round_trip(&self, peer: Id) -> Option<Duration> {
+        let measured = self.lock();
+        let latest = |trip| measured.round_trips.get(&(peer, trip))?.0.front().copied();
+        latest(Trip::Vote).max(latest(Trip::Heartbeat)).map(|(_, time)| time)
+    }
+
     pub(crate) fn note_event(&self, kind: EventKind, text: String) {
         let events = &mut self.lock().events;
         events.truncate(EVENTS_MAX - 1);
@@ -309,6 +320,8 @@ impl Vitals {
             heartbeat_ms: trip_ms((*peer, Trip::Heartbeat)),
             link: measured.links.get(peer).copied(),
         };
+        let unqueued =
+            measured.links.iter().filter(|(_, it)| it.round_trip_ms > 0.0 && it.utilization <= UTILIZATION_MAX);
         let earlier = measured.decided.front().filter(|(at, _)| *at + LAG_TIME <= now);
         Reading {
             sync_ms: measured.syncs.median(SAMPLE_AGE_MAX, now).max(measured.hanging(now)).map(in_ms),
@@ -317,6 +330,7 @@ impl Vitals {
             disk_error: measured.failed_probe.as_ref().map(|(_, why)| why.clone()),
             resend_ms: in_ms(measured.of_loop.resend),
             peers: measured.of_loop.heard.iter().map(contact).collect(),
+            distances_ms: unqueued.map(|(peer, link)| (usize::from(*peer) as u64, link.round_trip_ms)).collect(),
             decided_earlier: earlier.map_or(0, |(_, slot)| *slot),
             votes: measured.of_loop.votes.iter().map(|(slot, ballot)| (*slot, ballot.to_string())).collect(),
             events: measured

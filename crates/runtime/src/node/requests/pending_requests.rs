@@ -13,6 +13,7 @@
 
 use super::sizes;
 use crate::machine::Hosted;
+use crate::node::Timeouts;
 use crate::{OutcomeOf, RequestOf, memory};
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::{Act, Outcome, Refusal, Request};
@@ -136,6 +137,8 @@ struct Table<M: Hosted> {
     refusals: usize,
     /// The queued bytes when writes began to wait for longer than [`OVERLOAD_TIME`].
     standing_bytes: Option<usize>,
+    /// What a request takes while the cluster has no backlog.
+    request_time: Duration,
     closed: bool,
 }
 
@@ -164,7 +167,9 @@ impl<M: Hosted> Table<M> {
     /// who wait for their answers stays as it is. Only an overload doubles it.
     fn note_wait(&mut self, waited: Duration, queued_bytes: usize) {
         self.standing_bytes = self.standing_bytes.or(Some(queued_bytes)).filter(|_| waited > OVERLOAD_TIME);
-        if waited > STANDING_TIME && self.standing_bytes.is_some_and(|before| queued_bytes > 2 * before) {
+        if waited > STANDING_TIME.max(self.request_time)
+            && self.standing_bytes.is_some_and(|before| queued_bytes > 2 * before)
+        {
             self.count_refusals(OVERLOAD_REFUSALS);
         }
     }
@@ -267,6 +272,11 @@ impl<M: Hosted> PendingRequests<M> {
         let mut table = self.table();
         table.remove(number);
         table.left_queue(number);
+    }
+
+    /// Adopts the timeouts in force. The backlog is left out, or an overload would excuse itself.
+    pub(crate) fn set_timeouts(&self, timeouts: Timeouts) {
+        self.table().request_time = timeouts.request(0) - timeouts.backlog;
     }
 
     /// The number of requests that are not answered yet.
@@ -449,8 +459,9 @@ mod tests {
     #[test]
     fn a_growing_queue_is_cut_long_before_its_deadlines_and_a_burst_is_not() {
         // One write is admitted in each second.
-        let first_refusal = |burst: u32, per_second: u32| {
+        let first_refusal = |(burst, per_second, round): (u32, u32, u32)| {
             let (clients, start) = (PendingRequests::<Kv>::default(), Instant::now());
+            clients.set_timeouts(Timeouts { round: round * SECOND, backlog: 60 * SECOND, ..Timeouts::default() });
             (1..30).find(|second| {
                 let now = start + *second * SECOND;
                 for _ in 0..if *second == 1 { burst } else { per_second } {
@@ -459,7 +470,7 @@ mod tests {
                 clients.admit((*second).into(), now).is_none()
             })
         };
-        assert_eq!([first_refusal(30, 0), first_refusal(20, 1), first_refusal(3, 3)], [None, None, Some(15)]);
+        assert_eq!([(30, 0, 0), (20, 1, 0), (3, 3, 0), (3, 3, 1)].map(first_refusal), [None, None, Some(15), Some(18)]);
     }
 
     #[test]

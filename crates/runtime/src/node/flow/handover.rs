@@ -1,0 +1,133 @@
+//! Chooses the successor of a leader that hands over without naming one.
+//!
+//! The leader asks the nearest voter that has caught up. A voter may ignore that or hang, so the
+//! others are asked in turn. Only one is asked at a time, because two candidates would duel.
+
+use super::FlowControl;
+use super::links::since;
+use super::probe::Standing;
+use crate::machine::Hosted;
+use crate::node::health::vitals::Vitals;
+use paxos_model::replica::ballot::Ballot;
+use paxos_model::replica::{Role, State};
+use stateright::actor::Id;
+use std::time::{Duration, Instant};
+
+/// The time for a voter's answer beside its link and its disk.
+const ANSWER_TIME: Duration = Duration::from_millis(75);
+
+/// A hand-over that is under way.
+pub(super) struct Handover {
+    ballot: Ballot,
+    /// Who was asked and when, the latest last.
+    asked: Vec<(Id, Instant)>,
+    /// Whether the caller has named the successor, so that no other is asked.
+    is_named: bool,
+}
+
+impl<M: Hosted> FlowControl<M> {
+    /// Begins a hand-over to `to`. With `None`, one that is under way goes on with any voter.
+    pub(in crate::node) fn begin_handover(&mut self, to: Option<Id>, state: &State<M>, now: Instant) {
+        let Role::Leading(leader) = &state.role else { return };
+        let earlier = self.handover.take().filter(|it| it.ballot == leader.ballot).map(|it| it.asked);
+        let asked = to.map(|to| vec![(to, now)]).or(earlier).unwrap_or_default();
+        self.handover = Some(Handover { ballot: leader.ballot, asked, is_named: to.is_some() });
+    }
+
+    /// The voter to ask now, if any. The hand-over ends when each has had its time.
+    pub(in crate::node) fn next_successor(&mut self, state: &State<M>, vitals: &Vitals, now: Instant) -> Option<Id> {
+        let handover = self.handover.take()?;
+        let Role::Leading(leader) = &state.role else { return None };
+        let handover = Some(handover).filter(|it| it.ballot == leader.ballot)?;
+        self.measure(now);
+        self.advance_handover(handover, state.executor.settings.as_ref()?.latest().voters(), vitals)
+    }
+
+    /// Whether `voter` is the one that is asked. A removed leader's replica also picks one itself.
+    pub(super) fn is_successor(&self, voter: Id) -> bool {
+        self.handover.as_ref().and_then(|it| it.asked.last()).is_some_and(|(asked, _)| *asked == voter)
+    }
+
+    fn advance_handover(
+        &mut self,
+        mut handover: Handover,
+        voters: impl Iterator<Item = Id>,
+        vitals: &Vitals,
+    ) -> Option<Id> {
+        let (own, now) = (self.conditions.id, self.conditions.now);
+        if handover.asked.last().is_some_and(|(voter, at)| now < *at + self.answer_time(*voter, vitals)) {
+            self.handover = Some(handover);
+            return None;
+        }
+        let is_left = |voter: &Id| *voter != own && handover.asked.iter().all(|(asked, _)| asked != voter);
+        let best = voters.filter(is_left).min_by_key(|voter| self.rank(*voter, vitals));
+        let next = best.filter(|_| !handover.is_named)?;
+        handover.asked.push((next, now));
+        self.handover = Some(handover);
+        Some(next)
+    }
+
+    /// The best successor has the lowest rank.
+    fn rank(&self, voter: Id, vitals: &Vitals) -> (bool, bool, Duration) {
+        let (conditions, link) = (&self.conditions, self.conditions.link(voter));
+        let is_down = !conditions.reaches(voter)
+            || since(link.heard, conditions.now) >= conditions.silence(voter)
+            || link.standing() == Some(Standing::Hanging);
+        let is_behind = self.outgoing.get(&voter).is_some_and(|it| !it.takes_proposals());
+        (is_down, is_behind, self.remoteness(voter, vitals).unwrap_or(Duration::MAX))
+    }
+
+    /// The round trip to `voter`, plus the latency of its disk, which would delay each write too.
+    fn remoteness(&self, voter: Id, vitals: &Vitals) -> Option<Duration> {
+        let link = self.conditions.link(voter);
+        match link.probe().filter(|_| link.confirmed.is_some()) {
+            Some(probe) => Some(link.distance + probe.load.disk.latency.get()),
+            // Releases up to 0.3.0 send no probes.
+            None => vitals.last_round_trip(voter),
+        }
+    }
+
+    /// The request may wait for a commit at each end, and the voter then syncs its own promise.
+    fn answer_time(&self, voter: Id, vitals: &Vitals) -> Duration {
+        let conditions = &self.conditions;
+        let syncs = 2 * (conditions.sync(conditions.id) + conditions.sync(voter));
+        let way = self.remoteness(voter, vitals).unwrap_or_default().min(conditions.options.election.end);
+        ANSWER_TIME + way + syncs + conditions.link(voter).queue_time(conditions.now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::probe::{Load, Probe};
+    use super::*;
+    use crate::node::driver::timers::now;
+    use crate::node::health::vitals::Trip;
+    use paxos_model::kv::Kv;
+
+    #[test]
+    fn voters_are_asked_one_at_a_time_the_nearest_first_and_those_that_lag_or_are_down_last() {
+        let (start, ms, vitals) = (now(), Duration::from_millis, Vitals::default());
+        let mut flow = FlowControl::<Kv>::new(0.into(), Default::default(), Default::default(), 0, start);
+        let [down, behind, far, old, near] = [1, 2, 3, 4, 5].map(Id::from);
+        for (peer, trip) in [(down, 1), (behind, 1), (far, 100), (old, 30), (near, 2)] {
+            flow.links.connected(peer, peer != old);
+            flow.links.next_probes(1, Load::default(), start);
+            if peer == old {
+                vitals.note_round_trip(peer, Trip::Vote, start, start + ms(trip));
+            } else {
+                flow.links.take_probe(peer, &Probe { echo: 1, ..Probe::default() }.encode(), start + ms(trip));
+            }
+        }
+        flow.links.disconnected(down);
+        flow.outgoing.entry(behind).or_default().is_blocked = true;
+        flow.handover = Some(Handover { ballot: Ballot::default(), asked: Vec::new(), is_named: false });
+        let asked = Vec::from_iter((100..2000).step_by(50).filter_map(|at| {
+            (1..6).for_each(|peer| flow.links.arrived(peer.into(), (1, 1), Duration::ZERO, start + ms(at)));
+            flow.measure(start + ms(at));
+            let handover = flow.handover.take()?;
+            Some((at, flow.advance_handover(handover, (0..6).map(Id::from), &vitals)?))
+        }));
+        assert_eq!(asked, [(100, near), (200, old), (350, far), (550, behind), (650, down)]);
+        assert!(flow.handover.is_none());
+    }
+}

@@ -1,0 +1,43 @@
+//! Finds a leader that is much farther from a quorum than another voter would be.
+
+use super::findings::{Finding, Severity};
+use super::{Member, Overview};
+
+/// A move must halve the round trip, and save this many milliseconds. Less may be a busy CPU.
+const GAIN_MS_MIN: f64 = 20.0;
+
+/// Load only adds to what the two ends measure. `None` if either direction of the link is busy.
+fn distance_ms(one: &Member, other: &Member) -> Option<f64> {
+    let measured = |from: &Member, to: &Member| {
+        let distances = &from.status.as_ref()?.vitals.as_ref()?.reading.distances_ms;
+        distances.iter().find(|(node, _)| *node == to.node).map(|(_, ms)| *ms)
+    };
+    Some(measured(one, other)?.min(measured(other, one)?))
+}
+
+pub(super) fn finding(overview: &Overview) -> Option<Finding> {
+    let working = || overview.voters().filter(|voter| voter.in_contact && !voter.lags);
+    let to_quorum_ms = |voter: &Member, unknown: f64| {
+        let peers = working().filter(|peer| peer.node != voter.node);
+        let mut distances = Vec::from_iter(peers.map(|peer| distance_ms(voter, peer).unwrap_or(unknown)));
+        distances.sort_by(f64::total_cmp);
+        distances.get(overview.quorum().checked_sub(2)?).copied()
+    };
+    // An unmeasured link counts against a move.
+    let leader = working().find(|voter| Some(voter.node) == overview.leader)?;
+    let (leader, present_ms) = (leader.node, to_quorum_ms(leader, 0.0)?);
+    let candidates = working().filter_map(|voter| Some((voter.node, to_quorum_ms(voter, f64::INFINITY)?)));
+    let (best, best_ms) = candidates.min_by(|a, b| a.1.total_cmp(&b.1))?;
+    (present_ms >= best_ms + best_ms.max(GAIN_MS_MIN)).then(|| Finding {
+        severity: Severity::Note,
+        code: "far_leader",
+        nodes: vec![leader],
+        title: format!("the leader, node {leader}, is far from its peers"),
+        detail: format!(
+            "its round trip to a majority takes {present_ms:.0} ms, and that of node {best} {best_ms:.0} ms"
+        ),
+        remedy: format!(
+            "Move the leadership with `kv leader move {best}`, unless most clients are near node {leader}."
+        ),
+    })
+}
