@@ -65,6 +65,7 @@ async fn alarms(call: &Call) -> Result<(Revision, Vec<Alarm>), Status> {
 }
 
 pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
+    call.service().monitor.catch_up_on_alarms(&call.context()).await?;
     let (revision, mut alarms) = alarms(call).await?;
     let kind = ALARMS.iter().find(|it| it.1 == request.alarm).map(|it| it.0);
     if request.action == GET {

@@ -4,6 +4,11 @@ use super::status::Monitor;
 use crate::service::request::{Context, Error};
 use paxos_model::mvcc::{Alarm, AlarmKind, Request, Required, Revision};
 use paxos_runtime::node::Consistency;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a list of alarms waits for a quorum, on fast links and disks.
+const CATCH_UP_TIME: Duration = Duration::from_millis(500);
 
 impl Monitor {
     /// Whether this node refuses what an alarm of this kind does.
@@ -21,6 +26,16 @@ impl Monitor {
             self.auth.authorized_state(context, &Required::User, Consistency::Local).await?
         };
         Ok((state.machine.revision(), state.machine.alarms().to_vec()))
+    }
+
+    /// Applies the changes of alarms that other nodes have answered, which even a leader may lack.
+    /// Without a quorum it gives up: an operator needs the alarms most then.
+    pub(crate) async fn catch_up_on_alarms(&self, context: &Context<'_>) -> Result<(), Error> {
+        // A caller who may not see them causes no barrier.
+        self.alarms(context).await?;
+        let half = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
+        let _ = self.node.barrier(half.min(self.node.deadline_after(CATCH_UP_TIME)), Consistency::Linearizable).await;
+        Ok(())
     }
 
     /// Raises or disarms an alarm.
