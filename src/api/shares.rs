@@ -33,8 +33,8 @@ static UPLOADS: LazyLock<[Semaphore; 2]> = LazyLock::new(|| [2, 1].map(|part| Se
 static WAITING: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 static BEGINS_TO_WAIT: Notify = Notify::const_new();
 
-/// What all connections may hold together. It is less than the window of one.
-fn held_bytes() -> usize {
+/// What all connections may hold together.
+pub(super) fn held_bytes() -> usize {
     memory::part(8, 1 << 30)
 }
 
@@ -48,6 +48,9 @@ fn upload_bytes() -> usize {
 #[derive(Debug)]
 pub(super) struct Share {
     held: AtomicUsize,
+    /// The bytes that its HTTP/2 streams have received, and whose window is not given back yet.
+    unread: AtomicUsize,
+    largest_upload: AtomicUsize,
     /// For reads and for writes, so that no read waits for a write.
     turns: [Semaphore; 2],
     uploads: Arc<Semaphore>,
@@ -56,7 +59,8 @@ pub(super) struct Share {
 impl Default for Share {
     fn default() -> Share {
         let turns = [(); 2].map(|()| Semaphore::new(ALL_TURNS));
-        Share { held: AtomicUsize::new(0), turns, uploads: Arc::new(Semaphore::new(upload_bytes() / 2)) }
+        let [held, unread, largest_upload] = Default::default();
+        Share { held, unread, largest_upload, turns, uploads: Arc::new(Semaphore::new(upload_bytes() / 2)) }
     }
 }
 
@@ -64,6 +68,7 @@ impl Default for Share {
 pub(super) struct Held {
     share: Arc<Share>,
     bytes: usize,
+    unread: usize,
 }
 
 /// The memory for one large request, until this is dropped.
@@ -77,8 +82,17 @@ pub(super) struct Upload {
 impl Share {
     /// `None` if the connection has more than its share.
     pub(super) fn hold(self: &Arc<Self>, bytes: usize) -> Option<Held> {
-        let mut held = Held { share: self.clone(), bytes: 0 };
+        let mut held = Held { share: self.clone(), bytes: 0, unread: 0 };
         held.grow(bytes).then_some(held)
+    }
+
+    pub(super) fn unread(&self) -> usize {
+        self.unread.load(Relaxed)
+    }
+
+    /// The size of the largest upload that has begun since the last call.
+    pub(super) fn take_largest_upload(&self) -> usize {
+        self.largest_upload.swap(0, Relaxed)
     }
 
     /// Waits until fewer than `most` reads, or writes, of this connection are under way.
@@ -108,6 +122,7 @@ impl Share {
                 free.acquire_many(count).await
             }
         };
+        self.largest_upload.fetch_max(bytes, Relaxed);
         Upload { bytes, since: Instant::now(), _permits: own.ok().zip(all.ok()) }
     }
 }
@@ -137,6 +152,17 @@ impl Held {
         fits
     }
 
+    /// Counts `bytes` that a stream has received, until [`Held::note_read`] or its end.
+    pub(super) fn note_unread(&mut self, bytes: usize) {
+        self.unread += bytes;
+        self.share.unread.fetch_add(bytes, Relaxed);
+    }
+
+    pub(super) fn note_read(&mut self, bytes: usize) {
+        self.unread -= bytes;
+        self.share.unread.fetch_sub(bytes, Relaxed);
+    }
+
     pub(super) fn shrink(&mut self, bytes: usize) {
         self.bytes -= bytes;
         self.share.held.fetch_sub(bytes, Relaxed);
@@ -147,6 +173,7 @@ impl Held {
 impl Drop for Held {
     fn drop(&mut self) {
         self.shrink(self.bytes);
+        self.note_read(self.unread);
     }
 }
 

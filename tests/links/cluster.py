@@ -96,9 +96,9 @@ class Cluster:
         arguments = of_program.get(binary.name, self._etcd_arguments)
         self.running[node] = self.hosts.start(node, binary, *arguments(node))
 
-    def kill(self, node: int) -> None:
+    def kill(self, node: int, how: int = signal.SIGKILL) -> None:
         self.expect_alive()
-        self.hosts.processes.stop(self.running.pop(node), signal.SIGKILL)
+        self.hosts.processes.stop(self.running.pop(node), how)
 
     def expect_alive(self) -> None:
         for node, process in self.running.items():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import itertools
 import mmap
@@ -9,6 +10,7 @@ import os
 import shutil
 import signal
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import common
@@ -121,6 +123,24 @@ class Hosts:
             link.delay = int(round_trip_ms * 1e6 / 2)
             link.bytes_per_second = int(mbit * 1e6 / 8)
             link.loss_per_million = int(loss_percent * 1e4)
+
+    def set_distance(self, host: int, round_trip_ms: float) -> None:
+        """Changes the round trip of all links of one host."""
+        for ends, link in self.links.items():
+            if host in ends:
+                link.delay = int(round_trip_ms * 1e6 / 2)
+
+    @contextlib.contextmanager
+    def at(self, host: int) -> Iterator[None]:
+        """Sockets that are opened meanwhile belong to `host`, and use its slow links."""
+        setns = ctypes.CDLL(None).setns
+        with open("/proc/self/ns/net") as own, open(f"/proc/{self._enter[host][-1]}/ns/net") as other:
+            if setns(other.fileno(), CLONE_NEWNET):
+                raise Untried(f"cannot enter the network namespace of host {host}")
+            try:
+                yield
+            finally:
+                setns(own.fileno(), CLONE_NEWNET)
 
     def cut(self, source: int, target: int) -> None:
         """Drops all packets in one direction, until the next `set_links`."""

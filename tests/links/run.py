@@ -27,8 +27,8 @@ from scenarios import SCENARIOS, Report, Scenario
 
 SCENARIO_SECONDS_MAX = 180
 PROGRAMS = ["paxos-etcd", "node", "etcd", "embedded"]
-# An embedded machine has no watches and no leases.
-OF_THE_STORE = {"watches", "lease-renewals"}
+# An embedded machine has no watches, no leases, and none of etcd's other calls.
+OF_THE_STORE = {"watches", "lease-renewals", "far-client", "handover", "alarms"}
 
 
 @dataclass
@@ -88,7 +88,7 @@ def parse_arguments() -> argparse.Namespace:
         parser.error(f"no such scenario: {', '.join(unknown)}; see --list")
     if arguments.program == "embedded":
         if arguments.transport != "tcp" or OF_THE_STORE & set(arguments.names):
-            parser.error("the embedded machine runs over TCP, and has no watches and no leases")
+            parser.error("the embedded machine runs over TCP, and serves only puts and reads")
         arguments.names = arguments.names or [name for name in SCENARIOS if name not in OF_THE_STORE]
     if arguments.transport == "tls" if arguments.program == "node" else needs_node:
         parser.error("UDP and --level need the program node, and TLS needs one of the others")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
+import signal
 import statistics
 from asyncio import sleep
 from collections.abc import Awaitable, Callable
@@ -12,7 +13,9 @@ from dataclasses import dataclass
 from math import inf
 from time import monotonic as now
 
-from cluster import Cluster, Timeouts
+from client import Client
+from cluster import CLIENT_PORT, Cluster, Timeouts
+from hosts import peer_ip
 from launcher import expect
 from load import Call, Load, retry, saturate
 
@@ -383,3 +386,59 @@ async def overloaded_disks(cluster: Cluster, report: Report) -> None:
     # Slow syncs alone limit nothing, because batches grow.
     cluster.hosts.set_disks(100, 8 * MIB)
     await overload(cluster, report, size=64 * KIB, clients=32, peak_min=20, finding="slow_disk")
+
+
+# ---- Distance
+
+
+@scenario()
+async def far_client(cluster: Cluster, report: Report) -> None:
+    """A client is 100 ms away: a put and a read of 1 MiB each take less than three round trips."""
+    cluster.kill(1)
+    cluster.hosts.set_distance(1, 100)
+    client = Client(peer_ip(0), CLIENT_PORT)
+    with cluster.hosts.at(1):
+        await client.has()
+    # TCP needs some of these to open its own window.
+    report.at_most("put", min([await retry(lambda: client.put(MIB, b"k"), 5) for _ in range(12)]), 0.3, "s")
+    report.at_most("read", min([await retry(client.has, 5) for _ in range(12)]), 0.3, "s")
+
+
+@scenario(Timeouts(100, 3000))
+async def handover(cluster: Cluster, report: Report) -> None:
+    """The last node is near: it follows a stopped or removed leader, and another does if it hangs."""
+    near = cluster.nodes[-1]
+    for far in cluster.nodes[1:-1]:
+        cluster.hosts.set_distance(far, 100)
+    for event in "stop", "hang", "removal":
+        await Load(cluster.at[0].put, 10).finish(2)
+        if event == "hang":
+            cluster.running[near].send_signal(signal.SIGSTOP)
+        if event == "removal":
+            await cluster.at[near].call("Cluster/MemberRemove", {1: (await cluster.at[0].status()).member})
+            cluster.hosts.processes.stop(cluster.running.pop(0))
+        else:
+            cluster.kill(0, signal.SIGTERM)
+        if event == "hang":
+            # If it went on, it would still take over.
+            cluster.kill(near)
+            cluster.start(near)
+        report.at_most(f"put after {event}", await retry(cluster.at[1].put, 10), 2, "s")
+        if event != "hang":
+            report.check((leader := await cluster.leader()) == near, f"node {leader} leads")
+        if event != "removal":
+            cluster.start(0)
+            await cluster.ready(0)
+            await cluster.restore_leader()
+
+
+@scenario()
+async def alarms(cluster: Cluster, report: Report) -> None:
+    """100 ms: the leader and a follower each list an alarm as soon as the other has changed it."""
+    cluster.hosts.set_links(100)
+    await sleep(1)
+    activate, deactivate, no_space = 1, 2, 1
+    for (changer, lister), action in itertools.product([(0, 1), (1, 0)], [activate, deactivate]):
+        await cluster.at[changer].call("Maintenance/Alarm", {1: action, 2: 7, 3: no_space})
+        is_listed = 2 in await cluster.at[lister].call("Maintenance/Alarm", {})
+        report.check(is_listed == (action == activate), f"node {lister} lists {int(is_listed)}")

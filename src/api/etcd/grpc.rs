@@ -12,6 +12,7 @@ use super::paced_socket::PacedSocket;
 use super::request_body::RequestBody;
 use super::response_stream::{Backlog, ResponseStream};
 use super::status::{Code, OVERLOADED, Status, TOO_MANY_REQUESTS};
+use super::windows::Windows;
 use crate::api::http::{HEAD_MAX, HttpResponse};
 use crate::api::listener::{ConnectionActivity, stopped};
 use crate::api::shares::Held;
@@ -26,7 +27,6 @@ use http_body_util::BodyExt;
 use hyper::body::Body;
 use hyper::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST};
 use hyper::http::{Method, Request, Response, StatusCode};
-use paxos_runtime::memory;
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
@@ -41,11 +41,6 @@ pub(in crate::api) const PREFACE: &[u8] = b"PRI * HTTP/2";
 const ENDED_MAX: usize = 1024;
 /// About what an open stream takes of memory beside its head, in bytes.
 const STREAM_BYTES: usize = 3 << 10;
-/// How many bytes a client may send ahead of what the node has read in a stream, at most.
-const WINDOW_MAX: usize = 256 << 10;
-/// The same for all streams. It is more than a connection's share, so that no stream waits for the
-/// window that others have used.
-const CONNECTION_WINDOW: u32 = 1 << 30;
 /// How many bytes of a stream may wait to be written.
 const SEND_BUFFER_BYTES: usize = 128 << 10;
 /// The time for the last frames of a connection that closes and has no call.
@@ -79,10 +74,11 @@ pub(in crate::api) async fn serve(
     }
     let mut stop = service.stop().clone();
     let (socket, backlog) = (PacedSocket::new(stream), Arc::<Backlog>::default());
+    let mut windows = Windows::new();
     let handshake = Builder::new()
         .max_header_list_size(HEAD_MAX as u32)
-        .initial_window_size(memory::part(4096, WINDOW_MAX).max(WINDOW_MAX / 4) as u32)
-        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_window_size(windows.narrow)
+        .initial_connection_window_size(windows.wide)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         // These three guards would close the connection of a client that sends many small messages,
         // gives up many calls, or sends on in calls that the node has ended. No finite limit will
@@ -106,7 +102,10 @@ pub(in crate::api) async fn serve(
     loop {
         let (was_idle, was_closing) = (calls.is_empty(), is_closing);
         let accept = poll_fn(|cx| {
+            windows.adapt(cx, &mut connection, &client.share);
             let accepted = connection.poll_accept(cx);
+            // The client may have acknowledged the previous windows just now.
+            windows.adapt(cx, &mut connection, &client.share);
             let is_written = socket.send(cx)?;
             // Until a stream is accepted, no call takes its frames.
             if accepted.is_pending() {

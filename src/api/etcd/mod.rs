@@ -31,6 +31,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod watch;
+mod windows;
 
 pub(super) use inbox::AnyBody;
 

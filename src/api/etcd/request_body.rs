@@ -41,10 +41,19 @@ impl Received {
             return self.end.clone().map_or(Poll::Pending, |end| Poll::Ready(end.map(|()| None)));
         };
         self.held.shrink(chunk.len());
+        self.held.note_read(chunk.len());
         self.left = self.left.map(|left| left.saturating_sub(chunk.len() as u64));
         // This fails only if the client is gone, which the end of the stream reports.
         let _ = self.stream.flow_control().release_capacity(chunk.len());
         Poll::Ready(Ok(Some(chunk.freeze())))
+    }
+
+    fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
+        let polled = self.stream.poll_data(cx);
+        if let Poll::Ready(Some(Ok(data))) = &polled {
+            self.held.note_unread(data.len());
+        }
+        polled
     }
 
     /// Takes the frames that have arrived. If it `pauses`, it returns true after half a chunk.
@@ -53,7 +62,7 @@ impl Received {
             if pauses && self.chunks.iter().map(BytesMut::len).sum::<usize>() > CHUNK_BYTES / 2 {
                 return true;
             }
-            match self.stream.poll_data(cx) {
+            match self.poll_data(cx) {
                 Poll::Ready(Some(Ok(data))) if !self.held.grow(data.len()) => {
                     self.held.shrink(self.chunks.drain(..).map(|chunk| chunk.len()).sum());
                     self.end = Some(Err(TOO_MANY_REQUESTS));
@@ -69,9 +78,7 @@ impl Received {
             self.reader.take().into_iter().for_each(Waker::wake);
         }
         // The call is over, but `h2` would queue what the client sends until it has been told.
-        while self.end == Some(Err(TOO_MANY_REQUESTS)) && matches!(self.stream.poll_data(cx), Poll::Ready(Some(Ok(_))))
-        {
-        }
+        while self.end == Some(Err(TOO_MANY_REQUESTS)) && matches!(self.poll_data(cx), Poll::Ready(Some(Ok(_)))) {}
         false
     }
 }

@@ -73,7 +73,17 @@ impl RawClient {
         self.0.write_all(&frames.into_iter().flatten().collect::<Vec<u8>>()).expect("the connection is open");
     }
 
-    fn read_until(&mut self, kind: u8) {
+    /// Waits for a new size of the stream windows, and acknowledges it.
+    fn next_window(&mut self) -> usize {
+        loop {
+            if let [0, 4, a, b, c, d] = self.read_until(SETTINGS)[..] {
+                self.send([frame(SETTINGS, 1, 0, &[])]);
+                return u32::from_be_bytes([a, b, c, d]) as usize;
+            }
+        }
+    }
+
+    fn read_until(&mut self, kind: u8) -> Vec<u8> {
         loop {
             let mut head = [0; 9];
             self.0.read_exact(&mut head).expect("the connection is open");
@@ -81,7 +91,7 @@ impl RawClient {
             self.0.read_exact(&mut payload).unwrap();
             assert_ne!(head[3], GOAWAY, "{}", String::from_utf8_lossy(&payload));
             if head[3] == kind {
-                return;
+                return payload;
             }
         }
     }
@@ -104,6 +114,23 @@ fn a_whole_window_in_frames_of_one_byte_takes_little_memory() {
 }
 
 #[test]
+fn the_windows_widen_for_a_large_request_and_narrow_while_a_call_lets_bytes_wait() {
+    let cluster = one_node();
+    let mut client = RawClient::connect(&cluster);
+    let prefix_of_one_mib = [0, 0, 16, 0, 0];
+    client.send([frame(HEADERS, END_HEADERS, 1, &headers(RANGE)), frame(DATA, 0, 1, &prefix_of_one_mib)]);
+    let wide = client.next_window();
+    assert!(wide > 1 << 20, "{wide}");
+    // This call stalls at its first answer.
+    let renewals = [0, 0, 0, 0, 2, 8, 1].repeat(wide * 3 / 4 / 7);
+    client.send([frame(HEADERS, END_HEADERS, 3, &headers(KEEP_ALIVE))]);
+    client.send(renewals.chunks(16 << 10).map(|chunk| frame(DATA, 0, 3, chunk)));
+    assert!(client.next_window() <= 256 << 10);
+    client.send([frame(RESET, 0, 3, &8u32.to_be_bytes())]);
+    assert_eq!(client.next_window(), wide);
+}
+
+#[test]
 fn thousands_of_calls_that_either_side_ends_early_leave_the_connection_open() {
     let cluster = one_node();
     let mut client = RawClient::connect(&cluster);
@@ -115,7 +142,7 @@ fn thousands_of_calls_that_either_side_ends_early_leave_the_connection_open() {
     for _ in 0..10 {
         let refused: Vec<u32> = streams.by_ref().take(500).collect();
         client.send(refused.iter().map(|stream| frame(HEADERS, END_HEADERS, *stream, &headers("/unknown"))));
-        refused.iter().for_each(|_| client.read_until(HEADERS));
+        refused.iter().for_each(|_| drop(client.read_until(HEADERS)));
         client.send_burst(refused.iter().map(|stream| frame(DATA, 0, *stream, &[0; 5])));
     }
 }
