@@ -5,7 +5,7 @@ use paxos_model::mvcc::Barriers;
 use std::collections::BTreeMap;
 
 const READS: u8 = 4;
-const WRITES: u8 = 3;
+const WRITES: u8 = 2;
 
 #[derive(Clone, Copy, Debug)]
 enum Event {

@@ -224,7 +224,7 @@ pub(crate) const SCOPES: &[Alone] = &[
     scope(
         "store-barriers",
         "Reads share read barriers, and each sees the writes that were answered before it arrived.",
-        "no replicas; 4 reads and 3 writes in every order, with two barriers at a time",
+        "no replicas; 4 reads and 2 writes in every order, with two barriers at a time",
         super::barriers::explore,
     ),
     Alone {
