@@ -25,6 +25,8 @@ const MEDIUM_BYTES: usize = 256 << 10;
 /// While others wait for its memory, an upload may take this long, and [`BYTE_TIME`] for each byte.
 const UPLOAD_TIME: Duration = Duration::from_secs(2);
 const BYTE_TIME: Duration = Duration::from_micros(4);
+/// How often an upload that waits for bytes measures how late its task runs.
+const LAG_SAMPLE_TIME: Duration = Duration::from_millis(50);
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
 /// For requests of up to [`MEDIUM_BYTES`], and for larger ones.
@@ -76,6 +78,9 @@ pub(super) struct Held {
 pub(super) struct Upload {
     pub(super) bytes: usize,
     since: Instant,
+    received: AtomicUsize,
+    /// How long the connection's task has waited for a CPU, which is not the client's fault.
+    lag_ms: AtomicUsize,
     _permits: Option<(OwnedSemaphorePermit, SemaphorePermit<'static>)>,
 }
 
@@ -123,7 +128,8 @@ impl Share {
             }
         };
         self.largest_upload.fetch_max(bytes, Relaxed);
-        Upload { bytes, since: Instant::now(), _permits: own.ok().zip(all.ok()) }
+        let [received, lag_ms] = Default::default();
+        Upload { bytes, since: Instant::now(), received, lag_ms, _permits: own.ok().zip(all.ok()) }
     }
 }
 
@@ -131,7 +137,14 @@ impl Upload {
     /// Resolves when others wait for this memory, and the client has been slow to send `received`
     /// bytes.
     pub(super) async fn is_in_the_way(&self, received: usize) {
-        sleep_until(self.since + UPLOAD_TIME + BYTE_TIME * received as u32).await;
+        // The caller's buffer is empty again while it waits for the end of the stream.
+        let received = self.received.fetch_max(received, Relaxed).max(received);
+        let due = self.since + UPLOAD_TIME + BYTE_TIME * received as u32;
+        while Instant::now() < due + Duration::from_millis(self.lag_ms.load(Relaxed) as u64) {
+            let wake = Instant::now() + LAG_SAMPLE_TIME;
+            sleep_until(wake).await;
+            self.lag_ms.fetch_add(wake.elapsed().as_millis() as usize, Relaxed);
+        }
         let begins = BEGINS_TO_WAIT.notified();
         if WAITING.receiver_count() == 0 {
             begins.await;
