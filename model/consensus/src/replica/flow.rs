@@ -24,8 +24,8 @@ pub struct Flow {
     /// A batch is full at this many bytes. A message is passed on only when all of it has arrived,
     /// so on slow links smaller ones keep more links busy at once.
     pub batch_bytes: Option<usize>,
-    /// In how long a batch that is not full may follow the proposals under way. With `None` it waits
-    /// as [`Options::pipeline`](super::Options::pipeline) says.
+    /// In how long a batch that is not full may follow the proposals under way. With `None` it
+    /// waits as [`Options::pipeline`](super::Options::pipeline) says.
     pub next_batch: Option<Duration>,
     /// The same for a round of reads. With `None` it waits for the round before.
     pub next_round: Option<Duration>,

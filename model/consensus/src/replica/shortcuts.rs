@@ -58,8 +58,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.replica.allowance.takes_shortcuts && self.state.following.is_some_and(|leader| leader.node == peer)
     }
 
-    /// Sends the read index for a `read` with which `src` vouches for this leader, unless that takes
-    /// a round of heartbeats. Returns whether it has.
+    /// Sends the read index for a `read` with which `src` vouches for this leader, unless that
+    /// takes a round of heartbeats. Returns whether it has.
     pub(super) fn answers_at_once(&mut self, src: Id, read: ReadId) -> bool {
         let Some(slot) = self.steady_leader().map(|leader| leader.next) else { return false };
         let is_confirmed = src == read.origin && self.is_quorum_with(src, slot);
@@ -73,8 +73,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.all_configurations().at(slot).is_quorum(&[self.id, peer].into())
     }
 
-    /// This replica as a leader that takes shortcuts. It takes none while the members change: a node
-    /// that knows of a removal before the leader does would stop listening to it, or be switched off.
+    /// This replica as a leader that takes shortcuts. It takes none while the members change: a
+    /// node that knows of a removal before the leader does would stop listening to it, or be
+    /// switched off.
     fn steady_leader(&self) -> Option<&Leader<S::Command>> {
         let Role::Leading(leader) = &self.state.role else { return None };
         let mut proposed = leader.proposals.values().flat_map(|proposal| proposal.entry.operations());

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, VecDeque};
 pub(super) struct OwnMessages<M: Hosted> {
     pub(super) ready: VecDeque<MessageOf<M>>,
     /// The leader's votes that wait for their slot to be the next; at most one horizon of them. The
-    /// replica would ignore them now. After one lost vote, a follower under a steady load would then
-    /// ignore all later ones, and stay a round trip behind.
+    /// replica would ignore them now. After one lost vote, a follower under a steady load would
+    /// then ignore all later ones, and stay a round trip behind.
     early: BTreeMap<Slot, MessageOf<M>>,
 }
 

@@ -49,7 +49,7 @@ pub(super) fn keeps<S: Judged>(
     if let Some(ballot) = seen.after.following
         && left(seen).and_then(|before| before.following) != Some(ballot)
         && leader(seen.after).is_none_or(|leads| leads.ballot != ballot)
-        && !matches!(delivered, Some((src, Message::Heartbeat { ballot: of, .. })) if (src, *of) == (ballot.node, ballot))
+        && !matches!(delivered, Some((src, &Message::Heartbeat { ballot: b, .. })) if b == ballot && src == b.node)
     {
         return Err(format!("follows ballot {ballot}, but has had no heartbeat of its leader"));
     }

@@ -68,7 +68,7 @@ const VERSIONS: &[Version] = &[
         original: "shortcuts-read",
         description: "Two rounds of reads overlap at a leader whose follower takes over and answers a write.",
         change: |scope| {
-            (scope.rounds, scope.options.window) = (2, 2);
+            (scope.rounds, scope.options.window, scope.restarts) = (2, 2, Some(0));
             scope.clients = vec![script([session(0), put_at(1), read_at(0)]), script([read_at(0)])];
         },
         allow: |node| (Flow { next_round: Some(Duration::ZERO), ..via(usize::from(node == 0)) }, chunks(1)),

@@ -57,12 +57,16 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             clients: vec![script([session(0), put_at(1), read_at(0), read_at(1)])],
             ..takeover("shortcuts-read", "A client writes at a follower, which may take over, and reads at both nodes.")
+                .with_restart(&[1])
         },
         Scope {
             elections: vec![0; 3],
-            clients: vec![script([session(0), put_at(1), read_at(1)])],
-            ..takeover("shortcuts-ahead", "A follower answers a write before its leader decides, restarts, and reads.")
-                .with_restart(&[1])
+            losses: Losses::None,
+            clients: vec![script([session(0), put_at(1), read_at(2)])],
+            ..takeover(
+                "shortcuts-ahead",
+                "A follower answers a write before its leader decides, and the other one reads.",
+            )
         },
         Scope {
             prefix: [moved_on(&[0], 3), vec![Play::Restart(1)]].concat(),

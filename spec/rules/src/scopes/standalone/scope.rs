@@ -94,7 +94,8 @@ impl Alone {
         self.run_with(&RunOptions::default(), Some(time))
     }
 
-    /// Stateright's UI, and its model if that is a space. A list of cases or of seeded runs has none.
+    /// Stateright's UI, and its model if that is a space. A list of cases or of seeded runs has
+    /// none.
     #[doc(hidden)]
     pub fn ui(&self) -> Option<(Ui, Option<SpaceModel>)> {
         self.explore_in(Context { wants_ui: true, deadline: Some(now()), ..Context::default() }).1.ui
