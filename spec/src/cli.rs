@@ -38,6 +38,10 @@ use clap::{Parser, error::ErrorKind};
 use console::Console;
 use std::{ffi::OsString, io::IsTerminal, path::Path, process::ExitCode};
 
+/// The scopes of `check`. As a static they are compiled here, not in the optimised binary.
+#[doc(hidden)]
+pub static SCOPES: &(dyn Catalogue + Sync) = &crate::scopes::run::Scopes;
+
 /// Runs `check` with the arguments, the streams and the working directory of this process.
 ///
 /// With `CHECK_RECORD=verify` in the environment, a run without arguments is `--verify`: CI needs

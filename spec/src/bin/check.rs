@@ -4,5 +4,5 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    paxos_spec::cli::main(&paxos_spec::scopes::run::Scopes)
+    paxos_spec::cli::main(paxos_spec::cli::SCOPES)
 }
