@@ -28,8 +28,11 @@ struct Task {
 impl Task {
     async fn run(mut self) {
         self.until_due().await;
-        // The other tasks that are ready run first, and their reads join, too.
-        yield_now().await;
+        // The other tasks that are ready run first, and their reads join, too. That costs a lone
+        // reader a system call, and the wake-up of another thread.
+        if self.node.reads(self.consistency).are_shared {
+            yield_now().await;
+        }
         let (number, deadline) = self.node.reads(self.consistency).begin();
         self.number = Some(number);
         self.result = Some(self.node.state_after_barrier(deadline, self.consistency).await);

@@ -20,7 +20,7 @@ use paxos_runtime::transport::{AddressBook, PeerVersions, RefusedStores};
 use stateright::actor::Id;
 use std::fmt::Debug;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
@@ -130,6 +130,9 @@ pub(crate) struct Node {
     pub(super) link: Link,
     /// Notified of each request that is queued for the node loop.
     pub(super) queued: Notify,
+    /// The requests since the last answer, and whether that one followed a single request.
+    pub(super) submitted: AtomicUsize,
+    pub(super) was_alone: AtomicBool,
     pub(crate) turns: Turns,
     /// By their consistency.
     pub(super) reads: [Mutex<Reads>; 2],
@@ -146,9 +149,21 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(link: Link, about: About, deployment: Deployment, stop: watch::Receiver<bool>) -> Node {
         let members = link.handle.members(&about.members);
-        let (queued, turns, reads) = Default::default();
+        let (queued, submitted, was_alone, turns, reads) = Default::default();
         let awaits_seed = deployment.serving.seed.is_some().into();
-        Node { link, queued, turns, reads, awaits_seed, about: Arc::new(about), deployment, members, stop }
+        Node {
+            link,
+            queued,
+            submitted,
+            was_alone,
+            turns,
+            reads,
+            awaits_seed,
+            about: Arc::new(about),
+            deployment,
+            members,
+            stop,
+        }
     }
 
     /// What the node reports about itself.

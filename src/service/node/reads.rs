@@ -15,6 +15,8 @@ pub(super) struct Reads {
     pub(super) barriers: Barriers<Read>,
     /// Whether a task is about to begin the next barrier.
     pub(super) has_task: bool,
+    /// Whether the last barrier had several reads, or others waited behind it.
+    pub(super) are_shared: bool,
     pub(super) last_begun: Option<Instant>,
     /// The deadline of each barrier that is under way, and the number of its reads.
     pub(super) under_way: watch::Sender<BTreeMap<u64, (Instant, usize)>>,
@@ -34,6 +36,8 @@ impl Reads {
 
     pub(super) fn end(&mut self, number: u64) -> Vec<Read> {
         self.under_way.send_modify(|all| _ = all.remove(&number));
-        self.barriers.end(number)
+        let served = self.barriers.end(number);
+        self.are_shared = served.len() + self.next > 1;
+        served
     }
 }

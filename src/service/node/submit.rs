@@ -96,8 +96,14 @@ impl Node {
         let in_session = matches!(operation, Request::Write { session: Some(_), .. });
         let answer =
             self.link.machine.queue(waiter, operation, remaining_ms(deadline)).map_err(|_| Error::overloaded())?;
-        self.queued.notify_one();
+        // A lone client has nobody with whom to share the wake-up of the loop.
+        if self.submitted.fetch_add(1, Relaxed) == 0 && self.was_alone.load(Relaxed) {
+            self.link.handle.ring();
+        } else {
+            self.queued.notify_one();
+        }
         let answer = waiter.wait(answer, deadline + GRACE, || self.timeouts()).await;
+        self.was_alone.store(self.submitted.swap(0, Relaxed) == 1, Relaxed);
         match answer.map(|answer| answer.unwrap_or(ClientAnswer::Interrupted)) {
             Some(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(refusal.into()),
             // The write was in the session of this node, of which the caller knows nothing.

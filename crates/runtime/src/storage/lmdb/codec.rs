@@ -18,12 +18,11 @@ fn checksum(key: &[u8], value: &[u8]) -> [u8; CHECKSUM_BYTES] {
 
 /// Encodes `value` as the record of `key`.
 pub(crate) fn encode<T: Serialize>(key: &[u8], value: &T) -> Vec<u8> {
-    encode_by(key, |record| in_bytes(value, record))
+    encode_by(key, Vec::with_capacity(USUAL_BYTES), |record| in_bytes(value, record))
 }
 
-/// The record of `key` whose value is what `append` appends.
-pub(crate) fn encode_by(key: &[u8], append: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
-    let mut record = Vec::with_capacity(USUAL_BYTES);
+/// The record of `key` whose value is what `append` appends. It reuses the memory of `record`.
+pub(crate) fn encode_by(key: &[u8], mut record: Vec<u8>, append: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
     record.resize(CHECKSUM_BYTES, 0);
     let mut record = append(record);
     let sum = checksum(key, &record[CHECKSUM_BYTES..]);

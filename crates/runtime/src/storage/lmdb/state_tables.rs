@@ -101,12 +101,12 @@ impl StateTables {
         before: &Executor<M>,
         after: &Executor<M>,
     ) -> heed::Result<u64> {
-        let mut bytes = 0;
+        let (mut bytes, mut record) = (0, Vec::new());
         for (place, item) in after.machine.changes(&before.machine) {
             let Some(key) = M::key(&place) else { continue };
             match item {
                 Some(item) => {
-                    let record = encode_by(&key, |record| M::write_item(&place, &item, record));
+                    record = encode_by(&key, record, |record| M::write_item(&place, &item, record));
                     bytes += self.items.put(txn, &key, &record)?;
                 }
                 None => self.items.delete(txn, &key)?,
