@@ -22,7 +22,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Sleep, sleep};
 
-/// How long a connection may stay wide after its last large request has begun.
+/// How long a connection stays wide after its last large request has begun, if no other could
+/// become wide meanwhile.
 const WIDE_TIME: Duration = Duration::from_secs(10);
 /// The largest window that HTTP/2 allows.
 const WINDOW_MAX: usize = i32::MAX as usize;
@@ -57,7 +58,12 @@ impl Windows {
             let permit = kept.or_else(|| WIDE_BYTES.try_acquire_many(self.wide).ok());
             self.permit = permit.map(|permit| (permit, Box::pin(sleep(WIDE_TIME))));
         }
-        self.permit.take_if(|(_, end)| end.as_mut().poll(cx).is_ready());
+        self.permit.take_if(|(_, end)| {
+            if end.as_mut().poll(cx).is_ready() && WIDE_BYTES.available_permits() >= self.wide as usize {
+                end.set(sleep(WIDE_TIME));
+            }
+            end.as_mut().poll(cx).is_ready()
+        });
         let (unread, wide) = (share.unread(), self.wide as usize);
         let is_wide = self.permit.is_some() && unread <= if self.is_wide { wide / 2 } else { wide / 8 };
         let of_streams = if is_wide { self.wide } else { self.narrow };

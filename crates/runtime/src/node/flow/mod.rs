@@ -100,6 +100,7 @@ pub(super) struct FlowControl<M: Hosted> {
     election: ElectionTimer,
     capacity: Capacity,
     batches: Cadence,
+    batches_max: usize,
     read_rounds: Cadence,
     /// Whether the operator has chosen how far batches overlap.
     pub(super) has_fixed_pipeline: bool,
@@ -130,6 +131,7 @@ impl<M: Hosted> FlowControl<M> {
         let budget = carried(ASSUMED_BANDWIDTH, conditions.target_latency(id));
         FlowControl {
             batches: Cadence::default(),
+            batches_max: 0,
             read_rounds: Cadence::default(),
             has_fixed_pipeline: conditions.options.pipeline != Options::default().pipeline,
             links,
@@ -203,8 +205,9 @@ impl<M: Hosted> FlowControl<M> {
     }
 
     /// The flow for a flush.
-    pub(super) fn flush(&self, now: Instant) -> Flow {
-        let (next_batch, next_round) = (self.batches.wait(now), self.read_rounds.wait(now));
+    pub(super) fn flush(&self, state: &State<M>, now: Instant) -> Flow {
+        let has_room = matches!(&state.role, Role::Leading(leader) if leader.proposals.len() < self.batches_max);
+        let (next_batch, next_round) = (self.batches.wait(now).filter(|_| has_room), self.read_rounds.wait(now));
         Flow {
             route: self.route.next_hop,
             batch_bytes: self.capacity.batch_bytes,
@@ -212,6 +215,14 @@ impl<M: Hosted> FlowControl<M> {
             next_round,
             ..Flow::default()
         }
+    }
+
+    /// The [`Options::tail`] in force. The default must last as long with overlap as without it, or
+    /// a short absence would cost a whole snapshot.
+    pub(super) fn tail(&self) -> u64 {
+        let Conditions { options: Options { tail, .. }, links, .. } = &self.conditions;
+        let longest = links.values().map(|link| link.distance).max().filter(|_| *tail == Options::default().tail);
+        tail * longest.map_or(1, overlap::slots_factor)
     }
 
     /// Call this after each step.
@@ -241,8 +252,10 @@ impl<M: Hosted> FlowControl<M> {
         let readings = conditions.links.iter().filter(|(peer, _)| conditions.reaches(**peer));
         vitals.set_timeouts(timeouts, readings.filter_map(|(peer, link)| Some((*peer, link.reading()?))).collect());
 
-        let mut flow =
-            Flow { requests_below: self.route.due(state, conditions, &timeouts, admitted.bytes), ..self.flush(now) };
+        let mut flow = Flow {
+            requests_below: self.route.due(state, conditions, &timeouts, admitted.bytes),
+            ..self.flush(state, now)
+        };
         flow.awaits_chunk = state.source.is_some_and(|source| {
             let pause = conditions.options.resend + 4 * conditions.round(source);
             links::since(conditions.link(source).heard_large, now) < pause
@@ -287,8 +300,9 @@ impl<M: Hosted> FlowControl<M> {
         let Capacity { round, backlog, bandwidth, .. } = self.capacity;
         let peer = conditions.limiting_peer(members, |peer| conditions.round(peer)).unwrap_or(conditions.id);
         let (distance, window) = (conditions.link(peer).distance, state.executor.window(&conditions.options));
-        self.batches.spacing =
-            spacing(distance, conditions.round(peer) - distance, window).filter(|_| !self.has_fixed_pipeline);
+        let sync = conditions.round(peer) - distance;
+        self.batches.spacing = spacing(distance, sync, window).filter(|_| !self.has_fixed_pipeline);
+        self.batches_max = overlap::batches_max(distance, sync, self.batches.spacing);
         let to_leader = self.route.next_hop.map_or(Duration::ZERO, |peer| conditions.link(peer).distance);
         let read_spacing = spacing(distance.max(to_leader), Duration::ZERO, window);
         self.read_rounds.spacing = read_spacing;
