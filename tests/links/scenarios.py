@@ -276,6 +276,18 @@ async def catch_up_by_snapshot(cluster: Cluster, report: Report) -> None:
     await catch_up(cluster, report, 16)
 
 
+@scenario()
+async def short_absence(cluster: Cluster, report: Report) -> None:
+    """30 ms, 10 Mbit/s: a follower that misses 10 s of small puts needs no snapshot."""
+    await cluster.fill(256, 64 * KIB)
+    await cluster.ready(2)
+    cluster.hosts.set_links(30, 10)
+    cluster.kill(2)
+    await Load(cluster.at[0].put, 300).finish(10)
+    cluster.start(2)
+    report.at_most("caught up after", await cluster.time_to_read(2, 60), 6, "s")
+
+
 # ---- Load
 
 

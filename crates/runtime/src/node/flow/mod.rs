@@ -221,8 +221,8 @@ impl<M: Hosted> FlowControl<M> {
     /// a short absence would cost a whole snapshot.
     pub(super) fn tail(&self) -> u64 {
         let Conditions { options: Options { tail, .. }, links, .. } = &self.conditions;
-        let longest = links.values().map(|link| link.distance).max().filter(|_| *tail == Options::default().tail);
-        tail * longest.map_or(1, overlap::slots_factor)
+        let longest = links.values().filter(|link| link.is_connected).map(|link| link.distance).max();
+        tail * longest.filter(|_| *tail == Options::default().tail).map_or(1, overlap::slots_factor)
     }
 
     /// Call this after each step.
