@@ -70,10 +70,12 @@ impl<M: Hosted> FlowControl<M> {
     /// The best successor has the lowest rank.
     fn rank(&self, voter: Id, vitals: &Vitals) -> (bool, bool, Duration) {
         let (conditions, link) = (&self.conditions, self.conditions.link(voter));
-        let is_down = !conditions.reaches(voter)
+        // The last probe and the last tick may date from before the voter was back from a restart.
+        let is_down = !link.is_connected
             || since(link.heard, conditions.now) >= conditions.silence(voter)
             || link.standing() == Some(Standing::Hanging);
-        let is_behind = self.outgoing.get(&voter).is_some_and(|it| !it.takes_proposals());
+        let is_behind = self.outgoing.get(&voter).is_some_and(|it| it.transfer.is_behind())
+            || conditions.is_congested(voter, self.capacity.backlog);
         (is_down, is_behind, self.remoteness(voter, vitals).unwrap_or(Duration::MAX))
     }
 
@@ -103,6 +105,7 @@ mod tests {
     use crate::node::driver::timers::now;
     use crate::node::health::vitals::Trip;
     use paxos_model::kv::Kv;
+    use paxos_model::replica::message::{Entry, Message};
 
     #[test]
     fn voters_are_asked_one_at_a_time_the_nearest_first_and_those_that_lag_or_are_down_last() {
@@ -119,7 +122,9 @@ mod tests {
             }
         }
         flow.links.disconnected(down);
-        flow.outgoing.entry(behind).or_default().is_blocked = true;
+        let chunk = Message::Decided { from: 0, entries: vec![Entry::Noop] };
+        flow.outgoing.entry(behind).or_default().transfer.sent(behind, &chunk, 9, &flow.conditions);
+        flow.outgoing.entry(near).or_default().is_blocked = true;
         flow.handover = Some(Handover { ballot: Ballot::default(), asked: Vec::new(), is_named: false });
         let asked = Vec::from_iter((100..2000).step_by(50).filter_map(|at| {
             (1..6).for_each(|peer| flow.links.arrived(peer.into(), (1, 1), Duration::ZERO, start + ms(at)));
