@@ -34,6 +34,7 @@ fn each_fence_and_each_critical_finding_has_a_test() {
     let lines = model.lines().skip_while(|line| *line != "pub enum Fence {").take_while(|line| *line != "}");
     let names = lines.filter_map(|line| line.trim().split(|it: char| !it.is_alphanumeric()).next());
     let variants: Vec<&str> = names.filter(|name| name.starts_with(char::is_uppercase)).collect();
+    let doctor = doctor.replace("Severity::Note,code:", "");
     // A finding is made from a kind, or written out with its code.
     let starts = ["(Critical,\"", ",code:\""].into_iter().flat_map(|start| doctor.split(start).skip(1));
     let codes: Vec<&str> = starts.filter_map(|rest| rest.split('"').next()).collect();

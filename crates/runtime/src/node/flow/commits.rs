@@ -30,7 +30,7 @@ pub(super) struct Commits {
     pub(super) peak: Option<(Duration, Instant)>,
     /// What an empty commit would take, and the lower bounds on that from the latest commits.
     latency: Duration,
-    latency_bounds: [Duration; 3],
+    latency_bounds: Option<[Duration; 2]>,
     /// The bytes that were written lately, and the seconds that they took beyond the latency.
     written: (f64, f64),
     ended: Option<Instant>,
@@ -68,9 +68,11 @@ impl Commits {
     /// In doubt it is the bandwidth: then commits get smaller, until they show the latency.
     fn measure_speed(&mut self, time: Duration, at: Instant) {
         let writing_max = transfer_time(self.running_bytes, DISK_BANDWIDTH_MIN);
-        let [last, before, _] = self.latency_bounds;
-        self.latency_bounds = [time.saturating_sub(writing_max), last, before];
-        self.latency = self.latency.max(self.latency_bounds[0].min(last).min(before)).min(time);
+        let bound = time.saturating_sub(writing_max);
+        // The first commit counts alone. Under load, no three small ones may follow.
+        let [last, before] = self.latency_bounds.unwrap_or([bound; 2]);
+        self.latency_bounds = Some([bound, last]);
+        self.latency = self.latency.max(bound.min(last).min(before)).min(time);
         let decay = 1.0 + since(self.ended.replace(at), at).as_secs_f64() / AVERAGED_SECONDS;
         let writing = (time - self.latency).min(writing_max).as_secs_f64();
         self.written = (self.written.0 / decay + self.running_bytes as f64, self.written.1 / decay + writing);
