@@ -146,6 +146,9 @@ pub struct Allowance {
     /// Whether the replica takes the shortcuts of `shortcuts.rs`. Releases up to 0.3.0 take none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_shortcuts: bool,
+    /// Replaces [`super::Options::tail`]. The same writes take more slots while batches overlap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tail: Option<u64>,
     /// What a flush or a resend tick sends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flow: Option<Flow>,

@@ -159,7 +159,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.durable_mut().snapshot = snapshot;
         self.end_transfers_far_behind();
         let needed = self.state.serving.values().map(OutgoingTransfer::needs).min();
-        let tail = self.tail_start(self.replica.options.tail, self.replica.options.tail_bytes);
+        let slots_max = self.replica.allowance.tail.unwrap_or(self.replica.options.tail);
+        let tail = self.tail_start(slots_max, self.replica.options.tail_bytes);
         if needed.is_some_and(|slot| slot < tail) {
             CoveragePoint::LogKeptForOther.hit();
         }

@@ -18,6 +18,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 | Step::Message(_, Message::Accepted { .. } | Message::ReadIndex { .. })
         );
         let mut allowance = Allowance { takes_shortcuts: has_shortcut && self.flow.is_some(), ..Allowance::default() };
+        allowance.tail = self.flow.as_ref().and_then(|flow| flow.tail);
         match step {
             Step::Timer(Timer::Flush) => {
                 allowance.flow = self.flow.as_ref().map(|flow| flow.flush(state, now));
@@ -27,10 +28,6 @@ impl<M: Hosted> ReplicaDriver<M> {
             Step::Timer(Timer::Resend) => {
                 let (admitted, vitals) = (self.router.clients().admitted(), &self.router.vitals);
                 allowance.flow = self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, vitals, now));
-                // A trace has the options only at its beginning.
-                if let Some(flow) = self.flow.as_ref().filter(|_| self.router.trace().is_none()) {
-                    self.replica.options.tail = flow.tail();
-                }
                 allowance.is_full = self.space.is_full();
                 allowance.takes_snapshot = std::mem::take(&mut self.frees_log);
                 allowance.lacks_memory = self.pressure == Pressure::Exhausted;

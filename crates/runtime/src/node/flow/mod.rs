@@ -102,6 +102,7 @@ pub(super) struct FlowControl<M: Hosted> {
     batches: Cadence,
     batches_max: usize,
     read_rounds: Cadence,
+    pub(super) tail: Option<u64>,
     /// Whether the operator has chosen how far batches overlap.
     pub(super) has_fixed_pipeline: bool,
     /// Whether this node used most of its budget at the last tick.
@@ -133,6 +134,7 @@ impl<M: Hosted> FlowControl<M> {
             batches: Cadence::default(),
             batches_max: 0,
             read_rounds: Cadence::default(),
+            tail: None,
             has_fixed_pipeline: conditions.options.pipeline != Options::default().pipeline,
             links,
             conditions,
@@ -217,12 +219,13 @@ impl<M: Hosted> FlowControl<M> {
         }
     }
 
-    /// The [`Options::tail`] in force. The default must last as long with overlap as without it, or
-    /// a short absence would cost a whole snapshot.
-    pub(super) fn tail(&self) -> u64 {
+    /// The default [`Options::tail`] must last as long with overlap as without it, or a short
+    /// absence would cost a whole snapshot.
+    fn longer_tail(&self) -> Option<u64> {
         let Conditions { options: Options { tail, .. }, links, .. } = &self.conditions;
         let longest = links.values().filter(|link| link.is_connected).map(|link| link.distance).max();
-        tail * longest.filter(|_| *tail == Options::default().tail).map_or(1, overlap::slots_factor)
+        let factor = overlap::slots_factor(longest?);
+        (factor > 1 && *tail == Options::default().tail).then(|| tail * factor)
     }
 
     /// Call this after each step.
@@ -306,6 +309,7 @@ impl<M: Hosted> FlowControl<M> {
         let to_leader = self.route.next_hop.map_or(Duration::ZERO, |peer| conditions.link(peer).distance);
         let read_spacing = spacing(distance.max(to_leader), Duration::ZERO, window);
         self.read_rounds.spacing = read_spacing;
+        self.tail = self.longer_tail();
         Timeouts { election: self.election.tick(state, members, conditions), round, backlog, bandwidth, read_spacing }
     }
 
