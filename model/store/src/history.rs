@@ -15,6 +15,7 @@ use imbl::ordmap::DiffItem;
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 /// The most records of a page. The first change of a page that a clone shares copies it.
@@ -38,6 +39,12 @@ pub(super) type Shared = triomphe::Arc<Version>;
 impl Version {
     pub(super) fn position(&self) -> Position {
         Position { revision: self.record.mod_revision, index: self.index }
+    }
+
+    /// Whether `linked`, which is at [`Version::previous`], is the record that this one replaced. A
+    /// restore may have given a freed position to another key.
+    pub(super) fn replaced(&self, linked: &Version) -> bool {
+        self.previous < self.position() && linked.record.key == self.record.key
     }
 }
 
@@ -82,11 +89,10 @@ impl History {
 
     /// The records from `first` on.
     pub(super) fn since(&self, first: Position) -> impl Iterator<Item = &Shared> {
-        let (key, skipped) = match self.page(first) {
-            Some((key, page)) => (key, search(page, first).unwrap_or_else(|index| index)),
-            None => (first, 0),
-        };
-        self.pages.range(key..).flat_map(|(_, page)| page.iter()).skip(skipped)
+        let in_page = self.page(first).map(|(_, page)| &page[search(page, first).unwrap_or_else(|index| index)..]);
+        // Most callers stop within that page, and then the tree is not searched again.
+        let later = std::iter::once_with(move || self.pages.range((Excluded(first), Unbounded))).flatten();
+        in_page.unwrap_or_default().iter().chain(later.flat_map(|(_, page)| page.iter()))
     }
 
     /// The last record up to `last`.
@@ -128,9 +134,9 @@ impl History {
         self.pages.insert(next[0].position(), Arc::new(next));
     }
 
-    pub(super) fn remove(&mut self, position: Position) -> Option<Shared> {
+    pub(super) fn remove_if(&mut self, position: Position, is_meant: impl FnOnce(&Version) -> bool) -> Option<Shared> {
         let (key, page) = self.page(position)?;
-        let index = search(page, position).ok()?;
+        let index = search(page, position).ok().filter(|index| is_meant(&page[*index]))?;
         let page = Arc::make_mut(self.pages.get_mut(&key)?);
         let (removed, left) = (page.remove(index), page.len());
         self.len -= 1;
@@ -246,7 +252,8 @@ mod tests {
                 end += u64::from(round % 3 == 0 && removals < 10);
                 let position = at([end, below(end), start.saturating_sub(step)][round % 3]);
                 if below(10) < removals {
-                    assert_eq!(history.remove(position), map.remove(&position));
+                    assert_eq!(history.remove_if(position, |_| false), None);
+                    assert_eq!(history.remove_if(position, |_| true), map.remove(&position));
                 } else {
                     let version = version(position, below(2));
                     history.insert(version.clone());
@@ -278,7 +285,7 @@ mod tests {
         for stride in [1, 3199, 1237] {
             let mut history = full.clone();
             let doomed = (0..3200).map(|number| number * stride % 3200).filter(|number| number % 32 != 0);
-            doomed.for_each(|number| drop(history.remove(at(number))));
+            doomed.for_each(|number| drop(history.remove_if(at(number), |_| true)));
             assert!(history.len == 100 && history.pages.len() <= 25, "{} pages", history.pages.len());
         }
     }

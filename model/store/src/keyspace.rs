@@ -153,9 +153,7 @@ impl Keyspace {
     /// The records that the key of the record at `position` had before it, the newest first.
     fn before(&self, position: Position) -> impl Iterator<Item = &Shared> {
         let versions = std::iter::successors(self.history.get(position), |version| {
-            let Version { record, previous, .. } = version.as_ref();
-            // A restore may have given a freed position to another key.
-            self.history.get(*previous).filter(|it| *previous < version.position() && it.record.key == record.key)
+            self.history.get(version.previous).filter(|older| version.replaced(older))
         });
         versions.skip(1)
     }
@@ -400,7 +398,7 @@ impl Keyspace {
             let (position, record) = (version.position(), &version.record);
             self.compact(position.revision + 1);
             self.marks.swept = Position { index: position.index.saturating_add(1), ..position };
-            self.free_before(&record.key, position);
+            self.free_before(version.clone());
             if !record.exists() {
                 self.free_last(&record.key, position);
             }
@@ -421,13 +419,13 @@ impl Keyspace {
         enough.map_or(last, |version| version.position().revision)
     }
 
-    /// Removes all that `key` had before `position`, where it has a record.
-    fn free_before(&mut self, key: &Bytes, position: Position) {
-        let mut next = self.before(position).next().map(|older| older.position());
-        while let Some(older) = next {
-            next = self.before(older).next().map(|oldest| oldest.position());
-            self.free(older);
+    /// Removes all that a key had before `version`, which is taken from the history. Once the
+    /// history is full, this runs for every write, so it searches for each record only once.
+    fn free_before(&mut self, mut version: Shared) {
+        while let Some(older) = self.free_if(version.previous, |older| version.replaced(older)) {
+            version = older;
         }
+        let key = &version.record.key;
         if let Some(hidden) = self.in_base(key) {
             self.marks.history_bytes = self.marks.history_bytes.saturating_sub(weight(&hidden));
             self.remove_from_base(key);
@@ -435,14 +433,15 @@ impl Keyspace {
     }
 
     /// Removes a record that is not the present value of its key.
-    fn free(&mut self, position: Position) {
-        let freed = self.history.remove(position).map_or(0, |version| weight(&version.record));
-        self.marks.history_bytes = self.marks.history_bytes.saturating_sub(freed);
+    fn free_if(&mut self, position: Position, is_meant: impl FnOnce(&Version) -> bool) -> Option<Shared> {
+        let freed = self.history.remove_if(position, is_meant)?;
+        self.marks.history_bytes = self.marks.history_bytes.saturating_sub(weight(&freed.record));
+        Some(freed)
     }
 
-    /// [`Keyspace::free`] for a record that may be the latest of `key`.
+    /// Frees a record that may be the latest of `key`.
     fn free_last(&mut self, key: &Bytes, position: Position) {
-        self.free(position);
+        self.free_if(position, |_| true);
         if self.latest.get(key).is_some_and(|latest| latest.version.position() == position) {
             self.latest.remove(key);
         }
@@ -452,9 +451,9 @@ impl Keyspace {
     /// be compacted, so that no reader sees the past change.
     pub(super) fn replace(&mut self, record: &Record) {
         let key = &record.key;
-        if let Some(Latest { version, .. }) = self.latest.get(key).cloned() {
+        if let Some(version) = self.latest.get(key).and_then(|it| self.history.get(it.version.position())).cloned() {
             let (position, latest) = (version.position(), &version.record);
-            self.free_before(key, position);
+            self.free_before(version.clone());
             if latest.exists() {
                 self.marks.history_bytes += weight(latest);
             }
