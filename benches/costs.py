@@ -213,7 +213,11 @@ def measure(programs: Path) -> dict[str, Counts]:
             {name: quartile([counts[name] / seconds for counts, seconds in rounds]) for name in NAMES}
             for rounds in meter.rounds(lambda: time.sleep(IDLE_S))
         ]
-        costs = {"put": meter.cost(put, idle), "read": meter.cost(read, idle)}
+        # On a slow machine, the node has closed the idle connections by now.
+        writer = Client(leader.http)
+        costs = {"put": meter.cost(put, idle)}
+        reader = Client(leader.http)
+        costs["read"] = meter.cost(read, idle)
         expect(meter.cluster.leader() is leader, "the leader has changed")
     expect(all(min(counts.values()) > 0 for counts in costs.values()), f"callgrind has missed something: {costs}")
     return costs
