@@ -5,6 +5,7 @@ use super::timeouts::Timeouts;
 use crate::machine::Intake;
 use crate::node::driver::timers::now;
 use crate::storage::Usage;
+use crossbeam_utils::atomic::AtomicCell;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::room::Room;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,9 @@ const EVENTS_MAX: usize = 32;
 #[derive(Default)]
 pub struct Vitals {
     measured: Mutex<Measured>,
+    /// Each request reads these two several times, so reading them must take no lock.
+    intake: AtomicCell<Intake>,
+    timeouts: AtomicCell<Timeouts>,
     /// Whether the node has just started, and is about to register its store in the log.
     pub(crate) is_registering: watch::Sender<bool>,
 }
@@ -52,8 +56,6 @@ struct Measured {
     /// What the last scrub has found.
     damage: Option<String>,
     has_files_aside: bool,
-    intake: Intake,
-    timeouts: Timeouts,
     links: BTreeMap<Id, LinkReading>,
     is_too_full_to_vote: bool,
     full_learners: Vec<Id>,
@@ -214,22 +216,22 @@ impl Vitals {
     }
 
     pub(crate) fn set_intake(&self, intake: Intake) {
-        self.lock().intake = intake;
+        self.intake.store(intake);
     }
 
     /// It is as new as the answers that have left.
     pub fn intake(&self) -> Intake {
-        self.lock().intake
+        self.intake.load()
     }
 
     pub(crate) fn set_timeouts(&self, timeouts: Timeouts, links: BTreeMap<Id, LinkReading>) {
-        let mut measured = self.lock();
-        (measured.timeouts, measured.links) = (timeouts, links);
+        self.timeouts.store(timeouts);
+        self.lock().links = links;
     }
 
     /// The timeouts in force, as of the last resend tick.
     pub fn timeouts(&self) -> Timeouts {
-        self.lock().timeouts
+        self.timeouts.load()
     }
 
     /// Waits until the node has registered its store, or has failed to at the first attempt.
