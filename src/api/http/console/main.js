@@ -8,6 +8,7 @@ import {learn, me} from './identity.js';
 import {leaveKeys, showKeys} from './keys.js';
 import {showLeases} from './leases.js';
 import {auth, keysOf} from './roles.js';
+import {steadier} from './steady.js';
 import {showClients, showSpace} from './usage.js';
 import {showUsers} from './users.js';
 
@@ -21,6 +22,7 @@ const VIEWS = {
 };
 /** The most permissions in the first line. */
 const SPANS_MAX = 12;
+const steady = steadier();
 let shown = new AbortController();
 let last = null;
 let isLockedOut = false;
@@ -104,7 +106,8 @@ async function identify() {
 
 async function diagnose() {
   if (isLockedOut || !me.hasHealth) return !isLockedOut;
-  const error = await ask('diagnosis', {timeout_ms: 7000}).then((diagnosis) => void (last = diagnosis), (why) => why);
+  const keep = (diagnosis) => void (last = steady(diagnosis, performance.now()));
+  const error = await ask('diagnosis', {timeout_ms: 7000}).then(keep, (why) => why);
   $('cluster').classList.toggle('old', !!error);
   if (error) sayFailure(error);
   else {

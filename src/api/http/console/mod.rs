@@ -27,7 +27,8 @@ const FILES: &[(&str, &str, &str)] = files! {
     "text/css": "console.css" "theme.css";
     "image/svg+xml": "icon.svg";
     "text/javascript": "actions.js" "api.js" "bytes.js" "charts.js" "cluster.js" "editor.js" "elements.js" "history.js"
-        "identity.js" "keys.js" "leases.js" "main.js" "roles.js" "store.js" "usage.js" "users.js" "values.js";
+        "identity.js" "keys.js" "leases.js" "main.js" "roles.js" "steady.js" "store.js" "usage.js" "users.js"
+        "values.js";
 };
 
 fn served(content_type: &'static str, text: &str) -> HttpResponse {
