@@ -241,6 +241,7 @@ pub async fn dev_cluster(
     count: usize,
     data: Option<PathBuf>,
     encrypts: bool,
+    logs_json: bool,
     with_flags: impl Fn(Config) -> Config,
     trace: &TraceFlags,
     allowed: Allowed,
@@ -285,15 +286,30 @@ pub async fn dev_cluster(
         }
     };
     let _ = tokio::time::timeout(Duration::from_secs(10), counts).await;
-    let tell_token = |servers: &[(u64, Server)]| {
-        let (Some(token), Some((_, first))) = (token, servers.first()) else { return };
+    let tell_first_steps = |servers: &[(u64, Server)]| {
+        let Some((_, first)) = servers.first() else { return };
+        if !logs_json {
+            suggest_first_steps(&first.url(), encrypts);
+        }
+        let Some(token) = token else { return };
         let ca = root.join(TLS).join("ca.pem");
         let ca = word(&absolute(&ca).display().to_string());
         let all: Vec<String> = servers.iter().map(|(_, server)| server.url()).collect();
         print_line(format_args!("export PAXOS_TOKEN={token} PAXOS_CA={ca} PAXOS_ENDPOINTS={}", all.join(",")));
         print_line(format_args!("curl --cacert {ca} -H \"Authorization: Bearer {token}\" {}/kvstore/", first.url()));
     };
-    until_stopped(&mut servers, &mut signals, tell_token, pending::<()>()).await.map(drop)
+    until_stopped(&mut servers, &mut signals, tell_first_steps, pending::<()>()).await.map(drop)
+}
+
+/// Writes to the standard error, because scripts parse every line of the standard output.
+fn suggest_first_steps(url: &str, needs_token: bool) {
+    let log = super::output::log();
+    log.push(&format!("Open the console:  {url}/"));
+    if needs_token {
+        log.push("Sign in with the value of PAXOS_TOKEN.");
+    } else {
+        log.push(&format!(r#"Write a first key: curl {url}/kvstore/hello -X PUT -d '{{"val": "world"}}'"#));
+    }
 }
 
 /// Where a cluster that is tried out has its certificates, below the data of its nodes.

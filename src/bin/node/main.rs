@@ -353,7 +353,7 @@ fn run(cli: Cli) -> Result<(), String> {
         }
         Some(Task::Dev { nodes, data, tls, initial_feature_level }) => {
             let options = |config: Config| with_flags(config.with_initial_feature_level(initial_feature_level));
-            serve::block_on(serve::dev_cluster(nodes, data, tls, options, &cli.trace, cli.allowed))
+            serve::block_on(serve::dev_cluster(nodes, data, tls, cli.log.log_json, options, &cli.trace, cli.allowed))
         }
         Some(Task::Certs(certs)) => certs.run(),
         Some(Task::Token { from, index, user, prepare }) => token::token(&from, index, &user, prepare),

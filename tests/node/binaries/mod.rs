@@ -241,6 +241,29 @@ fn a_whole_cluster_runs_in_one_process() {
 }
 
 #[test]
+fn a_cluster_in_one_process_suggests_its_console_and_a_command_that_works() {
+    let log = tempfile::NamedTempFile::new().expect("a temporary file");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_node"));
+    command.args(["--log-level=error", "dev", "--nodes=1"]).stdout(Stdio::piped());
+    let child = command.stderr(log.reopen().expect("the file opens")).spawn().expect("the program runs");
+    let [console, write] = ["Open the console:", "Write a first key:"].map(|label| {
+        until(label, || {
+            let said = std::fs::read_to_string(log.path()).ok()?;
+            Some(said.split_once(label)?.1.split_once('\n')?.0.trim().to_owned())
+        })
+    });
+    for (line, expected) in [(format!("curl {console}"), "console/main.js"), (write, r#""val":"world""#)] {
+        until(expected, || {
+            let output = Command::new("sh").arg("-c").arg(&line).env("no_proxy", "*").output().ok()?;
+            text(&output.stdout).find(expected)
+        });
+    }
+    send_signal(&child, "TERM");
+    let output = child.wait_with_output().expect("the program ends");
+    assert_eq!(text(&output.stdout), format!("node 0 serves {console}kvstore/\n"), "scripts parse these lines");
+}
+
+#[test]
 fn a_cluster_in_one_process_keeps_the_feature_level_of_its_first_start() {
     for (first, level) in [(&[][..], 4), (&["--initial-feature-level=0"], 0), (&["--initial-feature-level=1"], 1)] {
         let directory = tempfile::tempdir().expect("a temporary directory");
