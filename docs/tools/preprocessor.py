@@ -1,6 +1,5 @@
 """The preprocessor for mdbook. Pages are written for a git host, and this fits them to the site.
 
-- It fills in the excerpts of source files: see `pages.with_excerpts`.
 - It adds a page for each file outside the book to which a link leads.
 - A link to a story of a running Explorer becomes a link to that story's page in the site.
 """
@@ -15,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from pages import BLOCK, ROOT, Wrong, with_excerpts
+from pages import BLOCK, ROOT, Wrong
 
 STORIES = "stories"
 STORY = re.compile(r"http://127\.0\.0\.1:8300/story/(?P<name>[\w-]+)/walk")
@@ -50,7 +49,7 @@ class Site:
             return f"# {file}\n\n``````{LANGUAGES.get(Path(file).suffix, 'text')}\n{code.rstrip()}\n``````\n"
         return CODE_OR_LINK.sub(
             lambda match: f"]({self._link(file, match['target'])})" if match["target"] else match[0],
-            with_excerpts(self.root / file),
+            (self.root / file).read_text(encoding="utf-8"),
         )
 
     def _link(self, file: str, target: str) -> str:

@@ -10,7 +10,8 @@ import unittest
 from pathlib import Path
 
 from build_site import broken_links
-from pages import ROOT, Wrong, excerpt, with_excerpts
+from excerpts import PAGES, excerpt, refreshed
+from pages import ROOT, Wrong
 from preprocessor import STORY, Site
 from run_commands import Command, Edit, commands_in_prose, follow, is_quoted, steps, why_not_run
 
@@ -25,14 +26,16 @@ class Tutorial(unittest.TestCase):
             with self.subTest(story):
                 text = (ROOT / f"docs/learn/{story}.md").read_text()
                 self.assertIn(story, STORY.findall(text))
-                self.assertRegex(text, r"\{\{#excerpt \.\./\.\./model/")
+                self.assertIn("<!-- excerpt model/", text)
                 quoted = {step.line: step.quoted for step in steps(text) if isinstance(step, Command)}
                 self.assertIn("\nFAILED: ", quoted["cargo first"])
                 self.assertRegex("".join(quoted.values()), r"(?m)^`[a-z-]+` does not hold")
 
-    def test_each_excerpt_is_found(self) -> None:
-        for page in TUTORIAL:
-            self.assertNotIn("{{#", with_excerpts(page))
+    def test_each_excerpt_matches_its_source(self) -> None:
+        for page in PAGES:
+            with self.subTest(page.name):
+                text = page.read_text()
+                self.assertEqual(text, refreshed(text), "run docs/tools/excerpts.py")
 
     def test_each_edit_applies(self) -> None:
         for page in TUTORIAL:
@@ -65,6 +68,14 @@ class Excerpts(unittest.TestCase):
             with self.assertRaises(Wrong):
                 excerpt(self.SOURCE, first, last)
 
+    def test_stale_code_is_replaced_and_a_marker_without_a_block_is_refused(self) -> None:
+        root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (root / "a.rs").write_text(self.SOURCE)
+        page = '<!-- excerpt a.rs "y()" -->\n```rust\n{}```\n\n```rust\nother();\n```\n'
+        for stale in "", "old();\n":
+            self.assertEqual(refreshed(page.format(stale), root), page.format("y();\n"))
+        self.assertRaisesRegex(Wrong, "directly above", refreshed, '<!-- excerpt a.rs "y()" -->\nText.\n', root)
+
 
 class Links(unittest.TestCase):
     def directory(self, files: dict[str, str]) -> Path:
@@ -84,10 +95,9 @@ class Links(unittest.TestCase):
         self.assertEqual(pages["spec/README.md"], "[g](../../source/spec/g.rs.md)")
         self.assertIn("rust\nfn g()\n", pages["spec/g.rs"])
 
-    def test_a_link_to_no_file_and_an_excerpt_without_a_link_are_refused(self) -> None:
-        site = Site(self.directory({"a.md": "[b](gone.md)", "c.md": '{{#excerpt d.rs "fn"}}', "d.rs": "fn"}))
+    def test_a_link_to_no_file_is_refused(self) -> None:
+        site = Site(self.directory({"a.md": "[b](gone.md)"}))
         self.assertRaisesRegex(Wrong, "gone.md leads to no file", site.page, "a.md")
-        self.assertRaisesRegex(Wrong, "add a link to d.rs", site.page, "c.md")
 
     def test_a_missing_file_picture_or_anchor_is_a_broken_link(self) -> None:
         good, bad = ["../b.html#there", "#here", "https://example.org/"], ["../b.html#gone", "#gone", "b.html"]
