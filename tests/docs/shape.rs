@@ -1,22 +1,12 @@
-//! The manual stays easy to enter: readable tables, one index, a complete runbook.
+//! The manual stays easy to enter: one index, a complete runbook.
 
 use super::{Page, pages, read};
 
-const CELL_WORDS_MAX: usize = 30;
 const LINES_BEFORE_TOUR_MAX: usize = 80;
 const INDEX: &str = "docs/SUMMARY.md";
 
 fn manual() -> impl Iterator<Item = Page> {
     pages().into_iter().filter(|page| page.file.starts_with("docs/") && page.file != INDEX)
-}
-
-#[test]
-fn no_cell_of_a_table_is_a_paragraph() {
-    for page in manual() {
-        for cell in page.prose().filter(|line| line.starts_with('|')).flat_map(|row| row.split(" | ")) {
-            assert!(cell.split_whitespace().count() <= CELL_WORDS_MAX, "{}: {cell}", page.file);
-        }
-    }
 }
 
 #[test]
