@@ -35,8 +35,6 @@ from pathlib import Path
 from pages import BLOCK, ROOT, Wrong, blocks, only_place
 
 WORK = ROOT / "target/docs"
-# A command may have to compile the whole workspace first.
-TIMEOUT_SECONDS = 1800
 SERVES_UNTIL_CTRL_C = re.compile(r" (dev|explore)\b(?!.* --write)")
 STATUS_OF_VERDICT = {"FAILED": 1, "not every state was searched": 2}
 COUNTEREXAMPLE = re.compile(r"(?ms)^`\S+` does not hold in scope .*?^Written to ")
@@ -144,10 +142,14 @@ def check(step: Command, status: int, output: str) -> None:
 class Terminal:
     """A shell into which lines are typed. Whatever it has started ends with it."""
 
+    curl_options = 'silent\nshow-error\nnoproxy "*"\nwrite-out "\\nHTTP status %{http_code}\\n"\n'
+    # A command may have to compile the whole workspace first.
+    timeout_seconds = 1800
+
     def __init__(self, directory: Path, variables: dict[str, str]) -> None:
         self._files = tempfile.TemporaryDirectory()
         files = Path(self._files.name)
-        (files / ".curlrc").write_text('silent\nshow-error\nnoproxy "*"\nwrite-out "\\nHTTP status %{http_code}\\n"\n')
+        (files / ".curlrc").write_text(self.curl_options)
         self._output, self._ended, self._jobs = files / "output", files / "ended", set[str]()
         with self._output.open("ab") as output:
             self._shell = subprocess.Popen(
@@ -166,15 +168,22 @@ class Terminal:
         self._shell.communicate()
         self._files.cleanup()
 
-    def run(self, line: str) -> tuple[int, str]:
-        """The status and the output of `line`. Each job that it starts must print its address."""
+    def execute(self, line: str) -> tuple[int, str]:
+        """The status of `line`, and what has been printed when it ends."""
         self._ended.write_text("")
         self._type(f"{{ {line}\n}} </dev/null; echo $? $(jobs -p) . >'{self._ended}'")
         status, *jobs, _ = self._wait_for(r"\.\n", 1, self._ended).split()
-        started, self._jobs = set(jobs) - self._jobs, set(jobs)
+        self._jobs = set(jobs)
+        return int(status), self._output.read_text(errors="replace")
+
+    def run(self, line: str) -> tuple[int, str]:
+        """The status and the output of `line`. Each job that it starts must print its address."""
+        earlier = self._jobs
+        status, _ = self.execute(line)
+        started = self._jobs - earlier
         output = self._wait_for("serves http", len(started), self._output, tuple(started))
         print(output, end="")
-        return int(status), output
+        return status, output
 
     def serve(self, line: str) -> None:
         """Runs a server, gets the page at the address that it prints, and presses Ctrl-C."""
@@ -195,7 +204,7 @@ class Terminal:
 
     def _wait_for(self, pattern: str, count: int, file: Path, jobs: tuple[str, ...] = ()) -> str:
         """The text of `file`, once it has `count` matches. The shell and `jobs` must still run."""
-        deadline = time.monotonic() + TIMEOUT_SECONDS
+        deadline = time.monotonic() + self.timeout_seconds
         while len(re.findall(pattern, text := file.read_text(errors="replace"))) < count:
             if time.monotonic() > deadline or self._shell.poll() is not None or not all(map(is_running, jobs)):
                 raise Wrong(f"the command ended early, or hangs. It printed:\n{self._output.read_text()}")
