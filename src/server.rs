@@ -8,7 +8,7 @@
 //! compiled again in each binary that awaits it.
 
 use crate::api::http;
-use crate::service::{About, Link, Service};
+use crate::service::{About, Link, Phase, Service};
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::mvcc::Mvcc;
@@ -50,6 +50,8 @@ pub struct Server {
     /// Tells the HTTP interface to stop.
     stop: watch::Sender<bool>,
     http: Task<()>,
+    /// Only a member of `paxos-etcd` has phases.
+    pub(crate) phase: Option<watch::Receiver<Phase>>,
 }
 
 /// A running node of either machine.
@@ -179,8 +181,13 @@ impl Server {
             config.serving().ports.iter().find(|it| it.audience != Audience::Peers).is_some_and(|it| it.is_plain);
         let is_encrypted = !is_plain && config.tls.as_ref().is_some_and(|tls| tls.clients == TlsMode::Required);
         let scheme = if is_encrypted { "https" } else { "http" };
+        let phase = service.is_like_etcd().then(|| {
+            let (sender, phase) = watch::channel(Phase::Starting);
+            running.spawn(service.clone().follow_lifecycle(sender));
+            phase
+        });
         let http = tokio::spawn(http::serve(service, clients, config.connections_max));
-        Ok(Server { address, scheme, running: Box::new(running), stop, http })
+        Ok(Server { address, scheme, running: Box::new(running), stop, http, phase })
     }
 
     /// Where clients reach it, as the beginning of a URL.

@@ -6,8 +6,11 @@
 pub mod allocator;
 pub mod commands;
 pub mod config_file;
+mod etcd_member;
+pub mod files;
 pub mod log;
 pub mod output;
+pub mod placeholders;
 mod retired;
 pub mod serve;
 mod service_manager;

@@ -31,10 +31,16 @@ static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
 
 /// Starts the threads that write. Must be called before any other function here.
 pub fn start(binary: &'static str) -> io::Result<()> {
-    let log = LineQueue::start(AsInstalled(Descriptor::of(io::stderr())?), io::stderr().is_terminal(), |missing| {
+    start_with(binary, io::stderr(), Vec::new())
+}
+
+/// The same with the log on `stream`, and a copy of it in each of `files`.
+pub fn start_with(binary: &'static str, stream: impl AsFd, files: Vec<File>) -> io::Result<()> {
+    let is_terminal = stream.as_fd().is_terminal();
+    let log = LineQueue::start(AsInstalled(Descriptor::of(stream)?, files), is_terminal, |missing| {
         tracing::warn!(missing, "{missing} lines of the log are missing here: nobody read it in time");
     })?;
-    let printed = LineQueue::start(AsInstalled(Descriptor::of(io::stdout())?), false, |missing| {
+    let printed = LineQueue::start(AsInstalled(Descriptor::of(io::stdout())?, Vec::new()), false, |missing| {
         tracing::warn!(missing, "{missing} lines could not be printed: nobody read the standard output in time");
     })?;
     OUTPUTS.get_or_init(|| Outputs { binary, log, printed });
@@ -89,11 +95,17 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
 }
 
 /// Writes whole lines, in whose commands the binaries have the names of this installation.
-struct AsInstalled(Descriptor);
+struct AsInstalled(Descriptor, Vec<File>);
 
 impl Write for AsInstalled {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
-        self.0.write_all(as_installed(&String::from_utf8_lossy(lines)).as_bytes())?;
+        let text = String::from_utf8_lossy(lines);
+        let text = as_installed(&text);
+        for copy in &mut self.1 {
+            // A full disk must not silence the stream.
+            let _ = copy.write_all(text.as_bytes());
+        }
+        self.0.write_all(text.as_bytes())?;
         Ok(lines.len())
     }
 

@@ -4,13 +4,13 @@
 //! starts at the old one's address, it leaves a file in the old directory. The old node then ends
 //! at its start, before it takes the ports. A drill at another address leaves no such file.
 
+use super::files::write;
 use crate::config::NodeConfig;
-use crate::private_files::NewFile;
 use crate::storage::identity_in;
 use paxos_model::identity::succession::retires_survivor;
 use serde::{Deserialize, Serialize};
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// In the new data directory, until the old one is retired.
@@ -28,12 +28,6 @@ pub(crate) struct Origin {
     pub(crate) addresses: Vec<String>,
     /// The command that starts the recovered node.
     pub(crate) command: String,
-}
-
-fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = NewFile::in_data_directory(path)?;
-    file.write_all(bytes)?;
-    file.finish(true)
 }
 
 impl Origin {

@@ -3,7 +3,7 @@
 use super::output::print_line;
 use super::signals::Signals;
 use super::started_with::{StartedWith, absolute};
-use super::{retired, service_manager, spare_bootstrap};
+use super::{etcd_member, retired, service_manager, spare_bootstrap};
 use crate::addresses::NodeSockets;
 use crate::config::{Config, NodeConfig, TlsMode, TlsOptions};
 use crate::first_token;
@@ -182,10 +182,13 @@ pub async fn one_node_until(
         };
         let (error, failed) = match serve.await {
             Err(error) => (error, Vec::new()),
-            Ok(mut servers) => match until_stopped(&mut servers, &mut signals, |_| {}, pending::<()>()).await {
-                Ok(_) => return Ok(()),
-                Err(error) => (error, servers),
-            },
+            Ok(mut servers) => {
+                let removal = etcd_member::until_removed(&servers[0].1, config.nodes[index].data.clone());
+                match until_stopped(&mut servers, &mut signals, |_| {}, removal).await {
+                    Ok(_) => return Ok(()),
+                    Err(error) => (error, servers),
+                }
+            }
         };
         let bind = async || NodeSockets::bind(&config, index).await;
         // A process that ended would be started over and over, and could tell the doctor nothing.
@@ -449,7 +452,10 @@ async fn until_stopped<T>(
         print_line(format_args!("{line}"));
     }
     tell_more(servers);
-    service_manager::tell(service_manager::READY);
+    // A member of `paxos-etcd` is ready later: see `etcd_member.rs`.
+    if servers.iter().all(|(_, server)| server.phase.is_none()) {
+        service_manager::tell(service_manager::READY);
+    }
     let numbers: Vec<u64> = servers.iter().map(|(number, _)| *number).collect();
     let failed = futures_util::future::select_all(servers.iter_mut().map(|(_, server)| server.failed()));
     let event = tokio::select! {

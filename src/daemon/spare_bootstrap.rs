@@ -1,10 +1,9 @@
 //! Keeps a second copy of `bootstrap.json`, with a checksum. That file says which node a member of
 //! `paxos-etcd` is, so without it the member could not even ask its peers for a repair.
 
-use crate::private_files::NewFile;
+use super::files;
 use paxos_runtime::storage::{BOOTSTRAP_FILE, SPARE_BOOTSTRAP_FILE};
 use std::fs;
-use std::io::{self, Write};
 use std::path::Path;
 
 fn checksum(bytes: &[u8]) -> [u8; 4] {
@@ -13,13 +12,10 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 
 /// Returns whether the file was written. A node can run without either write, as on a full disk.
 fn write_unless_equal(path: &Path, bytes: &[u8]) -> bool {
-    let write = || -> io::Result<()> {
-        let mut file = NewFile::in_data_directory(path)?;
-        file.write_all(bytes)?;
-        file.finish(true)
-    };
-    !fs::read(path).is_ok_and(|present| present == bytes)
-        && write().inspect_err(|error| tracing::warn!(%error, "{} cannot be written", path.display())).is_ok()
+    !files::has(path, bytes)
+        && files::write(path, bytes)
+            .inspect_err(|error| tracing::warn!(%error, "{} cannot be written", path.display()))
+            .is_ok()
 }
 
 /// Copies the file in `data`, if there is one. Call this once the store beside it has opened.

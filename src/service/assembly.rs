@@ -5,7 +5,7 @@ use super::auth::{Audit, Authorizer};
 use super::backup::Backups;
 use super::level::Gate;
 use super::monitor::{LeaderTracker, Monitor};
-use super::node::{About, Deployment, Link, Node, OWN_TIMEOUT};
+use super::node::{About, Deployment, Link, Node};
 use super::request::{Context, Error, Identity};
 use super::store::Store;
 use super::watch::Watches;
@@ -24,7 +24,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 /// The key-value store of one node, as its APIs use it.
 #[derive(Clone)]
@@ -41,19 +40,6 @@ pub struct Service {
     default_timeout: DefaultTimeout,
     pub(super) gate: Arc<Gate>,
     pub(super) node: Arc<Node>,
-}
-
-/// Scripts wait for this line of etcd's log, which follows its first contact with a majority.
-async fn say_when_ready(node: Arc<Node>) {
-    seed::until_begun(&node).await;
-    let mut status = node.status().clone();
-    while status.wait_for(|status| status.leader.is_some()).await.is_ok() {
-        let state = node.state_until(node.deadline_after(OWN_TIMEOUT), Consistency::Linearizable).await;
-        if state.is_ok_and(|state| state.machine.ceiling().is_some() && state.machine.check_restored().is_ok()) {
-            return tracing::info!("ready to serve client requests");
-        }
-        let _ = timeout(OWN_TIMEOUT, status.changed()).await;
-    }
 }
 
 impl Service {
@@ -141,9 +127,6 @@ impl Service {
         self.watches.spawn_into(&mut tasks);
         tasks.spawn(self.leader.clone().run());
         tasks.spawn(self.auth.clone().time_logins());
-        if self.is_like_etcd() {
-            tasks.spawn(say_when_ready(self.node.clone()));
-        }
         tasks.spawn(seed::run(self.cluster.clone(), self.backups.clone()));
         self.node.wake_loop().await;
     }

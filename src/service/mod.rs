@@ -21,6 +21,7 @@
 //! | [`admin`] | settings, members and users |
 //! | [`monitor`] | readiness, status, metrics and diagnosis |
 //! | [`assembly`] | builds the parts |
+//! | [`lifecycle`] | logs etcd's lines when a member serves, or is none |
 //!
 //! # Invariants
 //!
@@ -36,6 +37,7 @@ mod auth;
 mod backup;
 mod legacy;
 mod level;
+mod lifecycle;
 mod monitor;
 mod node;
 mod request;
@@ -53,6 +55,7 @@ pub use backup::format as backup_format;
 #[doc(hidden)]
 pub use backup::of_directory as backup_of_directory;
 pub(crate) use backup::{BackupFormat, BackupSource, Restored, required_to_restore};
+pub(crate) use lifecycle::Phase;
 pub(crate) use monitor::{Figures, NodeStatus};
 pub use monitor::{checked_build, diagnosis};
 pub use node::About;

@@ -171,10 +171,6 @@ def fill(etcd: Members) -> None:
         etcd(*(word.replace("_", " ") for word in line.split()))
 
 
-def files(folder: Path) -> dict[Path, tuple[int, int]]:
-    return {file: (file.stat().st_size, file.stat().st_mtime_ns) for file in folder.rglob("*")}
-
-
 def travel(j: Any) -> str:
     j.step("etcd is filled, and saves a snapshot")
     old, ours, back = Members(j, "old", 1), Members(j, "ours", 3), Members(j, "back", 1)
@@ -186,17 +182,6 @@ def travel(j: Any) -> str:
     old("snapshot", "save", "etcd.db", ROOT)
     old("put", "later", "v", ROOT)
     old("snapshot", "save", "later.db", ROOT)
-    old.stop()
-
-    j.step("a directory on which etcd has run is refused and untouched, also after a restore")
-    for _ in range(2):
-        before = files(j.folder / "old0")
-        j.run(*old.command(OURS, 0), fails="holds data of etcd")
-        same(files(j.folder / "old0"), before, "the files of etcd")
-        old.restore(0, "etcd.db")
-        old.start(etcd, 0)
-        old.ready()
-        old.stop()
     old.remove()
 
     j.step("founders with different snapshots refuse each other")
@@ -227,7 +212,7 @@ def travel(j: Any) -> str:
     j.step("a restart restores nothing again, and etcd cannot start there")
     ours("del", "back", ROOT)
     ours.stop()
-    j.run(*ours.command(etcd, 0), fails="not a directory")
+    j.run(*ours.command(etcd, 0), fails="failed to open database")
     ours.start(OURS, 0, 1, 2)
     ours.ready()
     same(ours("get", "back", ROOT), "", "a deleted key")

@@ -98,7 +98,7 @@ pub use role_change::{RoleChange, RoleError};
 #[doc(hidden)]
 pub use roles::{Access, Grant, Holder, ROOT, Role, Roles};
 #[doc(hidden)]
-pub use seed::EtcdWal;
+pub use seed::{EtcdDirectory, EtcdWal};
 pub use txn::{Compare, Delete, Operation, OperationResponse, Put, Relation, Target, Txn, TxnResponse};
 pub use users::{Account, FirstToken, TokenChange, User, UserChange, Users};
 pub use waiting::Waiting;

@@ -27,6 +27,36 @@ impl EtcdWal {
     }
 }
 
+/// What the files say in a data directory on which etcd has run. Indexes are those of its WAL.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct EtcdDirectory {
+    /// The ID of the member that has written the WAL.
+    pub own: u64,
+    /// The IDs of the members in the `db`, learners included.
+    pub members: Vec<u64>,
+    /// The last index that the `db` has applied.
+    pub applied: u64,
+    /// The last index that may change data or members. The commit index is saved lazily, so an
+    /// uncommitted entry counts.
+    pub last_write: u64,
+    /// The last index of all.
+    pub last: u64,
+}
+
+impl EtcdDirectory {
+    /// Whether no other member can have a write that the WAL lacks.
+    pub fn is_of_only_member(&self) -> bool {
+        self.members == [self.own]
+    }
+
+    /// Whether the `db` has every write that its cluster has acknowledged. A `db` that is ahead of
+    /// the WAL belongs to another WAL.
+    pub fn has_all_writes(&self) -> bool {
+        self.is_of_only_member() && (self.last_write..=self.last).contains(&self.applied)
+    }
+}
+
 impl Mvcc {
     /// Whether the store has had data, and is amid no restore. Founders restore their snapshot only
     /// until then. Any of them may do so, and several at once: one that lags cannot bring back what

@@ -2,15 +2,17 @@
 //!
 //! `table.rs` says what becomes of each flag, and `flags.rs` reads them from the command line, the
 //! environment or a YAML file. `urls.rs`, `security.rs` and `options.rs` make a configuration of
-//! them. `bootstrap.rs` finds out which node a data directory belongs to, and `restored.rs` does
-//! so for one that `etcdutl snapshot restore` has made.
+//! them. `directory.rs` knows the data directory, and `bootstrap.rs` decides which node an empty
+//! one belongs to. `etcd_data.rs` takes over etcd's files, and `force.rs` forces a new cluster.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 mod bootstrap;
+mod directory;
+mod etcd_data;
 mod flags;
+mod force;
 mod options;
-mod restored;
 mod security;
 mod table;
 mod urls;
@@ -20,9 +22,10 @@ use flags::{Flags, Parsed};
 use paxos::checked_build;
 use paxos::daemon::serve::{self, Allowed, Start, TraceFlags};
 use paxos::daemon::signals::Signals;
-use paxos::daemon::{log, output, spare_bootstrap};
+use paxos::daemon::{log, output};
 use paxos::storage::process_limits;
 use paxos_runtime::memory;
+use std::fs::File;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
@@ -33,7 +36,7 @@ fn main() -> ExitCode {
         let _ = io::stdout().write_all(text.as_bytes());
         ExitCode::SUCCESS
     };
-    let flags = match flags::parse(std::env::args_os().skip(1), std::env::vars_os()) {
+    let mut flags = match flags::parse(std::env::args_os().skip(1), std::env::vars_os()) {
         Ok(Parsed::Flags(flags)) => flags,
         Ok(Parsed::Help) => return print(table::help()),
         Ok(Parsed::Version) => {
@@ -45,7 +48,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    if let Err(error) = output::start("paxos-etcd") {
+    if let Err(error) = start_output(&mut flags) {
         let _ = writeln!(io::stderr(), "paxos-etcd: cannot start a thread for the log: {error}");
         return ExitCode::FAILURE;
     }
@@ -55,6 +58,29 @@ fn main() -> ExitCode {
     }
     output::finish();
     if ended.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Sends the log where `--log-outputs` says.
+fn start_output(flags: &mut Flags) -> io::Result<()> {
+    let (mut files, mut has_stdout, mut has_stderr) = (Vec::new(), false, false);
+    for target in flags.list("log-outputs") {
+        match &*target {
+            "stdout" | "/dev/stdout" => has_stdout = true,
+            "default" | "stderr" | "/dev/stderr" | "systemd/journal" => has_stderr = true,
+            path if flags.is_set("enable-log-rotation") => {
+                flags.notes.push(format!("the log is not written to {path}, since nothing would rotate that file"));
+            }
+            path => match File::options().create(true).append(true).open(path) {
+                Ok(file) => files.push(file),
+                Err(error) => flags.notes.push(format!("the log is not written to {path}: {error}")),
+            },
+        }
+    }
+    if has_stdout && !has_stderr {
+        output::start_with("paxos-etcd", io::stdout(), files)
+    } else {
+        output::start_with("paxos-etcd", io::stderr(), files)
+    }
 }
 
 fn run(flags: &Flags) -> Result<(), String> {
@@ -73,7 +99,6 @@ fn run(flags: &Flags) -> Result<(), String> {
     let allowed = Allowed { insecure: true, allow_network_disk: flags.is_set("allow-network-disk") };
     serve::block_on(async {
         let signals = Signals::listen()?;
-        spare_bootstrap::restore(&bootstrap::Directory::open(flags)?.store());
         let (config, seat) = options::configure(flags).await?;
         let start = Start { requires_init: false, may_repair: true };
         serve::one_node_until(signals, (config, None), seat, start, &TraceFlags::default(), allowed).await

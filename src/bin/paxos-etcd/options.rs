@@ -1,11 +1,15 @@
 //! Makes the configuration of a node of etcd's flags, and of what its first start has decided.
 
-use super::bootstrap::{Bootstrap, Directory};
+use super::bootstrap::Bootstrap;
+use super::directory::Directory;
+use super::etcd_data::{self, EtcdData};
 use super::flags::Flags;
-use super::security;
 use super::urls::{self, Url};
+use super::{force, security};
+use paxos::addresses::NodeSockets;
 use paxos::config::{Config, Listen, NodeConfig, OwnLimits, PasswordLogin, Serving};
 use paxos::daemon::serve::Seat;
+use paxos::daemon::spare_bootstrap;
 use paxos::model::mvcc::{Kept, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, RequestLimits};
 use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
 use std::time::Duration;
@@ -126,6 +130,9 @@ fn founders(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig) -> Result<Ve
 /// The configuration of the node, and which node it is. A new member first asks its cluster.
 pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
     let (directory, name, mut config) = (Directory::open(flags)?, flags.text("name"), Config::default());
+    force::finish(&directory)?;
+    let mut of_etcd = EtcdData::find(&directory)?;
+    spare_bootstrap::restore(&directory.store());
     if name.len() > LABEL_BYTES_MAX {
         return Err(flags.wrong("name", &format!("at most {LABEL_BYTES_MAX} bytes long")));
     }
@@ -139,9 +146,9 @@ pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
     let progress = watch_progress(flags)?.unwrap_or(paxos::config::WATCH_PROGRESS);
     let hosts = |urls: &[Url]| Vec::from_iter(urls.iter().map(|url| url.host().trim_matches(['[', ']']).to_owned()));
     let peer_urls = urls::of(flags, "initial-advertise-peer-urls")?;
-    let peer_tls = security::of_peers(flags, &ports, (&directory.member("fixtures/peer"), hosts(&peer_urls)))?;
+    let peer_tls = security::of_peers(flags, &ports, (&directory.member.join("fixtures/peer"), hosts(&peer_urls)))?;
     let (options, tls) =
-        security::of_clients(flags, &ports, (&directory.member("fixtures/client"), hosts(&client_urls)))?.unzip();
+        security::of_clients(flags, &ports, (&directory.member.join("fixtures/client"), hosts(&client_urls)))?.unzip();
     let mut serving = Serving { is_like_etcd: true, ports, peer_tls, kept, quota_bytes, ..Serving::default() };
     (config.tls, serving.tls) = (options, tls.unwrap_or_default());
     (serving.is_auth_open, serving.has_etcd_snapshots, serving.logins) = (true, true, logins(flags)?);
@@ -153,14 +160,22 @@ pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
         tracing::warn!("unlike in etcd, certificates log in at the gateway: --enable-grpc-gateway=false closes it");
     }
 
-    let bootstrap = match (directory.remembered(flags)?, &directory.restored) {
+    if force::recover(flags, &directory, &config.clone().with_serving(serving.clone()))? {
+        of_etcd = EtcdData::find(&directory)?;
+    }
+    let bootstrap = match (directory.remembered(flags)?, &of_etcd) {
         (Some(bootstrap), _) => bootstrap,
-        (None, Some(restored)) => {
-            restored.bootstrap(flags, limits.over(RequestLimits::default()), config.store_max_mib)?
-        }
+        (None, Some(data)) => data.bootstrap(flags, limits.over(RequestLimits::default()), config.store_max_mib)?,
         (None, None) => Bootstrap::of_flags(flags, &config.clone().with_serving(serving.clone())).await?,
     };
-    serving.seed = bootstrap.snapshot.map(|_| directory.seed());
+    if of_etcd.is_none() && !bootstrap.founders.is_empty() {
+        directory.refuse_placeholders_alone()?;
+    }
+    // Only a first start knows that it has peers, which will check its certificate.
+    if let Some((_, rules)) = &mut serving.peer_tls {
+        rules.starts_untrusted = bootstrap.others.is_empty() || !directory.is_undecided();
+    }
+    serving.seed = bootstrap.snapshot.map(|_| etcd_data::seed(&directory));
     if bootstrap.others.iter().any(|other| other == name) {
         return Err(format!(
             "{} holds the store of another member than {name:?}. A member never starts on a copy of another's",
@@ -192,6 +207,15 @@ pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
     };
     let config = config.with_serving(serving).with_own_limits(limits).with_watch_progress(progress);
     config.validate().map_err(|error| error.to_string())?;
+    if let Some(data) = of_etcd {
+        // A start that is bound to fail leaves the directory to etcd.
+        paxos::tls::check_files(&config, bootstrap.node, &config.nodes[seat.index()].rpc)?;
+        paxos::storage::refuse_network(&directory.member, flags.is_set("allow-network-disk"))?;
+        NodeSockets::bind(&config, seat.index()).await?;
+        directory.change(|| data.take_over(&directory))?;
+    }
     directory.remember(&bootstrap)?;
+    force::record(flags, &directory)?;
+    security::publish_self_signed(&directory);
     Ok((config, seat))
 }

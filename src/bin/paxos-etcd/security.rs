@@ -1,8 +1,11 @@
 //! Makes the options for TLS of etcd's flags. A flag that would have no effect is refused.
 
+use super::directory::Directory;
 use super::flags::Flags;
 use paxos::config::{Audience, CertificateLogin, Port, TlsMode, TlsOptions, TlsRules};
+use paxos::daemon::files;
 use paxos::tls::authority::{Authority, Wanted};
+use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The certificates for peers or for clients, and their rules. `None` without TLS.
@@ -10,6 +13,9 @@ pub(crate) type Side = Option<(TlsOptions, TlsRules)>;
 
 /// Where certificates are made if the operator gives none, and for which hosts.
 pub(crate) type SelfSigned<'a> = (&'a Path, Vec<String>);
+
+/// The files of such a certificate, its key and its CA.
+const SELF_SIGNED: [&str; 3] = ["node0.pem", "node0.key", "ca.pem"];
 
 /// The flags that say the same for clients and for peers.
 struct Names {
@@ -45,10 +51,31 @@ const PEERS: Names = Names {
 fn self_signed(flags: &Flags, (directory, hosts): SelfSigned<'_>) -> Result<[PathBuf; 3], String> {
     let years = flags.number("self-signed-cert-validity").ok().filter(|years| (1..=100).contains(years));
     let years = years.ok_or_else(|| flags.wrong("self-signed-cert-validity", "1 to 100 years"))?;
-    // Nobody checks it against an earlier one, so each start renews it.
-    let _ = std::fs::remove_dir_all(directory);
-    Authority::open(directory, "self-signed")?.certify(&Wanted::Node(0, hosts), 365 * years as u32, true)?;
-    Ok(["node0.pem", "node0.key", "ca.pem"].map(|file| directory.join(file)))
+    // Each start renews the certificate. The CA stays while it is usable, since clients may trust it.
+    let _ = fs::remove_file(directory.join("node0.pem"));
+    let wanted = Wanted::Node(0, hosts);
+    let certify = || Authority::open(directory, "self-signed")?.certify(&wanted, 365 * years as u32, true);
+    certify().or_else(|_| {
+        let _ = fs::remove_dir_all(directory);
+        certify()
+    })?;
+    Ok(SELF_SIGNED.map(|file| directory.join(file)))
+}
+
+/// Copies the self-signed certificates to where etcd has them, and scripts read them.
+pub(crate) fn publish_self_signed(directory: &Directory) {
+    for side in ["fixtures/client", "fixtures/peer"] {
+        let (from, to) = (directory.member.join(side), directory.path.join(side));
+        let publish = || {
+            let [certificate, key, ca] = SELF_SIGNED.map(|file| fs::read(from.join(file)));
+            files::create_folder(&to)?;
+            files::write(&to.join("key.pem"), &key?)?;
+            files::write(&to.join("cert.pem"), &[certificate?, ca?].concat())
+        };
+        if let Some(Err(error)) = from.exists().then(publish) {
+            tracing::warn!(%error, "the self-signed certificate cannot be copied to {}", to.display());
+        }
+    }
 }
 
 /// The names that `flag` allows. etcd reads an empty value as a list that has the empty name.

@@ -45,6 +45,9 @@ pub(crate) const ROWS: &[Row] = &[
          listen-metrics-urls= advertise-client-urls=",
         "any number of URLs with http or https, and no Unix socket. Peers call the first of a member's URLs",
     ),
+    row(Honoured, "force-new-cluster=false", "it acts only if the previous start lacked it"),
+    row(Honoured, "wal-dir=", "only to find etcd's WAL when a member moves in"),
+    row(Honoured, "log-outputs=default", "the standard error or the standard output, and a copy in each file"),
     row(Honoured, "enable-grpc-gateway=true", "with `false`, neither the gateway nor our own HTTP API serves keys"),
     row(Honoured, "heartbeat-interval=100 election-timeout=1000", "without both, the node's own times hold"),
     row(Honoured, "quota-backend-bytes=0", "0 leaves the limit to the memory quota"),
@@ -97,7 +100,6 @@ pub(crate) const ROWS: &[Row] = &[
         "discovery= discovery-srv= discovery-token= discovery-endpoints=",
         "there is no discovery: name the members with --initial-cluster",
     ),
-    row(Refused, "force-new-cluster=false", "`node recover` makes a new cluster from the data of one member"),
     row(Refused, "proxy=off", "there is no proxy: give clients the URLs of the members"),
     row(
         Ignored,
@@ -109,7 +111,7 @@ pub(crate) const ROWS: &[Row] = &[
     row(Ignored, "enable-v2=false v2-deprecation= experimental-enable-v2v3=", "the API of v2 is not served"),
     row(
         Ignored,
-        "wal-dir= snapshot-count= snapshot-catchup-entries= experimental-snapshot-catchup-entries= max-snapshots= \
+        "snapshot-count= snapshot-catchup-entries= experimental-snapshot-catchup-entries= max-snapshots= \
          max-wals= backend-batch-interval= backend-batch-limit= backend-bbolt-freelist-type= \
          bootstrap-defrag-threshold-megabytes= experimental-bootstrap-defrag-threshold-megabytes= \
          experimental-stop-grpc-service-on-defrag=false compaction-batch-limit= experimental-compaction-batch-limit= \
@@ -139,10 +141,10 @@ pub(crate) const ROWS: &[Row] = &[
     ),
     row(
         Ignored,
-        "logger= log-outputs= enable-log-rotation=false log-rotation-config-json= warning-apply-duration= \
+        "logger= enable-log-rotation=false log-rotation-config-json= warning-apply-duration= \
          experimental-warning-apply-duration= warning-unary-request-duration= \
          experimental-warning-unary-request-duration= metrics= enable-pprof=false",
-        "the log goes to the standard error, all metrics are served, and there is no profiler",
+        "no log file is rotated, all metrics are served, and there is no profiler",
     ),
     row(
         Ignored,

@@ -80,7 +80,9 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
 pub(crate) fn initial_cluster(flags: &Flags) -> Result<BTreeMap<String, Vec<Url>>, String> {
     const FLAG: &str = "initial-cluster";
     let mut members = BTreeMap::<String, Vec<Url>>::new();
-    for member in flags.list(FLAG) {
+    // Sample files spell out etcd's default, which stands for this member under any name.
+    let is_default = flags.text(FLAG) == "default=http://localhost:2380" && flags.text("name") != "default";
+    for member in flags.list(FLAG).into_iter().filter(|_| !is_default) {
         let (name, url) = member.split_once('=').ok_or_else(|| flags.wrong(FLAG, "a list of name=URL"))?;
         members.entry(name.trim().into()).or_default().push(Url::parse(FLAG, url)?);
     }

@@ -3,6 +3,10 @@
 //! The old data stays as it is. The new cluster has a name of its own, so that no node of the old
 //! one can take part in it, and it fences those that call it.
 
+mod survivor;
+
+pub use survivor::Survivor;
+
 use super::recovered_members::{self, Addresses, host};
 use crate::config::{Config, Listen, cluster_name, split};
 use crate::daemon::output::print_line;

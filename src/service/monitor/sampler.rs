@@ -78,6 +78,7 @@ impl Sampler {
             exposed: self.node.deployment.is_exposed,
             tls: deployment.requires_tls,
             takes_certificates: deployment.takes_certificates || serving.tls.demands_certificate,
+            client_at_peer_port: self.node.deployment.refused_stores.has_refused_client(),
             implicit_certificate_login: serving.tls.login == CertificateLogin::Implicit,
             gateway_certificate_login: serving.has_gateway_certificate_login(),
             demands_certificates: deployment.demands_certificates,

@@ -126,7 +126,14 @@ fn a_removed_node_comes_back() {
         hosts.stop([1]);
         hosts.run("kv member remove 1 --wait");
         hosts.start([1]);
-        hosts.follow(1, &hosts.fence("Removed", 1), "If you want it back");
+        let why = if matches!(binary, Etcd) {
+            assert!(hosts.cluster.reap(1).success());
+            let log = fs::read_to_string(hosts.cluster.log(1)).unwrap();
+            log.lines().find(|line| line.contains("permanently removed")).unwrap().into()
+        } else {
+            hosts.fence("Removed", 1)
+        };
+        hosts.follow(1, &why, "If you want it back");
         hosts.serve_the_data(0..3);
     }
 }

@@ -7,6 +7,7 @@ mod calls;
 mod faults;
 mod gateway;
 mod grpc;
+mod lifecycle;
 mod limits;
 mod odd_member;
 mod proxies;

@@ -10,18 +10,18 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 /// Members `m0`, `m1` and so on, of which none runs at first.
-struct Members {
-    cluster: Cluster,
-    peers: Vec<String>,
+pub(super) struct Members {
+    pub(super) cluster: Cluster,
+    pub(super) peers: Vec<String>,
 }
 
 impl Members {
-    fn new(count: usize) -> Members {
+    pub(super) fn new(count: usize) -> Members {
         let mut cluster = Cluster::new(count, &[]);
         Members { peers: (0..count).map(|_| format!("http://{}", cluster.address())).collect(), cluster }
     }
 
-    fn list(&self, members: impl IntoIterator<Item = usize>) -> String {
+    pub(super) fn list(&self, members: impl IntoIterator<Item = usize>) -> String {
         Vec::from_iter(members.into_iter().map(|n| format!("m{n}={}", self.peers[n]))).join(",")
     }
 
@@ -44,37 +44,37 @@ impl Members {
         command
     }
 
-    fn command(&self, n: usize, list: &str, more: &[&str]) -> Command {
+    pub(super) fn command(&self, n: usize, list: &str, more: &[&str]) -> Command {
         let mut command = self.etcd();
         command.args(self.flags(n, list).iter().map(|(name, value)| format!("--{name}={value}"))).args(more);
         command
     }
 
-    fn start(&mut self, n: usize, list: &str, more: &[&str]) {
+    pub(super) fn start(&mut self, n: usize, list: &str, more: &[&str]) {
         self.cluster.start_as(n, &mut self.command(n, list, more));
     }
 
-    fn get(&self, n: usize, path: &str) -> (u16, Value) {
+    pub(super) fn get(&self, n: usize, path: &str) -> (u16, Value) {
         self.cluster.ask(n, "GET", path, None).map_or((0, Value::Null), |answer| (answer.status, answer.body))
     }
 
-    fn until_ready(&self, n: usize) {
+    pub(super) fn until_ready(&self, n: usize) {
         until("a member to be ready", || (self.get(n, "/readyz") == (200, json!("ok\n"))).then_some(()));
     }
 
-    fn post(&self, n: usize, path: &str, body: Value) -> Value {
+    pub(super) fn post(&self, n: usize, path: &str, body: Value) -> Value {
         self.cluster.ask(n, "POST", &format!("/v3/{path}"), Some(body)).unwrap().body
     }
 
-    fn put(&self, n: usize, key: &str) -> Value {
+    pub(super) fn put(&self, n: usize, key: &str) -> Value {
         self.post(n, "kv/put", json!({"key": STANDARD.encode(key), "value": "MQ=="}))
     }
 
-    fn has(&self, n: usize, key: &str) -> bool {
+    pub(super) fn has(&self, n: usize, key: &str) -> bool {
         self.post(n, "kv/range", json!({"key": STANDARD.encode(key)}))["count"] == "1"
     }
 
-    fn until_listed(&self, at: usize, members: &[usize]) -> Vec<Value> {
+    pub(super) fn until_listed(&self, at: usize, members: &[usize]) -> Vec<Value> {
         let wanted = Vec::from_iter(
             members
                 .iter()
@@ -87,13 +87,13 @@ impl Members {
         })
     }
 
-    fn log(&self, n: usize) -> String {
+    pub(super) fn log(&self, n: usize) -> String {
         fs::read_to_string(self.cluster.log(n)).unwrap()
     }
 }
 
 #[track_caller]
-fn assert_refused(mut command: Command, why: &str) {
+pub(super) fn assert_refused(mut command: Command, why: &str) {
     let output = command.output().unwrap();
     let said = text(&output.stderr);
     assert!(!output.status.success() && said.contains(why), "{why:?} is not in: {said}");
@@ -398,7 +398,7 @@ fn the_files_of_etcd_are_left_alone_and_ours_are_in_its_way() {
         fs::remove_dir_all(&member).unwrap();
     }
     members.start(0, &list, &[]);
-    assert!(member.join("snap").is_file());
+    assert!(member.join("snap").is_file() || member.join("snap/db").is_file());
 }
 
 #[test]
@@ -409,7 +409,6 @@ fn a_flag_that_would_not_protect_ends_the_start() {
         ("--client-cert-auth", "has no effect"),
         ("--peer-trusted-ca-file=ca.pem", "has no effect"),
         ("--cors=http://localhost", "is refused"),
-        ("--force-new-cluster", "node recover"),
         ("--client-cert-auth=", "must be true or false"),
         ("--enable-grpc-gateway=", "must be true or false"),
         ("--config-file=empty.yaml --client-cert-auth", "would be ignored"),

@@ -145,6 +145,8 @@ pub struct TlsRules {
     pub login: CertificateLogin,
     /// Whether the last of several common names counts, and callers must pass etcd's checks, too.
     pub is_like_etcd: bool,
+    /// Whether the node starts with a certificate that peers would refuse. It may have no peers.
+    pub starts_untrusted: bool,
     /// Unless it is empty: the common names of which the certificate of a caller must have one.
     pub allowed_names: Vec<String>,
     /// The same for its hosts.

@@ -208,6 +208,12 @@ impl Pins {
         if self.lock().identity.is_excluded() { Predecessors::default() } else { self.predecessors.get() }
     }
 
+    /// Why this node is fenced.
+    #[doc(hidden)]
+    pub fn fence(&self) -> Option<Fence> {
+        self.lock().identity.record().fence
+    }
+
     /// Says whose pins these are. A store that has no record gets one.
     pub(crate) fn adopt(&self, (node, store): (u64, StoreId), opened: Opened) -> Result<(), String> {
         let (mut state, history) = (self.lock(), opened.history());

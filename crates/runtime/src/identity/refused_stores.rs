@@ -12,6 +12,7 @@
 use super::other_clusters::OtherClusters;
 use crate::advice::Setup;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -67,6 +68,10 @@ pub struct RefusedStores {
     of_peers: Notes<Reason>,
     by_peers: Notes<()>,
     ever: Notes<()>,
+    /// The peers at whose addresses another cluster answers.
+    displaced: Notes<()>,
+    /// Whether a client has called the port for peers since the node's start.
+    pub(crate) has_refused_client: AtomicBool,
     /// The nodes that are refused for their cluster.
     pub other_clusters: OtherClusters,
     /// Whether a peer has said that this node was removed from the cluster.
@@ -115,6 +120,23 @@ impl RefusedStores {
         } else {
             notes.remove(&peer);
         }
+    }
+
+    /// Notes that another cluster has answered at the address of `peer`.
+    pub(crate) fn note_displaced(&self, peer: u64) {
+        self.displaced.lock().insert(peer, ((), Instant::now()));
+    }
+
+    /// The peers at whose addresses another cluster answers.
+    #[doc(hidden)]
+    pub fn displaced_peers(&self) -> Vec<u64> {
+        self.displaced.at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
+    }
+
+    /// Whether a client has called the port for peers since the node's start.
+    #[doc(hidden)]
+    pub fn has_refused_client(&self) -> bool {
+        self.has_refused_client.load(Ordering::Relaxed)
     }
 
     /// Returns the peers whose store this node refuses. Each peer comes with a text that gives the

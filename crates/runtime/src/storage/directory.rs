@@ -92,7 +92,8 @@ pub(super) fn sync(path: &Path) -> io::Result<()> {
 ///
 /// To find out, this function briefly takes a shared lock. A concurrent call of [`lock`] waits for
 /// the shared lock to be released, and does not mistake it for a writer.
-pub(super) fn is_in_use(path: &Path) -> bool {
+#[doc(hidden)]
+pub fn is_in_use(path: &Path) -> bool {
     let Ok(file) = fs::File::open(path.join(LOCK)) else { return false };
     let asked = file.try_lock_shared();
     if asked.is_ok() {

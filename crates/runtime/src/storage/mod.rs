@@ -37,7 +37,9 @@ mod tests;
 use crate::StoredOf;
 use crate::machine::Hosted;
 #[doc(hidden)]
-pub use directory::{BELOW_ETCD, BOOTSTRAP_FILE, NEW_TOKEN_FILE, SPARE_BOOTSTRAP_FILE, STORE_FILE, data_directory};
+pub use directory::{
+    BELOW_ETCD, BOOTSTRAP_FILE, NEW_TOKEN_FILE, SPARE_BOOTSTRAP_FILE, STORE_FILE, data_directory, is_in_use,
+};
 pub use errors::{CommitError, OpenError};
 pub use file_system::refuse_network;
 use identity::Identity;

@@ -158,14 +158,14 @@ impl Material {
             chain,
             certificates,
         };
-        if options.peers != TlsMode::Off {
+        if options.peers != TlsMode::Off && !node.rules.starts_untrusted {
             material.check_own(node)?;
         }
         Ok(material)
     }
 
     /// Checks that peers will believe this node.
-    fn check_own(&self, node: &Node) -> Result<(), String> {
+    pub(super) fn check_own(&self, node: &Node) -> Result<(), String> {
         let wrong = |why: String| {
             let path = self.certificates.iter().find(|(option, ..)| *option == "certificate").map(|(_, path, _)| path);
             format!("certificate: {}: {why}", path.map(|path| path.display().to_string()).unwrap_or_default())

@@ -121,6 +121,9 @@ impl Tls {
         let wrong = |why| format!("tls.{why}");
         let texts = Texts::read(&options, None).map_err(wrong)?;
         let present = Material::new(&options, &texts, &node).map_err(wrong)?;
+        if let Some(Err(why)) = node.rules.starts_untrusted.then(|| present.check_own(&node)) {
+            log_throttle::warn("peers will refuse this member, so it can only serve alone", "own certificate", why);
+        }
         Ok(Tls {
             options,
             node,
@@ -282,6 +285,9 @@ impl Tls {
         #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
         let now = SystemTime::now();
         let material = Material::new(&self.options, &texts, &self.node).and_then(|material| {
+            if self.rules().starts_untrusted && self.present().check_own(&self.node).is_ok() {
+                material.check_own(&self.node)?;
+            }
             // A certificate that clients accept does not give way to one that they would refuse.
             self.present().check_time(now).map_or(Ok(()), |()| material.check_time(now)).map(|()| material)
         });
@@ -350,6 +356,14 @@ pub(crate) fn open(
 ) -> Result<Tls, String> {
     let host = split(address).map_or("", |(host, _)| host).to_owned();
     Tls::open(options, Node { cluster: config.cluster.clone(), number, host, rules })
+}
+
+/// Fails if node `number` at `address` could not start with the certificates of `config`.
+#[doc(hidden)]
+pub fn check_files(config: &Config, number: u64, address: &str) -> Result<(), String> {
+    let serving = config.serving();
+    let mut sides = config.tls.clone().map(|options| (options, serving.tls)).into_iter().chain(serving.peer_tls);
+    sides.try_for_each(|(options, rules)| open(config, (&options, rules), number, address).map(drop))
 }
 
 /// Accepts a plain or TLS connection according to `mode`. The handshake has a timeout; the caller

@@ -25,15 +25,16 @@ use crate::machine::Hosted;
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle::{self, LossReasons, dropped};
 use crate::tls::{self, Material, Secured, Shown};
-use paxos_model::identity::Contact;
+use paxos_model::identity::{Contact, Refusal};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
-use tokio::io::BufReader;
+use tokio::io::{AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -55,6 +56,8 @@ const IDLE: Duration = Duration::from_secs(10);
 pub const STRANGERS_MAX: usize = 32;
 /// About this many bytes are gathered for one write.
 const WRITE_BYTES: usize = 256 << 10;
+/// How the requests of gRPC and of etcd's JSON gateway begin.
+const CLIENT_REQUESTS: [&[u8; 8]; 2] = [b"PRI * HT", b"POST /v3"];
 
 /// Starts the queue task of each peer, which connects to the peer and sends what is queued for it.
 pub fn connect(book: &Arc<AddressBook>, pins: &Arc<Pins>) -> PeerQueues {
@@ -420,7 +423,15 @@ async fn welcome(
         Some(tls) => tls.accept_peer(stream).await.map_err(|why| ("certificate", why))?,
         None => Secured::plain(stream),
     };
-    let hello = read(&mut stream, Seal::NONE, HELLO_MAX).await.map_err(fault)?;
+    let mut start = [0; 8];
+    stream.read_exact(&mut start).await.map_err(fault)?;
+    if CLIENT_REQUESTS.contains(&&start) {
+        pins.refused.has_refused_client.store(true, Ordering::Relaxed);
+        let why = "only the client URLs serve clients, so its request has had no effect";
+        log_throttle::warn("a client has called the peer port", "client", why);
+        return Err(("introduction", "it is a client's".into()));
+    }
+    let hello = read(&mut start.as_slice().chain(&mut stream), Seal::NONE, HELLO_MAX).await.map_err(fault)?;
     let proves = |stream: &Secured<_>, address: &str| match (&pins.tls, stream.certificates()) {
         (Some(tls), Some(chain)) => split(address).is_some_and(|(host, _)| tls.has_host(&chain, host)),
         _ => true,
@@ -443,6 +454,11 @@ async fn welcome(
         _ => true,
     };
     let mut names = book.check_names(hello, peer.told.cluster_id != 0, pins);
+    // The log forgets the host of a removed node, which must still learn of its removal.
+    let is_removed = !is_named
+        && names.is_ok()
+        && proves(&stream, &peer.told.address)
+        && matches!(book.would_admit(&peer.greeting(), pins), Err(Refused::Store(Refusal::Removed)));
     if !is_named {
         if names.is_ok() && !peer.is_probe() {
             pins.apply_in(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
@@ -468,6 +484,7 @@ async fn welcome(
     }
     let mut contact = Contact::new(pins.roster.is_address_of(hello.from, &peer.told.address, book), false);
     let checked = match names {
+        Err(_) if is_removed => Err(Refused::Store(Refusal::Removed)),
         Err(rejection) => Err(Refused::Outright(rejection)),
         Ok(()) if peer.is_probe() => book.would_admit(&peer.greeting(), pins),
         Ok(()) => {

@@ -78,6 +78,13 @@ pub fn retires_survivor(address: &str, before: &[String]) -> bool {
     before.iter().any(|old| old == address)
 }
 
+/// Whether a start with `--force-new-cluster` replaces the node's cluster. A flag that the start
+/// before had, too, was forgotten, and the cluster may have grown since.
+#[doc(hidden)]
+pub fn forces_new_cluster(had_flag: bool, has_peers: bool) -> bool {
+    !had_flag && has_peers
+}
+
 /// Whether the operator may admit new disks without a quorum, in a cluster at feature `level`. The
 /// cluster would go on from the survivor's revision, and so give later ones out a second time.
 pub fn may_accept_lost_writes(level: u32) -> bool {

@@ -83,6 +83,8 @@ pub(super) struct Numbers {
 pub(super) struct WalRecord {
     #[prost(int64, tag = 1)]
     pub(super) kind: i64,
+    #[prost(uint32, tag = 2)]
+    pub(super) checksum: u32,
     #[prost(bytes = "vec", tag = 3)]
     pub(super) data: Vec<u8>,
 }

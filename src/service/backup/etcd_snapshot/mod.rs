@@ -12,6 +12,7 @@
 //!
 //! etcd ignores the last bucket and keeps it. It counts only while etcd has changed nothing.
 
+mod directory;
 mod export;
 mod import;
 mod messages;
@@ -20,7 +21,7 @@ mod wal;
 pub use crate::service::backup::bbolt::MAGIC;
 pub(crate) use export::Export;
 pub use import::{Measure, Snapshot};
-pub use wal::{RestoredCluster, RestoredMember};
+pub use wal::{RestoredCluster, RestoredMember, wal_files};
 
 use crate::service::backup::format::format2::{RolesLine, User};
 use paxos_model::mvcc::Revision;

@@ -1,32 +1,88 @@
-//! Recognises the WAL that `etcdutl snapshot restore` writes, and reads its members.
+//! The records of etcd's WAL, and the WAL that `etcdutl snapshot restore` writes.
 
 use super::messages::{Numbers, WalEntry, WalRecord, decode};
 use paxos_model::mvcc::EtcdWal;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::io::{BufRead, Read};
+use std::path::{Path, PathBuf};
 
-const METADATA: i64 = 1;
-const ENTRY: i64 = 2;
+pub(super) const METADATA: i64 = 1;
+pub(super) const ENTRY: i64 = 2;
 const HARD_STATE: i64 = 3;
 const CHECKSUM: i64 = 4;
-const SNAPSHOT: i64 = 5;
-/// All records of a restored WAL take less.
-const RECORDS_BYTES_MAX: u64 = 1 << 20;
+pub(super) const SNAPSHOT: i64 = 5;
+/// More than any request that this store takes.
+const RECORD_BYTES_MAX: u64 = 128 << 20;
+/// More than any cluster has.
+const MEMBERS_MAX: usize = 1024;
+
+/// The segments of the WAL in `folder`, the oldest first.
+pub fn wal_files(folder: &Path) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|file| file.path());
+    let mut paths = Vec::from_iter(paths.filter(|path| path.extension().is_some_and(|it| it == "wal")));
+    paths.sort();
+    paths
+}
+
+/// A running CRC-32C. Each record has that of all data up to its own.
+struct Checksum {
+    table: [u32; 256],
+    sum: u32,
+}
+
+impl Checksum {
+    fn new() -> Checksum {
+        let remainder = |byte| (0..8).fold(byte as u32, |sum, _| (sum >> 1) ^ ((sum & 1) * 0x82f6_3b78));
+        Checksum { table: std::array::from_fn(remainder), sum: 0 }
+    }
+
+    fn add(&mut self, bytes: &[u8]) -> u32 {
+        self.sum = !bytes.iter().fold(!self.sum, |sum, byte| self.table[(sum as u8 ^ *byte) as usize] ^ (sum >> 8));
+        self.sum
+    }
+}
+
+/// Visits the kind and the data of each record. `None` if the segment is damaged, or a visit fails.
+pub(super) fn each_record(mut segment: impl BufRead, mut visit: impl FnMut(i64, &[u8]) -> Option<()>) -> Option<()> {
+    let mut running = Checksum::new();
+    while !segment.fill_buf().ok()?.is_empty() {
+        let mut length = [0; 8];
+        segment.read_exact(&mut length).ok()?;
+        // The highest byte has the padding.
+        let padding = u64::from(std::mem::take(&mut length[7]) & 7);
+        let length @ 1.. = u64::from_le_bytes(length) else { break };
+        let mut bytes = Vec::new();
+        (&mut segment).take(length.min(RECORD_BYTES_MAX) + padding).read_to_end(&mut bytes).ok()?;
+        let WalRecord { kind, checksum, data } = decode(bytes.get(..length as usize)?, "").ok()?;
+        match kind {
+            CHECKSUM => running.sum = checksum,
+            METADATA..=SNAPSHOT if running.add(&data) == checksum => visit(kind, &data)?,
+            _ => return None,
+        }
+    }
+    // etcd preallocates a segment.
+    let (zeros, mut rest) = ([0; 8192], [0; 8192]);
+    while let length @ 1.. = segment.read(&mut rest).ok()? {
+        (rest[..length] == zeros[..length]).then_some(())?;
+    }
+    Some(())
+}
 
 /// A member of a restored cluster.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct RestoredMember {
     /// etcd's ID for it.
     pub id: u64,
     /// Its name.
+    #[serde(default)]
     pub name: String,
     /// Its URLs for peers.
     #[serde(rename = "peerURLs")]
     pub peer_urls: Vec<String>,
 }
 
-/// What `etcdutl snapshot restore` was told.
-#[derive(Debug, Default)]
+/// The cluster that a data directory of etcd names.
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct RestoredCluster {
     /// etcd's ID of the cluster, which follows from its token and its members.
     pub id: u64,
@@ -38,40 +94,22 @@ pub struct RestoredCluster {
 
 impl RestoredCluster {
     /// `None` unless `wal` is exactly that of a restore.
-    pub fn of_wal(mut wal: impl BufRead) -> Option<RestoredCluster> {
+    pub fn of_wal(wal: impl BufRead) -> Option<RestoredCluster> {
         let (mut cluster, mut found) = (RestoredCluster::default(), EtcdWal::default());
-        let mut records = (&mut wal).take(RECORDS_BYTES_MAX);
-        loop {
-            let mut length = [0; 8];
-            records.read_exact(&mut length).ok()?;
-            // The highest byte has the padding.
-            let padding = usize::from(std::mem::take(&mut length[7]) & 7);
-            let Some(length) = Some(u64::from_le_bytes(length)).filter(|length| *length > 0) else { break };
-            let mut bytes = vec![0; length.min(RECORDS_BYTES_MAX) as usize + padding];
-            records.read_exact(&mut bytes).ok()?;
-            let WalRecord { kind, data } = decode(&bytes[..length as usize], "").ok()?;
+        each_record(wal, |kind, data| {
             match kind {
-                METADATA => {
-                    (cluster.own, cluster.id) = decode::<Numbers>(&data, "").map(|it| (it.first, it.second)).ok()?
-                }
+                METADATA => Numbers { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,
                 ENTRY => {
-                    let entry: WalEntry = decode(&data, "").ok()?;
+                    let entry: WalEntry = decode(data, "").ok()?;
                     let change: WalEntry = decode(&entry.data, "").ok()?;
                     found.entries.push((entry.second, entry.third, (entry.first, change.second) == (1, 0)));
                     cluster.members.push(serde_json::from_slice(&change.data).ok()?);
                 }
-                HARD_STATE => found.committed = decode::<WalEntry>(&data, "").map(|it| (it.first, it.third)).ok()?,
-                SNAPSHOT => found.snapshot = decode::<Numbers>(&data, "").ok()?.first,
-                CHECKSUM => {}
-                _ => return None,
+                HARD_STATE => found.committed = decode::<WalEntry>(data, "").map(|it| (it.first, it.third)).ok()?,
+                _ => found.snapshot = decode::<Numbers>(data, "").ok()?.first,
             }
-        }
-        while let rest = wal.fill_buf().ok()?
-            && let length @ 1.. = rest.len()
-        {
-            rest.iter().all(|byte| *byte == 0).then_some(())?;
-            wal.consume(length);
-        }
+            (cluster.members.len() <= MEMBERS_MAX).then_some(())
+        })?;
         (found.is_of_restore() && cluster.members.iter().any(|member| member.id == cluster.own)).then_some(cluster)
     }
 }

@@ -158,6 +158,12 @@ const NO_USERS: Kind = (
     "no_users",
     "Make an administrator with `node token --prepare`, give each client a user, and run `kv user enforce`.",
 );
+const CLIENT_AT_PEER_PORT: Kind = (
+    Warning,
+    "client_at_peer_port",
+    "Give that client a client URL. If it was to set a password, check `etcdctl auth status`. A restart of the node \
+     clears this finding.",
+);
 const IMPLICIT_LOGIN: Kind = (
     Warning,
     "implicit_certificate_login",
@@ -622,6 +628,12 @@ impl Rules<'_> {
             "clients need no certificate at",
             "it has a CA for clients, but one without a certificate can read and change everything",
             |it| it.takes_part() && it.vitals.as_ref().is_some_and(is_open),
+        );
+        self.add_where(
+            CLIENT_AT_PEER_PORT,
+            "a client has called the peer port of",
+            "etcd 3.5 serves clients there, but this node has refused the request",
+            |it| it.vitals.as_ref().is_some_and(|it| it.client_at_peer_port),
         );
         // Until users are enforced, a login grants nothing.
         for (severity, users) in [(IMPLICIT_LOGIN.0, true), (Note, false)] {

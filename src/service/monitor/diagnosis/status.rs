@@ -93,6 +93,9 @@ pub(crate) struct Vitals {
     pub(crate) takes_certificates: bool,
     pub(crate) demands_certificates: bool,
     pub(crate) implicit_certificate_login: bool,
+    /// Whether a client has called its port for peers since its start.
+    #[serde(default)]
+    pub(crate) client_at_peer_port: bool,
     pub(crate) gateway_certificate_login: bool,
     pub(crate) users: bool,
     pub(crate) keys: Option<u64>,

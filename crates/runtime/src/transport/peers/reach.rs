@@ -178,6 +178,11 @@ async fn introduce(
             pins.apply_in(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
         }
     }
+    let is_of_other_cluster = matches!(verdict, Err(Rejection::Cluster(_) | Rejection::Namesake(_)))
+        || peer.as_ref().is_some_and(|peer| peer.hello.cluster != book.me.cluster);
+    if is_of_other_cluster && !is_probe {
+        pins.refused.note_displaced(node);
+    }
     // After a refusal for its names, a handshake is only that evidence.
     let peer = peer.filter(|peer| verdict.is_ok() || peer.addendum.as_ref().is_some_and(|it| it.refusal.is_some()));
     if let Some(from) = peer.as_ref().map(|peer| peer.hello.from).filter(|from| *from != node) {

@@ -8,8 +8,8 @@ use paxos_model::kv::{Kv, StoreKey, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
 use paxos_model::mvcc::{
-    Access, Account, Call, Caller, Command, Error, EtcdWal, LoginLifetime, Mvcc, PasswordHash, Record, Reply, Request,
-    Restore, RoleChange, RoleError, Roles,
+    Access, Account, Call, Caller, Command, Error, EtcdDirectory, EtcdWal, LoginLifetime, Mvcc, PasswordHash, Record,
+    Reply, Request, Restore, RoleChange, RoleError, Roles,
 };
 use std::sync::Arc;
 
@@ -101,6 +101,11 @@ fn wals() -> Check {
     let by_entry = [(2, 2, true), (1, 3, true), (1, 2, false)].map(|last| is_taken(last, (1, 2), 2));
     let by_state = [((2, 2), 2), ((1, 1), 2), ((1, 2), 0)].map(|(state, at)| is_taken((1, 2, true), state, at));
     same!([by_entry, by_state], [[false; 3]; 2], "which of those are taken that etcd has written itself");
+    let moves_in = |members: &[u64], applied| {
+        EtcdDirectory { own: 7, members: members.to_vec(), applied, last_write: 4, last: 5 }.has_all_writes()
+    };
+    same!([3, 4, 5, 6].map(|applied| moves_in(&[7], applied)), [false, true, true, false], "which `db` moves in");
+    same!([moves_in(&[], 5), moves_in(&[8], 5), moves_in(&[7, 8], 5)], [false; 3], "which other members move in");
     Ok(())
 }
 

@@ -1,0 +1,56 @@
+//! What deployment tools expect of etcd's process: its files exist, it reports that it is ready
+//! once it serves, and it ends when its member is removed.
+
+use super::{placeholders, service_manager};
+use crate::node::Status;
+use crate::server::Server;
+use crate::service::Phase;
+use std::future::pending;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// A removed member runs on for this time, so that the client which removed it can finish.
+const EXIT_DELAY: Duration = Duration::from_secs(1);
+
+/// A member can run without them, as on a full disk. The next start tries again.
+async fn create_placeholders(data: &Path) {
+    let member = data.parent().unwrap_or(data).to_owned();
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || placeholders::create(&member)).await {
+        tracing::warn!(%error, "cannot create member/snap/db and member/wal, by which tools recognise a member");
+    }
+}
+
+async fn announce(mut phase: watch::Receiver<Phase>, mut status: watch::Receiver<Status>, data: &Path) {
+    let has_level = |status: &Status| status.level >= placeholders::LEVEL;
+    let serves = |phase: &Phase| *phase == Phase::Serving;
+    tokio::select! {
+        _ = status.wait_for(has_level) => {}
+        _ = phase.wait_for(serves) => {}
+    }
+    let has_level_at_start = has_level(&status.borrow());
+    if has_level_at_start {
+        create_placeholders(data).await;
+    }
+    if phase.wait_for(serves).await.is_ok() {
+        service_manager::tell(service_manager::READY);
+    }
+    if !has_level_at_start && status.wait_for(has_level).await.is_ok() {
+        create_placeholders(data).await;
+    }
+    pending().await
+}
+
+/// Resolves when the process is to end, which for `node` is never. `data` is the data directory.
+pub(super) fn until_removed(server: &Server, data: PathBuf) -> impl Future<Output = ()> + use<> {
+    let (phase, status) = (server.phase.clone(), server.status());
+    async move {
+        let Some(mut phase) = phase else { return pending().await };
+        let announced = announce(phase.clone(), status, &data);
+        tokio::select! {
+            () = announced => {}
+            Ok(_) = phase.wait_for(|phase| *phase == Phase::Removed) => {}
+        }
+        tokio::time::sleep(EXIT_DELAY).await;
+    }
+}

@@ -1,0 +1,123 @@
+//! Finds out whether the `db` in a data directory of etcd has all writes of its cluster. This file
+//! gathers the facts, and [`EtcdDirectory`] decides.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::messages::{Numbers, WalEntry, decode};
+use super::wal::{ENTRY, METADATA, RestoredCluster, SNAPSHOT, each_record, wal_files};
+use crate::service::backup::bbolt::Reader;
+use paxos_model::mvcc::EtcdDirectory;
+use prost::Message;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+use std::fs::File;
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+
+const STOP_CLEANLY: &str = "Start etcd on it, stop it cleanly with SIGTERM, and start this member again";
+
+/// The fields of etcd's internal request that change no key, lease, user or role: its ID and
+/// header; a range, compaction, alarm or lease checkpoint; a login; reads of users and roles; and
+/// the versions and attributes of members.
+const READ_ONLY_FIELDS: [u32; 15] = [1, 100, 3, 7, 10, 11, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302];
+
+/// A request of the v2 API, by which etcd 3.5 also publishes its own name and version.
+#[derive(Message)]
+struct V2Request {
+    #[prost(string, tag = 2)]
+    method: String,
+    #[prost(string, tag = 3)]
+    path: String,
+}
+
+/// etcd saves its applied index only with a write, or at a clean stop. So after a kill, the entries
+/// of health checks and logins look unapplied, however old they are.
+fn is_read_only(mut request: &[u8]) -> bool {
+    if let Some(V2Request { method, path }) = V2Request::decode(request).ok().filter(|it| !it.method.is_empty()) {
+        return matches!(&*method, "SYNC" | "QGET") || path.starts_with("/0/");
+    }
+    while !request.is_empty() {
+        let Ok((tag, kind)) = decode_key(&mut request) else { return false };
+        if !READ_ONLY_FIELDS.contains(&tag) || skip_field(kind, tag, &mut request, DecodeContext::default()).is_err() {
+            return false;
+        }
+    }
+    true
+}
+
+/// Notes the members and the applied index.
+fn read_db(db: &Path, cluster: &mut RestoredCluster, found: &mut EtcdDirectory) -> Result<(), String> {
+    let file = File::open(db).and_then(|file| Ok((file.metadata()?.len(), file)));
+    let (length, file) = file.map_err(|error| format!("cannot be read: {error}"))?;
+    let db = Reader::open(file, length)?;
+    db.each("members", &mut |_, value, _| {
+        cluster.members.push(serde_json::from_slice(value).map_err(|_| "is damaged: a member cannot be read")?);
+        Ok(())
+    })?;
+    found.members = cluster.members.iter().map(|member| member.id).collect();
+    db.each("meta", &mut |key, value, _| {
+        if key == b"consistent_index" {
+            found.applied = value.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
+        }
+        Ok(())
+    })
+}
+
+/// Notes the IDs, and the entries from the applied one on. `None` if some are damaged or missing.
+fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut EtcdDirectory) -> Option<()> {
+    // A segment is named after its sequence number and its first index.
+    let numbers = |path: &PathBuf| {
+        let (sequence, index) = path.file_stem()?.to_str()?.split_once('-')?;
+        u64::from_str_radix(sequence, 16).ok().zip(u64::from_str_radix(index, 16).ok())
+    };
+    let names = segments.iter().map(numbers).collect::<Option<Vec<_>>>()?;
+    let first = names.iter().rposition(|(_, index)| index.saturating_sub(1) <= found.applied)?;
+    names[first..].windows(2).all(|pair| pair[0].0.checked_add(1) == Some(pair[1].0)).then_some(())?;
+    found.last = names[first].1.saturating_sub(1);
+    for segment in &segments[first..] {
+        each_record(BufReader::new(File::open(segment).ok()?), |kind, data| {
+            match kind {
+                METADATA => Numbers { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,
+                ENTRY => {
+                    let WalEntry { first: kind, third: index, data, .. } = decode(data, "").ok()?;
+                    let writes = kind != 0 || !is_read_only(&data);
+                    // An entry replaces all from its index on.
+                    found.last_write = if writes { index } else { found.last_write.min(index.saturating_sub(1)) };
+                    found.last = index;
+                }
+                SNAPSHOT => {
+                    // A snapshot beyond the entries came from a leader.
+                    let index = decode::<Numbers>(data, "").ok()?.first;
+                    if index > found.last {
+                        (found.last_write, found.last) = (index, index);
+                    }
+                }
+                _ => {}
+            }
+            Some(())
+        })?;
+    }
+    found.own = cluster.own;
+    Some(())
+}
+
+impl RestoredCluster {
+    /// The cluster of the stopped etcd that has this `db`, and its WAL in the folder `wal`. Fails
+    /// unless it was the only member, and the `db` has all its writes.
+    pub fn of_only_member(db: &Path, wal: &Path) -> Result<RestoredCluster, String> {
+        let (mut cluster, mut found, segments) = (RestoredCluster::default(), EtcdDirectory::default(), wal_files(wal));
+        read_db(db, &mut cluster, &mut found).map_err(|why| format!("{} {why}", db.display()))?;
+        if segments.is_empty() {
+            return Err(format!("{} has no WAL. If etcd has it elsewhere, set --wal-dir", wal.display()));
+        }
+        read_wal(&segments, &mut cluster, &mut found)
+            .ok_or_else(|| format!("its WAL is unreadable, incomplete or damaged. {STOP_CLEANLY}"))?;
+        if found.has_all_writes() {
+            Ok(cluster)
+        } else if found.is_of_only_member() || found.members.is_empty() {
+            let EtcdDirectory { applied, last, .. } = found;
+            Err(format!("its db has applied entry {applied}, and its WAL ends with entry {last}. {STOP_CLEANLY}"))
+        } else {
+            Err("it is not the only member of its cluster, and may lag behind the others".into())
+        }
+    }
+}
