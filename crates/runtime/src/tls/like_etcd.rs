@@ -36,6 +36,10 @@ fn names_issuer(certificate: &[u8], ca: &[u8]) -> bool {
 
 /// Applies the validity and the constraints of the trusted CAs themselves, which rustls ignores.
 pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
+    // A certificate that is trusted itself needs no CA, as with cert-manager's self-signed issuer.
+    if chain.first().is_some_and(|own| roots.contains(own)) {
+        return Ok(());
+    }
     if chain.len() == 1 && roots.iter().all(|root| intermediates_max(root).is_some()) {
         return Ok(());
     }
