@@ -1,7 +1,7 @@
 //! Follows a member of `paxos-etcd` from its start to its removal, and logs the lines of etcd that
 //! scripts wait for. `docs/reference/log.md` lists them.
 //!
-//! Some scripts erase the data directory after a line about a mismatch or a removal. So those lines
+//! One image erases the data directory after a line about a mismatch or a removal. So those lines
 //! are only about this member, never about a stranger that calls it.
 
 use super::admin::seed;
@@ -100,7 +100,7 @@ impl Service {
         let steps = node.deployment.refused_stores.setup.get().map(Setup::add).unwrap_or_default();
         tracing::warn!("the member has been permanently removed from the cluster. If you want it back, {steps}");
         // An empty disk may have heard that from another cluster. It stays up for `kv doctor`.
-        if node.common().borrow().settings.is_some() || node.about.members.is_empty() {
+        if node.status().borrow().decided > 0 || node.about.members.is_empty() {
             phase.send_replace(Phase::Removed);
         }
     }

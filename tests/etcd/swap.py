@@ -14,7 +14,7 @@ from typing import Any
 import common
 from common import expect, same
 from launcher import request
-from snapshots import OURS, ROOT, USERS, Members
+from snapshots import ANN, OURS, ROOT, USERS, Members
 
 
 class Host(Members):
@@ -60,6 +60,8 @@ def in_and_back(j: Any) -> None:
     for line in USERS:
         host(*(word.replace("_", " ") for word in line.split()))
     wanted, revision = host.contents(), host.revision()
+    host("put", "a", "denied", ANN, fails="permission denied")
+    host("del", "absent", ROOT)
     j.run(*host.command(OURS, 0), fails="still running")
     host.stop()
     before = digests(host.data)
@@ -76,8 +78,8 @@ def in_and_back(j: Any) -> None:
     j.step("etcd and etcdutl fail on the placeholders, and both ways back work")
     j.run(*host.command(host.etcd, 0), fails="failed to open database")
     restore = [host.tools / "etcdutl", "snapshot", "restore", "--skip-hash-check", host.data / "member/snap/db"]
-    j.run(*restore, fails="failed to open database")
-    j.run(host.tools / "etcdutl", "backup", "--data-dir", host.data, "--backup-dir=v2")
+    j.run(*restore, "--data-dir=copy", fails="failed to open database")
+    j.run(host.tools / "etcdctl", "backup", "--data-dir", host.data, "--backup-dir=v2", env={"ETCDCTL_API": "2"})
     host.flags = ("--data-dir=long0/member/before-swap",)
     host.serve(host.etcd)
     same(host.contents(), wanted, "the contents before the swap")
