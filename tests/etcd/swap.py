@@ -123,7 +123,8 @@ def one_of_three(j: Any) -> None:
 
     def remove_others() -> bool:
         others = [line.split(",")[0] for line in host("member", "list").splitlines() if "three0" not in line]
-        return not [host("member", "remove", other) for other in others]
+        # etcd drops a request while it replaces a removed leader.
+        return not [host("member", "remove", other, "--command-timeout=3s") for other in others]
 
     j.until("the removals", remove_others, 60)
     host.stop()

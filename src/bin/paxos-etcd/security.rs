@@ -51,7 +51,7 @@ const PEERS: Names = Names {
 fn self_signed(flags: &Flags, (directory, hosts): SelfSigned<'_>) -> Result<[PathBuf; 3], String> {
     let years = flags.number("self-signed-cert-validity").ok().filter(|years| (1..=100).contains(years));
     let years = years.ok_or_else(|| flags.wrong("self-signed-cert-validity", "1 to 100 years"))?;
-    // Each start renews the certificate. The CA stays while it is usable, since clients may trust it.
+    // Each start renews the certificate. A usable CA stays, since clients may trust it.
     let _ = fs::remove_file(directory.join("node0.pem"));
     let wanted = Wanted::Node(0, hosts);
     let certify = || Authority::open(directory, "self-signed")?.certify(&wanted, 365 * years as u32, true);
