@@ -173,6 +173,11 @@ impl Service {
         self.node.deployment.serving.is_like_etcd
     }
 
+    /// The consistency of a call that etcd answers from the member's own state.
+    pub(crate) async fn consistency_of_local_call(&self, context: &Context<'_>) -> Consistency {
+        if self.is_like_etcd() { self.node.best_consistency(context).await } else { Consistency::Linearizable }
+    }
+
     /// Resolves when the node may take clients.
     pub(crate) async fn until_open(&self) {
         seed::until_begun(&self.node).await;

@@ -54,7 +54,7 @@ pub use backup::etcd_snapshot;
 pub use backup::format as backup_format;
 #[doc(hidden)]
 pub use backup::of_directory as backup_of_directory;
-pub(crate) use backup::{BackupFormat, BackupSource, Restored, required_to_restore};
+pub(crate) use backup::{BackupFormat, BackupSource, Restored, required_to_restore, revision_jump};
 pub(crate) use lifecycle::Phase;
 pub(crate) use monitor::{Figures, NodeStatus};
 pub use monitor::{checked_build, diagnosis};

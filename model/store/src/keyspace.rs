@@ -410,13 +410,24 @@ impl Keyspace {
         let mut freed = 0;
         let mut next = self.history.since(self.marks.swept).take_while(|version| version.position().revision < last);
         let enough = next.find(|version| {
-            let record = &version.record;
-            let older = self.before(version.position()).next().map(|older| older.record.clone());
-            let replaced = older.or_else(|| self.in_base(&record.key)).filter(Record::exists);
-            freed += replaced.as_ref().map_or(0, weight) + if record.exists() { 0 } else { weight(record) };
+            freed += self.freed_by(version);
             freed >= bytes
         });
         enough.map_or(last, |version| version.position().revision)
+    }
+
+    /// The bytes that the sweep frees when it visits `version`.
+    fn freed_by(&self, version: &Shared) -> u64 {
+        let record = &version.record;
+        let older = self.before(version.position()).next().map(|older| older.record.clone());
+        let replaced = older.or_else(|| self.in_base(&record.key)).filter(Record::exists);
+        replaced.as_ref().map_or(0, weight) + if record.exists() { 0 } else { weight(record) }
+    }
+
+    pub(super) fn compacted_revision_bytes(&self) -> u64 {
+        let first = Position { revision: self.marks.compacted, index: 0 };
+        let versions = self.history.since(first).take_while(|it| it.position().revision == first.revision);
+        versions.map(|version| self.freed_by(version)).sum()
     }
 
     /// Removes all that a key had before `version`, which is taken from the history. Once the

@@ -92,6 +92,8 @@ pub use record::{KeyRange, LeaseId, Position, Record, Revision};
 pub use request::{Call, Read, Request, Response, Returned};
 pub use restore::Restore;
 #[doc(hidden)]
+pub use restore::RevisionJump;
+#[doc(hidden)]
 pub use retention::{BY_AGE, Retention};
 #[doc(hidden)]
 pub use role_change::{RoleChange, RoleError};
@@ -209,6 +211,14 @@ impl Mvcc {
     /// The size of the records that only old revisions need, in bytes.
     pub fn history_bytes(&self) -> u64 {
         self.keyspace.marks.history_bytes
+    }
+
+    /// The part of [`Mvcc::history_bytes`] that the compacted revision itself has replaced or
+    /// deleted. No read can reach it, but only the next compaction frees it. This visits each
+    /// record of that revision.
+    #[doc(hidden)]
+    pub fn compacted_revision_bytes(&self) -> u64 {
+        self.keyspace.compacted_revision_bytes()
     }
 
     /// The size of the history beyond which the store compacts by itself. `u64::MAX` if that is

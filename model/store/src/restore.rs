@@ -29,6 +29,11 @@ use std::sync::Arc;
 const GAP: Revision = 1 << 30;
 /// A clock that says less, in microseconds since 1970, is not set. This is in 2005.
 const CLOCK_MIN: i64 = 1 << 50;
+/// The short clock begins with 2025. This is that time, in microseconds since 1970.
+const SHORT_EPOCH: i64 = 1_735_689_600_000_000;
+/// Microseconds per tick of the short clock. No cluster averages 100,000 revisions a second over
+/// its life, and at that rate 14 digits last until 2056.
+const SHORT_TICK: i64 = 10;
 
 /// A part of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -166,6 +171,42 @@ fn with_gap(known: Revision, clock: i64) -> Revision {
     known.saturating_add(GAP).max(clock)
 }
 
+/// How a node chooses the first revision after a restore or a recovery. It chooses before it
+/// proposes, so these options do not change how an entry is applied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RevisionJump {
+    /// Whether it follows the short clock, as long as the result is below [`Self::SHORT_END`].
+    pub is_short: bool,
+    /// A revision that clients may have seen, although the data is older.
+    pub floor: Revision,
+}
+
+impl RevisionJump {
+    /// The first revision with 15 digits. Lua's JSON keeps 14.
+    pub const SHORT_END: Revision = 100_000_000_000_000;
+
+    /// The highest revision of a backup, and the highest floor.
+    pub fn known_max() -> Revision {
+        JUMP_MAX - GAP
+    }
+
+    /// The short clock at the time `clock`, in microseconds since 1970.
+    pub fn short_clock(clock: i64) -> Revision {
+        clock.saturating_sub(SHORT_EPOCH) / SHORT_TICK
+    }
+
+    /// The fields of [`Restore::Begin`] for data of the revision `known`, at the time `clock`.
+    pub fn operands(self, known: Revision, clock: i64) -> (Revision, i64) {
+        let (known, short) = (known.max(self.floor), Self::short_clock(clock));
+        // Data may be ahead of the clock, as after `--bump-revision`. An offset of whole gaps keeps
+        // the target rising with the time, except when that offset shrinks.
+        let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / GAP + 2 };
+        let target = short + gaps * GAP;
+        // With the revision 0, every feature level jumps exactly to the target.
+        if self.is_short && target < Self::SHORT_END { (0, target) } else { (known, clock) }
+    }
+}
+
 impl Mvcc {
     /// Raises the revision and the serial numbers beyond all that a lost cluster can have used, and
     /// compacts up to there. `known` is the last revision that is known of that cluster. `clock` is
@@ -188,11 +229,18 @@ impl Mvcc {
     /// Turns `recovered`, the result of `Replica::recover`, into the first state of a cluster with
     /// its own ID and revisions. See `Settings::begin_again` for the members that are `added`.
     #[doc(hidden)]
-    pub fn begin_again(recovered: &mut Durable<Mvcc>, cluster_id: u64, added: &[[Arc<str>; 2]], clock: i64) {
+    pub fn begin_again(
+        recovered: &mut Durable<Mvcc>,
+        cluster_id: u64,
+        added: &[[Arc<str>; 2]],
+        jump: RevisionJump,
+        clock: i64,
+    ) {
         let Executor { settings, machine, .. } = &mut recovered.snapshot;
         settings.iter_mut().for_each(|settings| Arc::make_mut(settings).begin_again(cluster_id, added));
-        machine.jump(beyond(machine.revision(), clock));
-        // The serial numbers start at the clock, unless that is wrong.
+        let (known, target) = jump.operands(machine.revision(), clock);
+        machine.jump(beyond(known, target));
+        // The serial numbers start at the clock, unless that is wrong or short.
         if machine.last_serial() != clock.unsigned_abs() {
             machine.seed(cluster_id);
         }

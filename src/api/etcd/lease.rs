@@ -95,7 +95,8 @@ pub(super) async fn time_to_live(
 }
 
 pub(super) async fn list(call: &Call, _: Empty) -> Result<LeaseLeasesResponse, Status> {
-    let found = call.service().store.leases(&call.context(), Consistency::Linearizable).await?;
+    let consistency = call.service().consistency_of_local_call(&call.context()).await;
+    let found = call.service().store.leases(&call.context(), consistency).await?;
     let leases = found.value.into_iter().map(|id| LeaseId { id }).collect();
     Ok(LeaseLeasesResponse { header: call.header(found.revision), leases })
 }

@@ -28,15 +28,15 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
     let (service, own) = (call.service(), call.service().monitor.number());
     let summary = service.monitor.summary(&call.context()).await?;
     let members = members(call, Consistency::Local).await?;
-    let (replica, size) = (summary.replica, summary.store_bytes as i64);
+    let (replica, size) = (summary.replica, summary.size);
     let in_words = |alarm: Alarm| format!("memberID:{} alarm:{} ", alarm.member, ALARMS[alarm.kind as usize].2);
     let alarm = alarms(call).await?.1.into_iter().map(in_words);
     let no_leader = replica.leader.is_none().then(|| "etcdserver: no leader".to_owned());
     Ok(StatusResponse {
         header: call.header(summary.revision),
         version: VERSION.into(),
-        db_size: size,
-        db_size_in_use: size,
+        db_size: size.total as i64,
+        db_size_in_use: size.in_use as i64,
         leader: replica.leader.map_or(0, |leader| member_id(usize::from(leader) as u64)),
         raft_index: replica.decided,
         raft_applied_index: replica.applied,
@@ -94,7 +94,8 @@ pub(super) async fn hash_kv(call: &Call, request: RevisionRequest) -> Result<Has
         // Of etcd's roles only `root` may ask, as for the status.
         call.service().monitor.summary(&call.context()).await?;
     }
-    let found = call.service().store.checksum(&call.context(), request.revision).await?;
+    let consistency = call.service().consistency_of_local_call(&call.context()).await;
+    let found = call.service().store.checksum(&call.context(), request.revision, consistency).await?;
     let (hash, compact_revision) = found.value;
     Ok(HashResponse { header: call.header(found.revision), hash, compact_revision })
 }
@@ -112,9 +113,9 @@ pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Resu
     Ok(Empty {})
 }
 
-/// The store reuses its free pages, and has nothing to defragment.
 pub(super) async fn defragment(call: &Call, _: Empty) -> Result<Empty, Status> {
-    call.service().users.check_administrator(&call.context()).await?;
+    let consistency = call.service().consistency_of_local_call(&call.context()).await;
+    call.service().store.defragment(&call.context(), consistency).await?;
     Ok(Empty {})
 }
 

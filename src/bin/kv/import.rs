@@ -13,7 +13,8 @@ use super::restore;
 use super::resume::Origin;
 use super::saved::Saved;
 use paxos::backup::format2::{Beginning, Writer};
-use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX};
+use paxos::etcd_snapshot::check_users;
+use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
 use paxos::model::mvcc::{Account, Holder, LEVEL_3, LeaseId, Record, RequestLimits, Revision, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
@@ -108,6 +109,7 @@ fn read(etcd: &mut Etcd, revision: Option<Revision>, roles: Roles) -> Result<(Fi
     let account = |holder: &Holder| Account { name: holder.name.clone(), permissions: Vec::new(), tokens: Vec::new() };
     let beginning =
         Beginning { revision, accounts: roles.holders.iter().map(account).collect(), roles, ..Beginning::default() };
+    check_users(&beginning.accounts, &beginning.roles, false).map_err(|why| Exit::new(2, format!("etcd {why}")))?;
     let writer = Writer::with(BufWriter::new(&file), "etcd", &beginning).map_err(unwritable)?;
     let mut copy = Copying { etcd, writer, found: Found { revision, ..Found::default() } };
     copy.keys(count)?;
@@ -186,7 +188,7 @@ impl Copying<'_> {
         let ttl = match self.found.leases.entry(lease) {
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {
-                let ttl = self.etcd.granted_ttl(lease)?;
+                let ttl = self.etcd.granted_ttl(lease)?.map(|ttl| ttl.min(TTL_MAX));
                 ttl.map(|ttl| self.writer.lease(lease, ttl)).transpose().map_err(unwritable)?;
                 *new.insert(ttl)
             }

@@ -12,6 +12,7 @@ use paxos::daemon::commands::{certs, init, recover, recovered_members, replace, 
 use paxos::daemon::serve::{self, Allowed, Seat, TraceFlags};
 use paxos::daemon::{config_file, log, output};
 use paxos::join_command::certs_command;
+use paxos::model::mvcc::RevisionJump;
 use paxos::model::mvcc::{NEWEST_LEVEL, RequestLimits};
 use paxos::storage::process_limits;
 use paxos::typed::{MILLISECONDS, duration};
@@ -63,6 +64,12 @@ struct Cli {
     /// Gives `etcdctl snapshot save` a file in etcd's format, and not a backup of this store.
     #[arg(long, global = true)]
     etcd_snapshots: bool,
+    /// Keeps the revision to 14 digits in a restore or a recovery, as clients in Lua need it.
+    #[arg(long, global = true)]
+    etcd_revisions: bool,
+    /// Makes a restore or a recovery begin above this revision, which clients may have seen.
+    #[arg(long, global = true, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(0..=RevisionJump::known_max()))]
+    revision_floor: Option<i64>,
     /// For fault injection: the journal grows, wraps around and takes checkpoints every few
     /// commits.
     #[arg(long, global = true, hide = true)]
@@ -299,12 +306,14 @@ fn run(cli: Cli) -> Result<(), String> {
     let progress = Duration::from_millis(cli.watch_progress_ms);
     cli.limits.memory_max_mib.into_iter().for_each(|mib| memory::set_quota(mib << 20));
     let limits = OwnLimits { operations: cli.limits.max_txn_ops, bytes: cli.limits.max_request_bytes };
+    let revision_jump = RevisionJump { is_short: cli.etcd_revisions, floor: cli.revision_floor.unwrap_or(0) };
     let with_flags = |config: Config| {
         let tls = TlsRules { demands_certificate: cli.client_cert_auth, ..TlsRules::default() };
         let config = config.with_serving(Serving {
             tls,
             is_auth_open: cli.etcd_auth,
             has_etcd_snapshots: cli.etcd_snapshots,
+            revision_jump,
             ..Serving::default()
         });
         config.with_watch_progress(progress).with_small_journal(cli.small_journal).with_own_limits(limits)
@@ -317,7 +326,7 @@ fn run(cli: Cli) -> Result<(), String> {
             replace::replace((&from, config.as_deref()), index, peer, accept_lost_writes)
         }
         Some(Task::Recover { from, index, into, config, accept_lost_writes, add }) => {
-            recover::Recovery { from, index, into, config, accept_lost_writes, add }.run()
+            recover::Recovery { from, index, into, config, accept_lost_writes, add }.run(revision_jump)
         }
         Some(Task::Join {
             cluster,

@@ -10,7 +10,7 @@ use paxos::addresses::NodeSockets;
 use paxos::config::{Config, Listen, NodeConfig, OwnLimits, PasswordLogin, Serving};
 use paxos::daemon::serve::Seat;
 use paxos::daemon::spare_bootstrap;
-use paxos::model::mvcc::{Kept, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, RequestLimits};
+use paxos::model::mvcc::{Kept, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, RequestLimits, RevisionJump};
 use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
 use std::time::Duration;
 
@@ -80,6 +80,13 @@ fn logins(flags: &Flags) -> Result<LoginLifetime, String> {
             .ok_or_else(|| flags.wrong("auth-token", "jwt with a time such as ttl=10m")),
         _ => Err(flags.wrong("auth-token", "simple, or jwt with its options")),
     }
+}
+
+pub(crate) fn revision_jump(flags: &Flags) -> Result<RevisionJump, String> {
+    let most = RevisionJump::known_max();
+    let floor = flags.number("revision-floor")?.try_into().ok().filter(|floor| *floor <= most);
+    let floor = floor.ok_or_else(|| flags.wrong("revision-floor", &format!("at most {most}")))?;
+    Ok(RevisionJump { is_short: true, floor })
 }
 
 fn password_login(flags: &Flags) -> PasswordLogin {
@@ -156,6 +163,7 @@ pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
     serving.bcrypt_cost = Some(flags.number("bcrypt-cost")?).filter(|cost| (4..=31).contains(cost)).map(|it| it as u32);
     serving.tls.asks_in_plain = !client_urls[0].is_https;
     serving.password_login = password_login(flags);
+    serving.revision_jump = revision_jump(flags)?;
     if serving.has_gateway_certificate_login() {
         tracing::warn!("unlike in etcd, certificates log in at the gateway: --enable-grpc-gateway=false closes it");
     }

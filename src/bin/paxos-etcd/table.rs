@@ -59,7 +59,7 @@ pub(crate) const ROWS: &[Row] = &[
          log-format=json",
         "as in etcd",
     ),
-    row(Honoured, "memory-max-mib=0 allow-network-disk=false", "not etcd's: as for `node`"),
+    row(Honoured, "memory-max-mib=0 allow-network-disk=false revision-floor=0", "not etcd's: as for `node`"),
     security(
         Honoured,
         "cert-file= key-file= trusted-ca-file= client-cert-auth=false client-crl-file= client-cert-allowed-hostname= \

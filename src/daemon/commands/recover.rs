@@ -13,6 +13,7 @@ use crate::daemon::output::print_line;
 use crate::daemon::retired::Origin;
 use crate::daemon::started_with::{StartedWith, absolute};
 use crate::join_command::{is_loopback, join_command, option, word};
+use crate::service::revision_jump;
 use crate::storage::disk::DiskStore;
 use crate::storage::{Store, identity_in};
 use crate::tls::names;
@@ -20,7 +21,7 @@ use crate::transport::pins::{Pins, has_joined_in, last_address_in};
 use paxos_model::identity::succession::Predecessor;
 use paxos_model::kv::Versioned;
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Item, ItemKey, Mvcc, TableItem};
+use paxos_model::mvcc::{Item, ItemKey, Mvcc, RevisionJump, TableItem};
 use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configuration;
 use paxos_runtime::machine::users::{USERS_KEY, random_text};
@@ -31,7 +32,6 @@ use stateright::actor::{Actor, Id, Out};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// What the command line says.
 pub struct Recovery {
@@ -100,7 +100,7 @@ impl Recovery {
     }
 
     /// Shows what the node has, and makes the new cluster from it if that is accepted.
-    pub fn run(&self) -> Result<(), String> {
+    pub fn run(&self, jump: RevisionJump) -> Result<(), String> {
         let (config, data, started) = self.find()?;
         let Target { is_of_etcd, into, new_data } = self.target(&data)?;
         let in_data = |why: String| format!("{}: {why}", data.display());
@@ -151,7 +151,7 @@ impl Recovery {
         let lost: Vec<Addresses> = voters.filter(|it| *it != id).filter_map(|it| in_log(it).or(in_file(it))).collect();
         let added = recovered_members::addresses(&self.add, &own, &lost)?;
         if !self.accept_lost_writes {
-            self.print_next(if added.is_empty() && !is_of_etcd { &lost } else { &added });
+            self.print_next(if added.is_empty() && !is_of_etcd { &lost } else { &added }, jump);
             return Err("nothing was done; --accept-lost-writes makes a new cluster at this price".into());
         }
         // An interrupted command may have begun there.
@@ -163,7 +163,8 @@ impl Recovery {
         let made = new.load().map_err(|error| error.to_string())?;
         let recovered = made.clone().unwrap_or_else(|| {
             let mut recovered = replica.recover(id, (*stored).clone());
-            Mvcc::begin_again(&mut recovered, rand::random::<u64>().max(1), &added, clock_us());
+            let jump = RevisionJump { is_short: jump.is_short || is_of_etcd, ..jump };
+            revision_jump::begin_again(&mut recovered, &added, jump);
             replace_secret(&mut recovered.snapshot.machine);
             Arc::new(recovered)
         });
@@ -251,12 +252,14 @@ impl Recovery {
     }
 
     /// Prints this command with the options that make a cluster with the `added` nodes.
-    fn print_next(&self, added: &[Addresses]) {
+    fn print_next(&self, added: &[Addresses], jump: RevisionJump) {
         let path = |path: &Path| path.display().to_string();
         let mut next = format!("{} {}", recovered_members::command("recover"), word(&path(&self.from)));
         next.extend(self.index.map(|index| format!(" {index}")));
         next += &option("into", &path(&self.into));
         next.extend(self.config.as_ref().map(|config| option("config", &path(config))));
+        next.extend(jump.is_short.then_some(" --etcd-revisions"));
+        next.extend((jump.floor > 0).then(|| option("revision-floor", &jump.floor.to_string())));
         next += " --accept-lost-writes";
         next.extend(added.iter().map(|addresses| option("add", &addresses.join(","))));
         let of_added = ". Each --add has the addresses of a new node; change them as needed";
@@ -280,12 +283,6 @@ fn replace_secret(store: &mut Mvcc) {
         let val = replaced(users).to_string().into();
         store.put(ItemKey::Key(USERS_KEY.into()), Item::Released(Versioned { val, ver }));
     }
-}
-
-/// The time in microseconds since 1970.
-#[allow(clippy::disallowed_methods, reason = "only the time tells two recoveries from the same data apart")]
-fn clock_us() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros().try_into().unwrap_or(i64::MAX))
 }
 
 /// The options of `node join` with which a node at these `addresses` runs as it did before.

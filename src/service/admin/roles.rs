@@ -5,7 +5,7 @@ use crate::service::auth::token_for;
 use crate::service::level::require_request_limits;
 use crate::service::request::{AtRevision, Context, Error};
 use futures_util::future::OptionFuture;
-use paxos_model::mvcc::{self, Caller, PasswordHash, Request, Required, Revision, RoleChange, Users};
+use paxos_model::mvcc::{self, Caller, PasswordHash, ROOT, Request, Required, Revision, RoleChange, Users};
 use paxos_runtime::config::PasswordLogin;
 use paxos_runtime::machine::users::{hash, random_text};
 use paxos_runtime::node::Consistency;
@@ -42,12 +42,23 @@ impl UserAdmin {
         self.check_administrator(context).await?;
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         require_request_limits(&state.machine, "roles and passwords")?;
+        let root_has_password = state.machine.users().roles().holder(ROOT).is_some_and(|it| it.password.is_some());
+        let root_needs_certificate = change == RoleChange::Enforce(true) && !root_has_password;
         drop(state);
         let (audited, node) =
             (self.audit.begin(context.caller, "change users", in_words(&change)), &self.node.deployment);
-        let (takes_certificates, is_open) = (node.takes_certificates, node.serving.is_auth_open);
+        // Tools prepare users without TLS, and then restart the member with client certificates.
+        let is_open = node.serving.is_auth_open;
+        let takes_certificates = node.takes_certificates || is_open;
         let request = Request::Roles { change, takes_certificates, is_open, secret: random_text().into() };
-        audited.end(self.gate.submit(context, request, None).await).map(|returned| returned.revision)
+        let returned = audited.end(self.gate.submit(context, request, None).await)?;
+        if root_needs_certificate && !node.takes_certificates {
+            tracing::warn!(
+                "authentication is enabled, root has no password, and this member takes no client certificates. \
+                 Restart it with a CA for clients, or make an administrator's token with `node token`"
+            );
+        }
+        Ok(returned.revision)
     }
 
     /// The hash of a `password` that an administrator sets.

@@ -71,6 +71,11 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
             sleep(RETRY_TIME).await;
         }
     }
+    if applied(node).await.is_some_and(|state| state.machine.revision() < node.deployment.serving.revision_jump.floor) {
+        tracing::warn!(
+            "the snapshot was restored below --revision-floor. Give all members that flag, and restore again"
+        );
+    }
     for path in leftovers.iter().filter(|path| path.exists()) {
         if let Err(error) = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
             tracing::warn!(%error, path = %path.display(), "the restored snapshot cannot be removed");

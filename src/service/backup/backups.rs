@@ -4,7 +4,7 @@ use super::etcd_snapshot::Export;
 use super::format::{PART_BYTES, Parts, check_format_1};
 use crate::service::auth::{Audit, Authorizer};
 use crate::service::level::{Gate, fits_format_1, require_revisions_in};
-use crate::service::node::Node;
+use crate::service::node::{Node, State};
 use crate::service::request::{Context, Error, Unavailable};
 use crate::service::store::{Store, settings_of};
 use paxos_model::identity::History;
@@ -104,16 +104,40 @@ impl Backups {
         self.permits.clone().try_acquire_owned().map_err(busy)
     }
 
+    async fn authorized_state(
+        &self,
+        context: &Context<'_>,
+        required: &Required,
+        consistency: Consistency,
+    ) -> Result<State, Error> {
+        // Even a local barrier needs a quorum after a start.
+        let is_local = consistency == Consistency::Local;
+        let slot = if is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
+        let state = self.node.applied_state(context.deadline, slot).await?;
+        self.auth.authorize_against(context, required, &state.machine.permissions())?;
+        Ok(state)
+    }
+
     /// A snapshot in etcd's format, without its SHA-256: its length, and its parts. They end early
     /// if the node stops. It has the hashes of passwords, so it takes whoever may set them.
+    ///
+    /// Without a quorum it has this node's own state, from which runbooks rebuild a lost cluster.
     pub(crate) async fn etcd_snapshot(&self, context: &Context<'_>) -> Result<(u64, mpsc::Receiver<Vec<u8>>), Error> {
-        self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        let consistency = self.node.best_consistency(context).await;
+        self.gate.authorize(context, &Required::Admin, consistency).await?;
         let permit = self.permit()?;
-        let state = self.auth.authorized_state(context, &Required::Admin, Consistency::Linearizable).await?;
+        let state = self.authorized_state(context, &Required::Admin, consistency).await?;
         require_revisions_in(&state.machine)?;
         state.machine.check_restored()?;
         let is_open = self.node.deployment.serving.is_auth_open;
         state.machine.users().may_show_hashes(&context.caller.for_store(), is_open)?;
+        if consistency == Consistency::Local {
+            let revision = state.machine.revision();
+            tracing::warn!(
+                revision,
+                "no quorum answers: the snapshot has this member's own state, and may lack writes"
+            );
+        }
         let audited = self.audit.begin(context.caller, "take backup", format!("the state at slot {}", state.applied));
         let ((tell, length), (sender, parts)) = (oneshot::channel(), mpsc::channel(2));
         let (store, settings) = (state.machine.clone(), settings(&state));
@@ -142,10 +166,7 @@ impl Backups {
         let consistency = if source.is_local { Consistency::Local } else { Consistency::Linearizable };
         self.gate.authorize(context, &required, consistency).await?;
         let permit = self.permit()?;
-        // Even a local barrier needs a quorum after a start.
-        let slot = if source.is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
-        let state = self.node.applied_state(context.deadline, slot).await?;
-        self.auth.authorize_against(context, &required, &state.machine.permissions())?;
+        let state = self.authorized_state(context, &required, consistency).await?;
         if !source.may_be_unfinished {
             state.machine.check_restored()?;
         }

@@ -5,6 +5,7 @@ mod bbolt;
 pub mod etcd_snapshot;
 pub mod format;
 mod restore;
+pub(crate) mod revision_jump;
 
 pub use backups::of_directory;
 pub(crate) use backups::{BackupFormat, BackupSource, Backups};

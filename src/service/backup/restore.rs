@@ -3,6 +3,7 @@
 
 use super::backups::Backups;
 use super::format::format2::Beginning;
+use super::revision_jump;
 use crate::service::auth::Audited;
 use crate::service::level::{require_request_limits, require_revisions_in};
 use crate::service::request::{Context, Error, Rejection};
@@ -14,7 +15,6 @@ use paxos_model::mvcc::{
 use paxos_runtime::node::Consistency;
 use paxos_runtime::{KEY_MAX, VALUE_MAX};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The most bytes of entries in one batch of a restore. This is enough for one entry with the
 /// longest key and the longest value.
@@ -52,10 +52,11 @@ impl Backups {
     /// Raises the revision beyond all that the old cluster can have had, of which `revision` is the
     /// last one known. Returns the new revision.
     pub(crate) async fn begin_restore(&self, context: &Context<'_>, revision: Revision) -> Result<Revision, Error> {
-        #[allow(clippy::disallowed_methods, reason = "the state machine is told the time")]
-        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let clock = i64::try_from(since_1970.as_micros()).unwrap_or(i64::MAX);
-        self.restore_part(context, "begin", Restore::Begin { revision, clock }).await
+        let jump = self.node.deployment.serving.revision_jump;
+        let (revision, clock) = jump.operands(revision, revision_jump::clock_us());
+        let raised = self.restore_part(context, "begin", Restore::Begin { revision, clock }).await?;
+        revision_jump::log(jump, raised);
+        Ok(raised)
     }
 
     /// Grants those of `leases` that the cluster lacks.

@@ -1,5 +1,6 @@
 //! What a node says about itself: its readiness, its status and its metrics.
 
+use super::database_size::{DatabaseSize, RecordBytes};
 use super::diagnosis::Diagnosis;
 use super::diagnosis::status::{Memory, Vitals};
 use super::sampler::Sampler;
@@ -44,6 +45,7 @@ pub(crate) struct Revisions {
     /// Whether a restore has begun, and has not ended.
     pub(crate) is_restoring: bool,
     history_bytes: u64,
+    record_bytes: Option<u64>,
     leases: usize,
     data_bytes: u64,
     data_limit_bytes: Option<u64>,
@@ -93,8 +95,8 @@ pub(crate) struct Figures {
     pub(crate) members: Vec<u64>,
     pub(crate) has_leader: bool,
     pub(crate) is_learner: bool,
-    pub(crate) store_bytes: u64,
-    /// The `store_bytes` from which values are refused.
+    pub(crate) size: DatabaseSize,
+    /// The total size from which values are refused.
     pub(crate) quota_bytes: u64,
 }
 
@@ -110,6 +112,7 @@ pub(crate) struct Monitor {
     watches: Watches,
     metrics: PrometheusHandle,
     sampler: Sampler,
+    pub(super) record_bytes: RecordBytes,
     /// Locked while the members are asked.
     pub(super) latest_diagnosis: Arc<Mutex<Option<Dated>>>,
 }
@@ -129,7 +132,17 @@ impl Monitor {
         metrics: PrometheusHandle,
     ) -> Monitor {
         let sampler = Sampler::new(node.clone(), auth.clone());
-        Monitor { node, auth, gate, store, watches, metrics, sampler, latest_diagnosis: Arc::default() }
+        Monitor {
+            record_bytes: RecordBytes::default(),
+            node,
+            auth,
+            gate,
+            store,
+            watches,
+            metrics,
+            sampler,
+            latest_diagnosis: Arc::default(),
+        }
     }
 
     /// Succeeds if this node is in contact with a quorum and has applied everything that was
@@ -241,10 +254,15 @@ impl Monitor {
     /// The numbers of the store, or `None` if it has no revisions.
     async fn revisions(&self) -> Result<Option<Revisions>, Error> {
         let state = self.gate.state_with_revisions(Instant::now() + LOOP_TIMEOUT).await?;
+        let record_bytes = match &state {
+            Some(state) => self.record_bytes.of(&self.node, &state.machine).await,
+            None => None,
+        };
         Ok(state.as_ref().map(|state| (state, &state.machine)).map(|(state, store)| Revisions {
             present: store.revision(),
             compacted: store.compacted().max(0),
             is_restoring: store.is_restoring(),
+            record_bytes,
             history_bytes: store.history_bytes(),
             leases: store.leases().len(),
             data_bytes: store.data_bytes(),
@@ -316,7 +334,8 @@ impl Monitor {
 
     fn figures(&self, status: &NodeStatus) -> Figures {
         let usage = self.node.vitals().space().0;
-        let (used, most) = (usage.used.max(1), usage.limit - usage.limit / 10);
+        let size = DatabaseSize::of(&self.node, status.revisions.and_then(|it| it.record_bytes), usage.used.max(1));
+        let (used, most) = (size.total, usage.limit - usage.limit / 10);
         let named = self.node.deployment.serving.quota_bytes.filter(|bytes| *bytes <= usage.limit);
         // Memory or the file system may run out first. Near that, it is the limit that counts.
         let Memory { data_bytes, data_limit_bytes, .. } = status.memory;
@@ -328,7 +347,7 @@ impl Monitor {
             members: status.members.keys().copied().collect(),
             has_leader: status.replica.leader.is_some() && !self.is_excluded(),
             is_learner: self.is_learner(),
-            store_bytes: used,
+            size,
             quota_bytes: named.unwrap_or(most).min(nearer),
         }
     }

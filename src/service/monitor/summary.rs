@@ -1,5 +1,6 @@
 //! What a client's library asks about a node and its cluster: any user may know it.
 
+use super::database_size::{DatabaseSize, PAGE_BYTES};
 use super::status::{Monitor, bytes_on_disk};
 use crate::service::node::State;
 use crate::service::request::{Context, Error};
@@ -9,14 +10,10 @@ use paxos_runtime::node::{Consistency, Status};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// No store is smaller. Scripts divide by its size.
-const PAGE_BYTES: u64 = 4096;
-
 pub(crate) struct Summary {
     pub(crate) replica: Status,
     pub(crate) revision: Revision,
-    /// The size of the data directory, or that of the store if the disk does not tell in time.
-    pub(crate) store_bytes: u64,
+    pub(crate) size: DatabaseSize,
     pub(crate) users: Arc<Users>,
 }
 
@@ -54,6 +51,7 @@ impl Monitor {
         let store = &self.state_for_users(context, Consistency::Local).await?.machine;
         let (replica, users) = (self.node.status().borrow().clone(), self.auth.users_of(&store.permissions()));
         users.authorize_status(&context.caller.for_store())?;
-        Ok(Summary { replica, revision: store.revision(), store_bytes, users })
+        let size = DatabaseSize::of(&self.node, self.record_bytes.of(&self.node, store).await, store_bytes);
+        Ok(Summary { replica, revision: store.revision(), size, users })
     }
 }

@@ -8,6 +8,7 @@ use crate::service::request::{Context, Error};
 use paxos_model::replica::message::Refusal;
 use paxos_runtime::node::{Consistency, Waiter};
 use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
@@ -16,6 +17,8 @@ use tokio::time::{Instant, timeout_at};
 const SWEEP_READS: usize = 1024;
 /// No more barriers overlap. They would pile up while there is no leader.
 const BARRIERS_MAX: usize = 64;
+/// How long a request that can do without a quorum waits for one, on fast links and disks.
+const QUORUM_WAIT: Duration = Duration::from_secs(1);
 
 /// The task that passes one barrier. It answers the reads when it ends, or is cancelled.
 struct Task {
@@ -91,6 +94,19 @@ impl Node {
             Some(time) => Box::pin(self.state_until(context.deadline + time, consistency)).await,
             None => result,
         }
+    }
+
+    /// Linearizable if a quorum answers soon, and otherwise local. It leaves the request at least
+    /// half of its time.
+    pub(crate) async fn best_consistency(self: &Arc<Self>, context: &Context<'_>) -> Consistency {
+        let half = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
+        let passes =
+            async |end| matches!(timeout_at(end, self.state_until(end, Consistency::Linearizable)).await, Ok(Ok(_)));
+        // A node that still has a leader is probably just slow.
+        let has_leader = || self.status().borrow().leader.is_some();
+        let has_quorum = passes(half.min(self.deadline_after(QUORUM_WAIT))).await || has_leader() && passes(half).await;
+        // A removed or fenced node is to refuse the request, as its barrier does.
+        if has_quorum || self.check_serving().is_err() { Consistency::Linearizable } else { Consistency::Local }
     }
 
     pub(crate) async fn state_until(

@@ -12,13 +12,14 @@ impl Store {
         &self,
         context: &Context<'_>,
         revision: Revision,
+        consistency: Consistency,
     ) -> Result<AtRevision<(u32, Revision)>, Error> {
-        self.gate.authorize(context, &Required::Read(KeyRange::all()), Consistency::Linearizable).await?;
+        self.gate.authorize(context, &Required::Read(KeyRange::all()), consistency).await?;
         let read = move |store: &Mvcc, caller: &Caller| {
             let value = (checksum(store, caller, revision)?, store.compacted());
             Ok(AtRevision { revision: store.revision(), repeated: false, value })
         };
-        let slot = self.node.barrier(context.deadline, Consistency::Linearizable).await?;
+        let slot = self.node.barrier(context.deadline, consistency).await?;
         self.scan(context, slot, read).await?
     }
 }

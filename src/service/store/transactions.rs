@@ -3,8 +3,10 @@
 use super::answers::{Stored, with_stored};
 use super::calls::Store;
 use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
-use paxos_model::mvcc::{Operation, Read, Request, Response, Txn, TxnResponse};
+use paxos_model::mvcc::{Maintenance, Operation, Read, Request, Required, Response, Txn, TxnResponse};
+use paxos_model::replica::message::Act;
 use paxos_runtime::node::Consistency;
+use tokio::time::Instant;
 
 impl Store {
     /// Performs a transaction. `consistency` counts only if no branch writes. The session and the
@@ -36,5 +38,19 @@ impl Store {
             Response::Txn(txn) => Ok(txn),
             other => Err(other),
         })
+    }
+
+    /// Frees the compacted history now, as far as half of the request's time allows. The leader
+    /// does the rest in the background. The store reuses free pages, so no file is rewritten.
+    pub(crate) async fn defragment(&self, context: &Context<'_>, consistency: Consistency) -> Result<(), Error> {
+        self.gate.authorize(context, &Required::Admin, consistency).await?;
+        let end = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
+        while consistency == Consistency::Linearizable && Instant::now() < end {
+            let has_work = self.node.applied_state(end, 0).await.is_ok_and(|state| state.machine.needs_sweep());
+            if !has_work || self.node.act(end, None, Act::Apply(Maintenance::Sweep.into())).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
     }
 }

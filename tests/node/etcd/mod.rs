@@ -9,6 +9,7 @@ mod gateway;
 mod grpc;
 mod lifecycle;
 mod limits;
+mod maintenance;
 mod odd_member;
 mod proxies;
 mod roles;

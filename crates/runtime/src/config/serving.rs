@@ -2,7 +2,7 @@
 //! it is stored in the first element of [`Config::details`].
 
 use super::{Config, NodeDetails, TlsMode, TlsOptions};
-use paxos_model::mvcc::{Kept, Label, LoginLifetime};
+use paxos_model::mvcc::{Kept, Label, LoginLifetime, RevisionJump};
 use std::path::PathBuf;
 
 /// How a node serves, beyond its configuration file.
@@ -21,6 +21,8 @@ pub struct Serving {
     pub bcrypt_cost: Option<u32>,
     /// Whether the call `Snapshot` streams etcd's format, and not a backup.
     pub has_etcd_snapshots: bool,
+    /// How a restore at this node raises the revision.
+    pub revision_jump: RevisionJump,
     /// The snapshot from which its cluster was founded.
     pub seed: Option<Seed>,
     /// Where it listens. If there are none, its own options say so.

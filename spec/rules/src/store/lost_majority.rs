@@ -15,7 +15,7 @@ use Step::{
 };
 use paxos_model::identity::succession::{self, Predecessor, Predecessors};
 use paxos_model::identity::{Holder, Identity, Origin, Participation, Pin, Record, View};
-use paxos_model::mvcc::{self, Call, Caller, LeaseId, Mvcc, Reply, Response, Revision, WithLease, Write};
+use paxos_model::mvcc::{self, Call, Caller, LeaseId, Mvcc, Reply, Response, Revision, RevisionJump, WithLease, Write};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Done, Message, Outcome, Request};
@@ -258,7 +258,7 @@ impl World {
     fn recover(&mut self, address: usize, found: &mut Findings) {
         let mut recovered = replica(3).recover(0.into(), self.stop_survivor());
         let cluster = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
-        Mvcc::begin_again(&mut recovered, self.clock as u64, &[], self.clock);
+        Mvcc::begin_again(&mut recovered, self.clock as u64, &[], RevisionJump::default(), self.clock);
         let new = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
         found.require(OLD_CLUSTER_ENDS, new != cluster, || "the new cluster has the ID of the old one".into());
         let predecessors =
@@ -274,7 +274,7 @@ impl World {
         let Some(new) = &mut self.new else { return };
         self.clock += PAUSE;
         let mut recovered = replica(new.file).recover(0.into(), Durable::clone(&new.replicas.0[&0].1));
-        Mvcc::begin_again(&mut recovered, self.clock as u64, &[], self.clock);
+        Mvcc::begin_again(&mut recovered, self.clock as u64, &[], RevisionJump::default(), self.clock);
         (new.replicas, new.file) = Default::default();
         new.replicas.start(&replica(0), 0, recovered);
     }
@@ -365,7 +365,7 @@ impl Coarse for World {
             RecoverNew => self.recover_new(),
             RecoverWithoutClock => {
                 let mut recovered = replica(3).recover(0.into(), self.stop_survivor());
-                Mvcc::begin_again(&mut recovered, self.clock as u64, &[], 0);
+                Mvcc::begin_again(&mut recovered, self.clock as u64, &[], RevisionJump::default(), 0);
                 self.start_unaware(0, recovered);
             }
             Rebuild => {

@@ -4,6 +4,7 @@ use super::replace_secret;
 use crate::StoredOf;
 use crate::config::{Config, cluster_name};
 use crate::daemon::retired;
+use crate::service::revision_jump;
 use crate::storage::disk::DiskStore;
 use crate::storage::identity::Identity;
 use crate::storage::process_limits::store_mib_max;
@@ -72,7 +73,7 @@ impl Survivor {
         let mut new = new.map_err(|error| error.to_string())?;
         new.load().map_err(|error| error.to_string())?;
         let mut recovered = self.replica.recover(self.predecessor.survivor, (*self.stored).clone());
-        Mvcc::begin_again(&mut recovered, rand::random::<u64>().max(1), &[], super::clock_us());
+        revision_jump::begin_again(&mut recovered, &[], self.config.serving().revision_jump);
         replace_secret(&mut recovered.snapshot.machine);
         Pins::open(Some(into), 0, false)?;
         let predecessors = PredecessorFile::open(&self.data).get().after(self.predecessor);

@@ -140,12 +140,17 @@ impl Export {
             }
             let password = holder.password.map(|hash| hash.reveal().to_vec()).unwrap_or_default();
             let options = Some(UserOptions { no_password: holder.has_no_password });
-            let user = User { name: name.to_string(), password, roles: held.into_iter().collect(), options };
+            let user = User {
+                name: name.as_bytes().into(),
+                password,
+                roles: held.into_iter().map(Vec::from).collect(),
+                options,
+            };
             file.put(name.as_bytes(), user.encode_to_vec())?;
         }
         file.end_bucket("authUsers")?;
         for (name, permissions) in roles {
-            file.put(name.clone(), Role { name, permissions }.encode_to_vec())?;
+            file.put(name.clone(), Role { name: name.into(), permissions }.encode_to_vec())?;
         }
         file.end_bucket("authRoles")
     }

@@ -4,15 +4,12 @@
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::messages::{self, KeyOnly, KeyValue, decode};
+use super::users::{check_users, users_of};
 use super::{Changes, MARKS, OWN_BUCKET, Own};
 use crate::service::backup::bbolt::Reader;
-use crate::service::backup::format::format2::{Beginning, Writer, role_of};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, USERS_BYTES_MAX};
-use paxos_model::mvcc::{
-    Account, Call, Caller, Holder, KeyRange, LeaseId, Mvcc, PasswordHash, ROOT, Record, Reply, Request, RequestLimits,
-    Restore, Revision, Roles,
-};
+use crate::service::backup::format::format2::{Beginning, Writer};
+use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
+use paxos_model::mvcc::{Account, LeaseId, Mvcc, Record, Request, RequestLimits, Restore, Revision, RevisionJump};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -111,11 +108,21 @@ impl Snapshot {
             changes.auth_revision = if key == b"authRevision" { number(value)? } else { changes.auth_revision };
             Ok(())
         })?;
+        if revision > RevisionJump::known_max() {
+            let most = RevisionJump::known_max();
+            return Err(format!(
+                "has the revision {revision}, and the limit is {most}. Use a smaller `--bump-revision`"
+            ));
+        }
         let mut leases = BTreeMap::new();
         file.each("lease", &mut |_, value, _| {
             let messages::Lease { id, ttl } = decode(value, "a lease")?;
-            leases.insert(id, ttl);
-            if leases.len() > LEASES_MAX { Err(format!("has more than {LEASES_MAX} leases")) } else { Ok(()) }
+            // Early versions of etcd granted any TTL.
+            leases.insert(id, ttl.min(TTL_MAX));
+            if leases.len() > LEASES_MAX {
+                return Err(format!("has more than {LEASES_MAX} leases. Revoke some in etcd, and take a new snapshot"));
+            }
+            Ok(())
         })?;
         let mut own = None;
         file.each(OWN_BUCKET, &mut |key, value, _| {
@@ -134,7 +141,7 @@ impl Snapshot {
         } else {
             (beginning.accounts, beginning.roles) = users_of(&file)?;
         }
-        check(&beginning)?;
+        check_users(&beginning.accounts, &beginning.roles, beginning.enforced)?;
         Ok(Snapshot { file, beginning, leases, applied, is_own, sorted_bytes_max: SORTED_BYTES_MAX })
     }
 
@@ -195,6 +202,11 @@ impl Snapshot {
         limits: RequestLimits,
         mut note: impl FnMut(&Record),
     ) -> Result<(), String> {
+        let Beginning { accounts, roles, enforced, .. } = self.beginning.clone();
+        let users = Request::Restore(Beginning::end(accounts, roles, enforced));
+        if users.validate_within(Some(limits)).is_err() {
+            return Err(format!("has {} bytes of users and roles: raise `--max-request-bytes` to that", users.size()));
+        }
         let mut writer = Writer::with(output, "etcd", &self.beginning).map_err(unwritable)?;
         self.leases.iter().try_for_each(|(id, ttl)| writer.lease(*id, *ttl)).map_err(unwritable)?;
         self.records(|record| {
@@ -231,60 +243,12 @@ impl Write for Summed {
     }
 }
 
-fn users_of(file: &Reader<File>) -> Result<(Vec<Account>, Roles), String> {
-    let (mut accounts, mut roles, mut bytes) = (Vec::new(), Roles::default(), 0);
-    let mut count = |value: &[u8]| {
-        bytes += value.len();
-        if bytes > USERS_BYTES_MAX {
-            Err(format!("has more than {USERS_BYTES_MAX} bytes of users and roles"))
-        } else {
-            Ok(())
-        }
-    };
-    file.each("authRoles", &mut |_, value, _| {
-        let messages::Role { name, permissions } = count(value).and_then(|()| decode(value, "a role"))?;
-        let grants = permissions.into_iter().map(|it| (KeyRange { key: it.key.into(), end: it.end.into() }, it.kind));
-        roles.roles.push(role_of(&name, grants));
-        Ok(())
-    })?;
-    file.each("authUsers", &mut |_, value, _| {
-        let user: messages::User = count(value).and_then(|()| decode(value, "a user"))?;
-        let held = user.roles.iter().filter(|role| *role == ROOT || roles.role(role).is_some());
-        let holder = Holder {
-            name: user.name.into(),
-            roles: held.map(|role| role.as_str().into()).collect(),
-            has_no_password: user.options.is_some_and(|options| options.no_password),
-            password: PasswordHash::new(&user.password).filter(|_| !user.password.is_empty()),
-            serial: 0,
-        };
-        accounts.push(Account { name: holder.name.clone(), permissions: Vec::new(), tokens: Vec::new() });
-        roles.holders.push(holder);
-        Ok(())
-    })?;
-    Ok((accounts, roles))
-}
-
-/// Fails unless an empty store takes the revision and the users. They come last in a restore.
-fn check(beginning: &Beginning) -> Result<(), String> {
-    let mut store = Mvcc::default();
-    store.raise_level(Mvcc::highest_level());
-    let begin = Restore::Begin { revision: beginning.revision, clock: 0 };
-    for part in [begin, Beginning::end(beginning.accounts.clone(), beginning.roles.clone(), beginning.enforced)] {
-        if let Reply::Returned(returned) = store.apply(&Call::new(Caller::Anonymous, Request::Restore(part)).into()) {
-            returned
-                .result
-                .clone()
-                .map_err(|error| format!("has users or a revision that this store refuses: {error}"))?;
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::service::backup::etcd_snapshot::Export;
-    use paxos_model::mvcc::{Delete, Operation, Put, Txn};
+    use paxos_model::machine::StateMachine;
+    use paxos_model::mvcc::{Call, Caller, Delete, KeyRange, Operation, Put, Txn};
 
     fn call(store: &mut Mvcc, operation: Operation) {
         store.apply(&Call::new(Caller::Anonymous, Request::Txn(Txn::of(vec![operation]))).into());

@@ -35,12 +35,12 @@ pub(super) struct Lease {
 
 #[derive(Message)]
 pub(super) struct User {
-    #[prost(string, tag = 1)]
-    pub(super) name: String,
+    #[prost(bytes = "vec", tag = 1)]
+    pub(super) name: Vec<u8>,
     #[prost(bytes = "vec", tag = 2)]
     pub(super) password: Vec<u8>,
-    #[prost(string, repeated, tag = 3)]
-    pub(super) roles: Vec<String>,
+    #[prost(bytes = "vec", repeated, tag = 3)]
+    pub(super) roles: Vec<Vec<u8>>,
     #[prost(message, optional, tag = 4)]
     pub(super) options: Option<UserOptions>,
 }
@@ -53,8 +53,8 @@ pub(super) struct UserOptions {
 
 #[derive(Message)]
 pub(super) struct Role {
-    #[prost(string, tag = 1)]
-    pub(super) name: String,
+    #[prost(bytes = "vec", tag = 1)]
+    pub(super) name: Vec<u8>,
     #[prost(message, repeated, tag = 2)]
     pub(super) permissions: Vec<Permission>,
 }

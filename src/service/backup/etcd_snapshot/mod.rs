@@ -16,11 +16,13 @@ mod directory;
 mod export;
 mod import;
 mod messages;
+mod users;
 mod wal;
 
 pub use crate::service::backup::bbolt::MAGIC;
 pub(crate) use export::Export;
 pub use import::{Measure, Snapshot};
+pub use users::check_users;
 pub use wal::{RestoredCluster, RestoredMember, wal_files};
 
 use crate::service::backup::format::format2::{RolesLine, User};

@@ -226,6 +226,7 @@ pub(super) fn of(overview: &Overview) -> Vec<Finding> {
     rules.saturated_links();
     rules.slow_links();
     rules.found.extend(super::far_leader::finding(overview));
+    rules.found.extend(super::long_revisions::finding(overview));
     rules.distant_links();
     rules.elections();
     rules.security();

@@ -15,12 +15,15 @@ use paxos_model::mvcc::limits::{
 use paxos_model::mvcc::{
     Account, Bytes, Call, Caller, Command, Error, Expiry, FirstToken, IdempotencyKey, ItemKey, KeyRange, LEVEL,
     LEVEL_3, Maintenance, Mvcc, NEWEST_LEVEL, Operation, Permission, Put, Range, Read, Record, Reply, Request, Restore,
-    Target, TokenChange, Txn, UserChange, Versions, WithLease, Write,
+    RevisionJump, Target, TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
+use paxos_model::replica::durable::Durable;
 
 /// The quick ones come first, since the first violation ends the scope.
-pub(super) const CASES: [Case; 21] = [
+pub(super) const CASES: [Case; 23] = [
     ("a restore begins at the clock, unless that is wrong", jumps),
+    ("the short clock keeps revisions to 14 digits", short_jumps),
+    ("a compaction leaves the history of its own revision", compacted_revision),
     ("commands with values need credit", values),
     ("a backup disagrees with the store", disagreements),
     ("the limits are those of feature level 2", the_limits),
@@ -224,6 +227,54 @@ fn jumps() -> Check {
         store.apply(&part(Restore::Begin { revision, clock }));
         same!(store.revision(), wanted, "the revision after {revision} at level {level}, at the time {clock}");
     }
+    Ok(())
+}
+
+fn short_jumps() -> Check {
+    let (now, gap, end) = (6_000_000_000_000, 1 << 30, 10_i64.pow(14));
+    // The last microsecond of a tick.
+    let time_of = |tick: i64| 1_735_689_600_000_000 + 10 * tick + 9;
+    let long = time_of(0);
+    same!(RevisionJump::known_max(), JUMP_MAX - gap, "the highest floor");
+    for (known, floor, tick, wanted) in [
+        (gap, 0, now, now),
+        (now - 1, 0, now, now),
+        (now, 0, now, now + 2 * gap),
+        (now + gap + 5, 0, now, now + 3 * gap),
+        (now + gap + 5, 0, now + 1, now + 3 * gap + 1),
+        (gap, 0, -now, (now / gap + 3) * gap - now),
+        (gap, now, now, now + 2 * gap),
+        (gap, 0, end - 1, end - 1),
+        (gap, 0, end, time_of(end)),
+        (long, 0, now, time_of(now)),
+        (gap, long, now, time_of(now)),
+    ] {
+        for level in LEVEL..=NEWEST_LEVEL {
+            let (jump, mut restored) = (RevisionJump { is_short: true, floor }, Mvcc::default());
+            restored.raise_level(level);
+            let mut recovered = Durable::<Mvcc>::default();
+            recovered.snapshot.machine = restored.clone();
+            recovered.snapshot.machine.leave_revisions_behind(0, known);
+            Mvcc::begin_again(&mut recovered, 1, &[], jump, time_of(tick));
+            let (revision, clock) = jump.operands(known, time_of(tick));
+            restored.apply(&part(Restore::Begin { revision, clock }));
+            let found = [restored.revision(), recovered.snapshot.machine.revision()];
+            same!(found, [wanted; 2], "the revisions after {known} and {floor} at level {level}, at the tick {tick}");
+        }
+    }
+    Ok(())
+}
+
+fn compacted_revision() -> Check {
+    let mut store = Mvcc::default();
+    store.raise_level(NEWEST_LEVEL);
+    store.apply(&txn([put("a", "1"), put("b", "22")]));
+    store.apply(&txn([delete("a", ""), put("b", "333")]));
+    let left = store.history_bytes();
+    store.apply(&txn([put("b", "4444")]));
+    same!(store.compacted_revision_bytes(), 0, "the bytes before any compaction");
+    store.apply(&call(Request::Compact(3)));
+    same!(store.compacted_revision_bytes(), left, "the bytes of the compacted revision");
     Ok(())
 }
 

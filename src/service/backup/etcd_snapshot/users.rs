@@ -1,0 +1,147 @@
+//! Reads etcd's users and roles, and names those that this store cannot take. None is left out or
+//! renamed, since a client may depend on it. An error goes on after the name of the file.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::messages::{self, decode};
+use crate::service::backup::bbolt::Reader;
+use crate::service::backup::format::format2::{Beginning, role_of};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
+use paxos_model::mvcc::{
+    Account, Call, Caller, Error, Holder, KeyRange, Mvcc, PasswordHash, ROOT, Reply, Request, Restore, Roles,
+};
+use std::fs::File;
+use std::sync::Arc;
+
+/// The most users and roles that one message names.
+const NAMED_MAX: usize = 20;
+
+/// A name in the shell's quotes, so that it can be pasted into a command.
+fn quoted(kind: &str, name: &[u8]) -> String {
+    format!("the {kind} $'{:.600}'", name.escape_ascii().to_string())
+}
+
+fn refusal(named: &[String]) -> String {
+    let (shown, more) = named.split_at(named.len().min(NAMED_MAX));
+    let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+    format!(
+        "has {}{more}, which this store cannot take. A name is limited to 512 bytes of UTF-8 without control \
+         characters, and the key of a permission to {KEY_BYTES_MAX} bytes. Remove each in etcd with `etcdctl user \
+         delete` or `etcdctl role delete`, and repeat the move",
+        shown.join(", ")
+    )
+}
+
+fn too_many() -> String {
+    format!("has more than {USERS_BYTES_MAX} bytes of users and roles. Remove some in etcd, and repeat the move")
+}
+
+fn account(name: &Arc<str>) -> Account {
+    Account { name: name.clone(), permissions: Vec::new(), tokens: Vec::new() }
+}
+
+pub(super) fn users_of(file: &Reader<File>) -> Result<(Vec<Account>, Roles), String> {
+    let (mut roles, mut not_text, mut bytes) = (Roles::default(), Vec::new(), 0);
+    let mut count = |value: &[u8]| {
+        bytes += value.len();
+        if bytes > USERS_BYTES_MAX { Err(too_many()) } else { Ok(()) }
+    };
+    let mut text = |kind, name| String::from_utf8(name).map_err(|it| not_text.push(quoted(kind, it.as_bytes()))).ok();
+    file.each("authRoles", &mut |_, value, _| {
+        let messages::Role { name, permissions } = count(value).and_then(|()| decode(value, "a role"))?;
+        let grants = permissions.into_iter().map(|it| (KeyRange { key: it.key.into(), end: it.end.into() }, it.kind));
+        roles.roles.extend(text("role", name).map(|name| role_of(&name, grants)));
+        Ok(())
+    })?;
+    file.each("authUsers", &mut |_, value, _| {
+        let user: messages::User = count(value).and_then(|()| decode(value, "a user"))?;
+        let Some(name) = text("user", user.name) else { return Ok(()) };
+        let held = user.roles.iter().filter_map(|role| std::str::from_utf8(role).ok());
+        let holder = Holder {
+            name: name.into(),
+            roles: held.filter(|role| *role == ROOT || roles.role(role).is_some()).map(Arc::from).collect(),
+            has_no_password: user.options.is_some_and(|options| options.no_password),
+            password: PasswordHash::new(&user.password).filter(|_| !user.password.is_empty()),
+            serial: 0,
+        };
+        roles.holders.push(holder);
+        Ok(())
+    })?;
+    if !not_text.is_empty() {
+        return Err(refusal(&[not_text, refused_alone(&roles)].concat()));
+    }
+    Ok((roles.holders.iter().map(|holder| account(&holder.name)).collect(), roles))
+}
+
+/// Restores the users into an empty store, so that none of its rules is restated here.
+fn try_restore(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(), Error> {
+    let mut store = Mvcc::default();
+    store.raise_level(Mvcc::highest_level());
+    for part in [Restore::Begin { revision: 0, clock: 0 }, Beginning::end(accounts, roles, enforced)] {
+        if let Reply::Returned(returned) = store.apply(&Call::new(Caller::Anonymous, Request::Restore(part)).into()) {
+            returned.result.clone()?;
+        }
+    }
+    Ok(())
+}
+
+/// Names the users and roles that the store refuses even without the others.
+fn refused_alone(all: &Roles) -> Vec<String> {
+    let is_refused = |accounts, roles, holders| try_restore(accounts, Roles { roles, holders }, false).is_err();
+    let without_roles = |holder: &Holder| Holder { roles: Vec::new(), ..holder.clone() };
+    let users =
+        all.holders.iter().filter(|it| is_refused(vec![account(&it.name)], Vec::new(), vec![without_roles(it)]));
+    let roles = all.roles.iter().filter(|it| is_refused(Vec::new(), vec![(*it).clone()], Vec::new()));
+    let users = users.map(|it| quoted("user", it.name.as_bytes()));
+    users.chain(roles.map(|it| quoted("role", it.name.as_bytes()))).collect()
+}
+
+/// Fails unless an empty store takes these users. They come last in a restore, so a later refusal
+/// would leave it unfinished.
+pub fn check_users(accounts: &[Account], roles: &Roles, enforced: bool) -> Result<(), String> {
+    try_restore(accounts.to_vec(), roles.clone(), enforced).map_err(|error| match (&refused_alone(roles)[..], error) {
+        ([], Error::InvalidUser | Error::RequestTooLarge) => too_many(),
+        ([], error) => format!("has users that this store refuses: {error}"),
+        (named, _) => refusal(named),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::service::backup::bbolt::{Layout, Writer};
+    use crate::service::backup::etcd_snapshot::Snapshot;
+    use crate::service::backup::etcd_snapshot::messages::Role;
+    use prost::Message;
+
+    /// Why a snapshot with a user and a role of each name is refused.
+    fn refusal(names: &[&[u8]]) -> Option<String> {
+        let write = |output: &mut dyn std::io::Write, layout| {
+            let mut file = Writer::new(output, layout)?;
+            for bucket in ["authUsers", "authRoles"] {
+                for name in names {
+                    // A user with nothing but a name has the same bytes.
+                    file.put(*name, Role { name: name.to_vec(), permissions: Vec::new() }.encode_to_vec())?;
+                }
+                file.end_bucket(bucket)?;
+            }
+            ["key", "meta"].into_iter().try_for_each(|bucket| file.end_bucket(bucket))?;
+            file.finish()
+        };
+        let (layout, mut file) =
+            (write(&mut std::io::sink(), Layout::default()).unwrap(), tempfile::tempfile().unwrap());
+        write(&mut file, layout).unwrap();
+        Snapshot::open(file, layout.bytes()).err()
+    }
+
+    #[test]
+    fn a_refusal_names_all_users_and_roles_that_are_in_the_way() {
+        assert_eq!(refusal(&[b"fine", b"spiffe://a/b c"]), None);
+        let long = "n".repeat(513);
+        for (name, shown) in [(long.as_bytes(), &*long), (b"j\xf6rg", r"j\xf6rg")] {
+            let why = refusal(&[b"billing\r", b"fine", name]).unwrap();
+            let names = |name| ["user", "role"].map(|kind| why.contains(&format!("the {kind} $'{name}'")));
+            assert_eq!([shown, r"billing\r", "fine"].map(names), [[true; 2], [true; 2], [false; 2]], "{why}");
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Gives a [`RevisionJump`] the time, and tells the operator what its result means.
+
+use paxos_model::mvcc::{Mvcc, Revision, RevisionJump};
+use paxos_model::replica::durable::Durable;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The time in microseconds since 1970.
+#[allow(clippy::disallowed_methods, reason = "only the time tells two restores of the same data apart")]
+pub(super) fn clock_us() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros().try_into().unwrap_or(i64::MAX))
+}
+
+/// Turns `recovered` into the first state of a new cluster, with the `added` members.
+pub(crate) fn begin_again(recovered: &mut Durable<Mvcc>, added: &[[Arc<str>; 2]], jump: RevisionJump) {
+    Mvcc::begin_again(recovered, rand::random::<u64>().max(1), added, jump, clock_us());
+    log(jump, recovered.snapshot.machine.revision());
+}
+
+/// Logs a jump to `revision`. The node cannot know whether clients have seen a higher one.
+pub(super) fn log(jump: RevisionJump, revision: Revision) {
+    if !jump.is_short {
+        return;
+    }
+    if revision >= RevisionJump::SHORT_END {
+        return tracing::warn!(
+            revision,
+            "the revision has more than 14 digits, which clients in Lua, such as APISIX, round: see `kv doctor`"
+        );
+    }
+    tracing::warn!(
+        revision,
+        "the revision is raised. If clients have seen a higher one, as after a restore or recovery by version 0.3.0 \
+         (16 digits), restore again with --revision-floor set to that revision, or restart all clients"
+    );
+    if revision > RevisionJump::short_clock(clock_us()) {
+        tracing::warn!(
+            "the revision is ahead of this host's clock. Until the clock catches up, another restore needs \
+             --revision-floor to stay above it"
+        );
+    }
+}

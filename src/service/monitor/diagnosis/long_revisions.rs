@@ -1,0 +1,25 @@
+//! Finds revisions that some of etcd's clients cannot hold.
+
+use super::Overview;
+use super::findings::{Finding, Severity};
+use paxos_model::mvcc::RevisionJump;
+
+pub(super) fn finding(overview: &Overview) -> Option<Finding> {
+    // Under `node`, every restore gives such a revision by default.
+    let of_etcd = overview.statuses().filter(|status| status.setup().is_etcd());
+    let revision = of_etcd.filter_map(|status| status.revision).max()?;
+    (revision >= RevisionJump::SHORT_END).then(|| Finding {
+        severity: Severity::Note,
+        code: "long_revisions",
+        nodes: Vec::new(),
+        title: "revisions have more than 14 digits".into(),
+        detail: format!(
+            "the revision is {revision}. Clients in Lua, such as APISIX, round it, so their watches miss writes and \
+             their compares fail"
+        ),
+        remedy: format!(
+            "If you have such clients, copy the keys to a new cluster with `etcdctl make-mirror`, and restart the \
+             clients there. To restore a snapshot that has shorter revisions, add `--revision-floor={revision}`."
+        ),
+    })
+}
