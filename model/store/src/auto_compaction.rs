@@ -32,6 +32,14 @@ impl AutoCompaction {
         AutoCompaction { kept, samples: VecDeque::new() }
     }
 
+    /// The oldest revision that the operator wants to be readable, as far as the samples tell.
+    pub fn oldest_wanted(&self, now_ms: u64, store: &Mvcc) -> Revision {
+        match self.kept {
+            Kept::Time(ms) => self.samples.iter().rfind(|(at, _)| now_ms - at >= ms).map_or(0, |sample| sample.1),
+            Kept::Revisions(count) => store.revision().saturating_sub_unsigned(count),
+        }
+    }
+
     /// Samples `store` if it is time, and then returns the trim that is due. Take the state before
     /// you read the clock.
     pub fn due(&mut self, now_ms: u64, store: &Mvcc) -> Option<Maintenance> {

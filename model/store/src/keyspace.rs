@@ -10,8 +10,8 @@
 //! A compaction only moves a number. The records that it has made invisible are removed afterwards,
 //! in bounded steps: see [`Keyspace::sweep`].
 
+use super::footprint::long_key_bytes;
 use super::history::{History, Shared, Version};
-use super::quotas::long_key_bytes;
 use super::record::{KeyRange, LeaseId, Position, Record, Revision};
 use super::{Bytes, limits};
 use imbl::{OrdMap, OrdSet};

@@ -26,6 +26,7 @@ mod command;
 pub mod dispatcher;
 mod draft;
 mod error;
+mod footprint;
 mod history;
 mod idempotency;
 mod items;
@@ -66,6 +67,8 @@ pub use barriers::Barriers;
 pub use bytes::Bytes;
 pub use command::{Answer, Command, Maintenance, Query, Reply};
 pub use error::Error;
+#[doc(hidden)]
+pub use footprint::{Footprint, long_key_bytes};
 pub use idempotency::{IdempotencyKey, Remembered};
 pub use items::{HeadItem, Item, ItemKey, TableItem};
 #[doc(hidden)]
@@ -86,7 +89,7 @@ pub use login_ages::{LoginAges, TimedBarrier};
 pub use password::{LoginLifetime, PasswordHash};
 pub use permission::{Caller, Permission, Required};
 #[doc(hidden)]
-pub use quotas::{Declaration, FRAMING_BYTES_MAX, Quotas, RequestLimits, long_key_bytes};
+pub use quotas::{Declaration, FRAMING_BYTES_MAX, Quotas, RequestLimits};
 pub use range::{Range, RangeResponse, SortOrder, SortTarget};
 pub use record::{KeyRange, LeaseId, Position, Record, Revision};
 pub use request::{Call, Read, Request, Response, Returned};

@@ -6,9 +6,8 @@
 //! Each node declares its memory quota in the log, so it counts also while the node is down. The
 //! data is limited to what a quorum of the voters can hold, and may outgrow the other members.
 
-use super::keyspace::weight;
 use super::limits::{OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, REQUEST_BYTES_MAX};
-use super::{LEVEL_3, Mvcc, Record};
+use super::{LEVEL_3, Mvcc};
 use paxos_consensus::replica::executor::Executor;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -18,17 +17,6 @@ use std::sync::Arc;
 pub const FRAMING_BYTES_MAX: usize = 256 << 10;
 /// The most nodes whose declarations are kept. Those with the lowest numbers are the oldest.
 const DECLARATIONS_MAX: usize = 1024;
-/// The memory of a key in the trees and of a lease, with what deleting it allocates, in bytes.
-const ENTRY_BYTES: u64 = 448;
-/// That covers a key of this length.
-const SHORT_KEY_BYTES: usize = 32;
-/// A deletion has its key in two items. Their half-empty pages are in memory until they are saved.
-const KEY_COPIES: u64 = 6;
-
-/// The memory that the deletion of `key` takes beyond that of a short one, in bytes.
-pub fn long_key_bytes(key: &[u8]) -> u64 {
-    KEY_COPIES * key.len().saturating_sub(SHORT_KEY_BYTES) as u64
-}
 
 /// How large a request may be: etcd's `--max-txn-ops` and `--max-request-bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -131,20 +119,6 @@ impl Mvcc {
         self.keyspace.present[1]
     }
 
-    /// The memory that the present keys and the leases need, in bytes. An allocator rounds a size
-    /// up by a quarter at most. It lacks the keys from before feature level 2.
-    #[doc(hidden)]
-    pub fn data_bytes(&self) -> u64 {
-        let [keys, bytes, of_long_keys] = self.keyspace.present;
-        bytes + bytes / 4 + of_long_keys + ENTRY_BYTES * (keys + self.leases.len() as u64)
-    }
-
-    /// What `record` would add to them.
-    #[doc(hidden)]
-    pub fn data_bytes_of(record: &Record) -> u64 {
-        weight(record) * 5 / 4 + long_key_bytes(&record.key) + ENTRY_BYTES
-    }
-
     /// The memory quota of `node`. One that has declared none limits nothing.
     fn memory_of(&self, node: u64) -> u64 {
         self.declaration(node).memory_bytes.unwrap_or(u64::MAX)
@@ -162,7 +136,7 @@ impl Mvcc {
     #[doc(hidden)]
     pub fn has_outgrown(state: &Executor<Mvcc>, node: u64) -> bool {
         let own = state.machine.memory_of(node);
-        state.machine.data_bytes() >= own / 2 && Mvcc::memory_quota(state).is_none_or(|quota| own < quota)
+        state.machine.footprint().fills(own) && Mvcc::memory_quota(state).is_none_or(|quota| own < quota)
     }
 
     /// Whether `learner` is known to have the memory of a voter. Every node declares a quota,
@@ -180,11 +154,10 @@ impl Mvcc {
         voters(state).filter(|node| *node != leader && state.machine.memory_of(*node) > quota).collect()
     }
 
-    /// The [`Mvcc::data_bytes`] from which values are refused: half of the quorum's quota. The
-    /// history has a quarter, and the rest is for the log, requests and answers.
+    /// The [`Mvcc::data_bytes`] from which values are refused, under the quorum's quota.
     #[doc(hidden)]
     pub fn data_bytes_max(state: &Executor<Mvcc>) -> Option<u64> {
-        Mvcc::memory_quota(state).map(|quota| quota / 2)
+        Mvcc::memory_quota(state).map(|quota| state.machine.footprint().data_max(quota))
     }
 
     /// Whether values must be refused.

@@ -4,12 +4,12 @@
 //! [`Maintenance::Trim`]. The oldest revisions go first, for one of two reasons:
 //!
 //! - **Age.** They are older than five minutes, and [`HISTORY_BYTES`] remain without them.
-//! - **Size.** The history exceeds its limit, or without one a quarter of the memory quota.
+//! - **Size.** The history exceeds its limit, or without one its share of the memory quota.
 //!   Watchers have had a second to read them, unless the node is short of memory.
 
 use super::limits::HISTORY_BYTES;
 use super::record::Revision;
-use super::{Maintenance, Mvcc};
+use super::{Footprint, Maintenance, Mvcc};
 use std::collections::VecDeque;
 
 /// The [`Mvcc::history_bytes_max`] of a store whose history is kept by age.
@@ -18,8 +18,6 @@ const AGE_MS: u64 = 300_000;
 const GRACE_MS: u64 = 1000;
 /// Stands for [`GRACE_MS`] while the node is short of memory.
 const SHORT_GRACE_MS: u64 = 100;
-/// Then the history has only this part of the quota.
-const SHORT_PART: u64 = 32;
 
 /// The samples of one node: when it first saw each revision, in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -53,18 +51,27 @@ impl Retention {
     pub fn due(&self, now_ms: u64, store: &Mvcc, quota: u64, is_short: bool) -> Option<Maintenance> {
         let (bytes, limit) = (store.history_bytes(), store.history_bytes_max());
         let frees = |keep: u64, last: Option<Revision>| {
-            Some(store.keyspace.revision_that_frees(bytes.checked_sub(keep).filter(|excess| *excess > 0)?, last?))
+            Some(store.revision_that_frees(bytes.checked_sub(keep).filter(|excess| *excess > 0)?, last?))
         };
         let by_size = if is_short {
-            frees(quota / SHORT_PART, self.at(now_ms.checked_sub(SHORT_GRACE_MS)))
+            frees(Footprint::history_min(quota), self.at(now_ms.checked_sub(SHORT_GRACE_MS)))
         } else {
             // A trim of the newest revision would make another one.
             let last = self.at(now_ms.checked_sub(GRACE_MS)).min(Some(store.revision() - 1));
-            frees(if limit == BY_AGE { quota / 4 } else { limit }, last)
+            let share = store.footprint().history_max(quota, self.is_by_size_only);
+            frees(if limit == BY_AGE { share } else { limit }, last)
         };
         // The revision of five minutes ago stays readable.
         let old = self.at(now_ms.checked_sub(AGE_MS)).filter(|_| limit == BY_AGE).filter(|_| !self.is_by_size_only);
         let by_age = frees(HISTORY_BYTES, old).map(|revision| revision - 1);
         by_size.max(by_age).filter(|revision| *revision >= store.compacted()).map(Maintenance::Trim)
+    }
+}
+
+impl Mvcc {
+    /// The oldest revision whose trim frees `bytes` of the history, or else `last`.
+    #[doc(hidden)]
+    pub fn revision_that_frees(&self, bytes: u64, last: Revision) -> Revision {
+        self.keyspace.revision_that_frees(bytes, last)
     }
 }

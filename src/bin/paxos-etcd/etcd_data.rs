@@ -186,10 +186,10 @@ impl EtcdData {
         if self.origin == Origin::Restore && snapshot.applied != members.len() as u64 {
             return Err(unusable("is not the one that `etcdutl snapshot restore` wrote with this WAL".into()));
         }
-        let Measure { digest, stored_bytes, data_bytes } = snapshot.measure(limits).map_err(unusable)?;
+        let Measure { digest, stored_bytes, footprint } = snapshot.measure(limits).map_err(unusable)?;
         for (flag, needed, most) in [
             ("quota-backend-bytes", stored_bytes, ((store_mib as u64) << 20) / 10 * 9),
-            ("memory-max-mib", 2 * data_bytes, memory::quota()),
+            ("memory-max-mib", footprint.quota_needed(), memory::quota()),
         ] {
             if needed >= most {
                 let (needed, most) = (needed.div_ceil(1 << 20), most >> 20);

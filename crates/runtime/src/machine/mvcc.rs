@@ -63,7 +63,8 @@ impl Hosted for Mvcc {
             awaits_restore: state.machine.check_restored().is_err(),
             lacks_memory: Mvcc::lacks_memory(state),
             lacks_headroom: state.machine.is_upgraded()
-                && Mvcc::data_bytes_max(state).is_none_or(|most| state.machine.data_bytes() > most + most / 16),
+                && Mvcc::memory_quota(state)
+                    .is_none_or(|it| state.machine.footprint().fills(it.saturating_add(it / 16))),
             alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
                 .map(|kind| state.machine.alarms().iter().any(|it| it.kind == kind)),
             limits: state.machine.request_limits(),

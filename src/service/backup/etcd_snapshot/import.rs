@@ -9,7 +9,7 @@ use super::{Changes, MARKS, OWN_BUCKET, Own};
 use crate::service::backup::bbolt::Reader;
 use crate::service::backup::format::format2::{Beginning, Writer};
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
-use paxos_model::mvcc::{Account, LeaseId, Mvcc, Record, Request, RequestLimits, Restore, Revision, RevisionJump};
+use paxos_model::mvcc::{Account, Footprint, LeaseId, Record, Request, RequestLimits, Restore, Revision, RevisionJump};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -42,7 +42,7 @@ pub struct Measure {
     /// About the least that it takes of a disk.
     pub stored_bytes: u64,
     /// What it counts towards the memory quota.
-    pub data_bytes: u64,
+    pub footprint: Footprint,
 }
 
 /// Where the last record of a key is and how long, and its `ver` if that is not its version.
@@ -186,7 +186,9 @@ impl Snapshot {
         let (mut sum, mut measure) = (Summed(Sha256::new()), Measure::default());
         self.write_within(BufWriter::new(&mut sum), limits, |record| {
             measure.stored_bytes += record.size() as u64;
-            measure.data_bytes += if record.exists() { Mvcc::data_bytes_of(record) } else { 0 };
+            if record.exists() {
+                measure.footprint.add_record(record);
+            }
         })?;
         Ok(Measure { digest: number(&sum.0.finalize())?, ..measure })
     }
@@ -248,7 +250,7 @@ mod tests {
     use super::*;
     use crate::service::backup::etcd_snapshot::Export;
     use paxos_model::machine::StateMachine;
-    use paxos_model::mvcc::{Call, Caller, Delete, KeyRange, Operation, Put, Txn};
+    use paxos_model::mvcc::{Call, Caller, Delete, KeyRange, Mvcc, Operation, Put, Txn};
 
     fn call(store: &mut Mvcc, operation: Operation) {
         store.apply(&Call::new(Caller::Anonymous, Request::Txn(Txn::of(vec![operation]))).into());

@@ -21,7 +21,7 @@ fn quotas(mut store: Mvcc) -> Check {
     store.apply(&txn([put("a", "x")]));
     store.raise_level(LEVEL_3);
     same!(store.present_bytes(), 2 + 56 + 128, "the bytes of the present keys");
-    let full = 2 * store.data_bytes();
+    let full = store.footprint().quota_needed();
     let choices = [None, Some(1), Some(full), Some(full + 2), Some(1 << 40)];
     for voters in 1..=5 {
         let mut members = Configuration::of_voters(voters);
@@ -38,7 +38,7 @@ fn quotas(mut store: Mvcc) -> Check {
 
 /// The last of the `declared` quotas is the learner's.
 fn check_quotas(state: &Executor<Mvcc>, members: &Configuration, declared: &[Option<u64>]) -> Check {
-    let (learner, full) = (declared.len() - 1, 2 * state.machine.data_bytes());
+    let (learner, full) = (declared.len() - 1, state.machine.footprint().quota_needed());
     let own = |node: usize| declared[node].unwrap_or(u64::MAX);
     let above = |quota| (0..learner).filter(move |node| own(*node) > quota);
     let quorum_exceeds = |quota| members.is_quorum(&above(quota).map(Into::into).collect());

@@ -5,8 +5,8 @@ use super::search::Search;
 use super::{Case, Check, Found, raised, snapshot};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    Alarm, AlarmKind, AutoCompaction, Command, Declaration, Error, Kept, Label, LabelKind, Maintenance, Mvcc, Reply,
-    Request, RequestLimits, Retention, Txn,
+    Alarm, AlarmKind, AutoCompaction, Command, Declaration, Error, Footprint, Kept, Label, LabelKind, Maintenance,
+    Mvcc, Reply, Request, RequestLimits, Retention, Txn,
 };
 
 const CASES: [Case; 4] = [
@@ -90,18 +90,40 @@ fn auto_compaction() -> Check {
     same!(due, [false, true, false], "the trims of an idle store");
     let value = "v".repeat(8 << 20);
     (0..10).for_each(|_| drop(store.apply(&txn([put("a", &value)]))));
-    let by_age = [Retention::default(), Retention::by_size_only()].map(|mut retention| {
+    let trims = [Retention::default(), Retention::by_size_only()].map(|mut retention| {
         retention.observe(0, store.revision());
-        retention.due(300_000, &store, u64::MAX, false).is_some()
+        [(300_000, u64::MAX), (1000, 200 << 20)].map(|(ms, quota)| retention.due(ms, &store, quota, false).is_some())
     });
-    same!(by_age, [true, false], "whether old revisions go by themselves, without and with auto-compaction");
+    same!(trims, [[true; 2], [false; 2]], "whether revisions go by age and by size, without and with a retention");
+    let wanted = [20, 21].map(|ms| {
+        let mut compaction = AutoCompaction::new(Kept::Time(10));
+        compaction.due(11, &store);
+        compaction.oldest_wanted(ms, &store)
+    });
+    same!(wanted, [0, 12], "the oldest revision of a retention by time");
+    same!(AutoCompaction::new(Kept::Revisions(2)).oldest_wanted(0, &store), 10, "that of a retention by revisions");
     Ok(())
 }
 
 fn quotas() -> Check {
     let (mut store, key) = (raised(), "k".repeat(99));
     store.apply(&txn([put(&key, "value")]));
-    same!(Mvcc::data_bytes_of(&store.get(&key.as_str().into())), store.data_bytes(), "the memory of the only record");
+    let mut footprint = Footprint::default();
+    footprint.add_record(&store.get(&key.as_str().into()));
+    let [counted, stored] = [footprint, store.footprint()].map(|it| (it.data, it.deletion));
+    same!(counted, stored, "the memory of the only record");
+    // In MiB. The limit of the history is given without and with a retention.
+    for (data, deletion, quota, wanted) in [
+        (0, 0, 64, [32, 0, 16, 32]),
+        (10, 20, 64, [20, 48, 16, 22]),
+        (400, 10, 1024, [512, 800, 256, 256]),
+        (300, 500, 1024, [396, 928, 224, 224]),
+        (600, 900, 1024, [0, 1628, 32, 32]),
+    ] {
+        let (it, quota) = (Footprint { data: data << 20, deletion: deletion << 20 }, quota << 20);
+        let found = [it.data_max(quota), it.quota_needed(), it.history_max(quota, false), it.history_max(quota, true)];
+        same!(found, wanted.map(|mib: u64| mib << 20), "the data's limit, its quota and the history's limits: {it:?}");
+    }
 
     let widest = Declaration { memory_bytes: Some(u64::MAX), request_bytes: Some(usize::MAX) };
     for behind in 0..=1024 {

@@ -424,9 +424,9 @@ impl Pair {
             _ => None,
         }));
         let of_keys: usize = present.iter().map(|it| 6 * (it.key.len().max(32) - 32)).sum();
-        let of_entries = 448 * (present.len() + reference.leases.len());
-        let memory = present.iter().map(|it| weight(it)).sum::<u64>() * 5 / 4 + (of_keys + of_entries) as u64;
+        let memory = present.iter().map(|it| weight(it)).sum::<u64>() * 5 / 4 + 448 * reference.leases.len() as u64;
         same!(machine.data_bytes(), memory, "the memory of the data");
+        same!(machine.footprint().deletion, (of_keys + 448 * present.len()) as u64, "the memory of its deletion");
         if !machine.needs_sweep() {
             same!(bytes, reference.history_bytes(reference.compacted), "the size of the history after the sweep");
             let most = reference.history_bytes_max.max(reference.history_bytes(reference.revision));

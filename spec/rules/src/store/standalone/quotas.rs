@@ -146,7 +146,8 @@ fn declarations() -> Check {
         configurations: Configurations::new(members.clone()),
         ..Settings::of_file(&members, &Options::default())
     };
-    // A key and its value have 2 + 56 + 128 bytes, a quarter more for rounding, and 448 in trees.
+    // A key and its value have 2 + 56 + 128 bytes, and a quarter more for rounding. With 448 for
+    // its deletion, that is 5/8 of 1088.
     for (command, quota, lacks_memory, request_bytes) in [
         (txn([put("a", "x")]), None, false, 3 << 19),
         (declare(3, Some(1), Some(2 << 20)), None, false, 2 << 20),
@@ -154,13 +155,13 @@ fn declarations() -> Check {
         (declare(wide, Some(wide), None), None, false, 10 << 20),
         (declare(4, None, None), None, false, 2 << 20),
         (declare(0, Some(1), None), None, false, 2 << 20),
-        (declare(2, Some(1362), None), Some(1362), false, 2 << 20),
-        (declare(1, Some(1361), None), Some(1361), true, 2 << 20),
-        (txn([delete("a", "")]), Some(1361), false, 2 << 20),
-        (call(Request::Grant { id: 1, ttl: 5 }), Some(1361), false, 2 << 20),
-        (call(Request::Grant { id: 2, ttl: 5 }), Some(1361), true, 2 << 20),
-        (declare(1, None, None), Some(1362), true, 2 << 20),
-        (txn([put(&"k".repeat(40), "x")]), Some(1362), true, 2 << 20),
+        (declare(2, Some(1089), None), Some(1089), false, 2 << 20),
+        (declare(1, Some(1088), None), Some(1088), true, 2 << 20),
+        (txn([delete("a", "")]), Some(1088), false, 2 << 20),
+        (call(Request::Grant { id: 1, ttl: 5 }), Some(1088), false, 2 << 20),
+        (call(Request::Grant { id: 2, ttl: 5 }), Some(1088), true, 2 << 20),
+        (declare(1, None, None), Some(1089), true, 2 << 20),
+        (txn([put(&"k".repeat(40), "x")]), Some(1089), true, 2 << 20),
     ] {
         let before = pair.clone();
         snapshot::travels(&command, Mvcc::size(&command))?;
@@ -371,7 +372,7 @@ fn retention() -> Check {
         .into_iter()
         .for_each(|it| drop(store.apply(&txn([it]))));
     retention.observe(0, store.revision());
-    let due = |store: &Mvcc, most: u64| retention.due(1000, store, 4 * most, false);
+    let due = |store: &Mvcc, most: u64| retention.due(1000, store, 32 * most, true);
     let [first, later] = [2, 4].map(|revision| Some(Maintenance::Trim(revision)));
     same!(
         [due(&store, 2 * 186), due(&store, 2 * 186 - 1)],
@@ -379,9 +380,9 @@ fn retention() -> Check {
         "the trims that free a deletion, and one byte more"
     );
     store.apply(&Maintenance::Trim(3).into());
-    same!(due(&store, 0), later, "the trim after another");
+    same!(retention.due(1000, &store, 0, false), later, "the trim after another");
     store.apply(&Maintenance::Trim(4).into());
-    same!(due(&store, 0), None, "the trim once only the newest revision is left");
+    same!(retention.due(1000, &store, 0, false), None, "the trim once only the newest revision is left");
     Ok(())
 }
 
