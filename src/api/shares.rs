@@ -30,20 +30,20 @@ const LAG_SAMPLE_TIME: Duration = Duration::from_millis(50);
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
 /// For requests of up to [`MEDIUM_BYTES`], and for larger ones.
-static UPLOADS: LazyLock<[Semaphore; 2]> = LazyLock::new(|| [2, 1].map(|part| Semaphore::new(upload_bytes() / part)));
+static UPLOADS: LazyLock<[Semaphore; 2]> =
+    LazyLock::new(|| [memory::shares::MEDIUM_UPLOADS.up_to(128 << 20), upload_bytes()].map(Semaphore::new));
 /// Has a receiver for each request that waits for `UPLOADS`.
 static WAITING: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 static BEGINS_TO_WAIT: Notify = Notify::const_new();
 
 /// What all connections may hold together.
 pub(super) fn held_bytes() -> usize {
-    memory::part(8, 1 << 30)
+    memory::shares::STREAMS.up_to(1 << 30)
 }
 
-/// The memory for all large uploads. Medium ones have half as much.
-/// A request is there twice while it is decoded.
+/// The memory for all large uploads. A request is there twice while it is decoded.
 fn upload_bytes() -> usize {
-    memory::part(32, 256 << 20)
+    memory::shares::LARGE_UPLOADS.up_to(256 << 20)
 }
 
 /// The share of one connection.

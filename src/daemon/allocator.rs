@@ -103,7 +103,16 @@ pub(crate) async fn return_memory() {
     seconds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         seconds.tick().await;
-        let decay = || command(c"arena.4096.decay");
+        let decay = || {
+            // LMDB allocates from the C library, which by itself returns only the end of its heap.
+            // SAFETY: the function takes no pointers, and any thread may call it.
+            #[cfg(target_env = "gnu")]
+            #[allow(unsafe_code, reason = "the standard library has no function for this")]
+            unsafe {
+                libc::malloc_trim(0)
+            };
+            command(c"arena.4096.decay")
+        };
         // The system may take long to unmap many pages.
         if let Ok(error @ 1..) = tokio::task::spawn_blocking(decay).await {
             return tracing::warn!(error, "the allocator does not return free memory while the node is idle");

@@ -37,9 +37,6 @@ use tokio::time::Instant;
 const OTHER_DESCRIPTORS: u64 = 128;
 /// About what an idle connection takes of memory, in bytes.
 const CONNECTION_BYTES: usize = 32 << 10;
-/// A worker thread is started for so many bytes of the memory quota, at most. Each has a stack, and
-/// its own arena and cache in the allocator.
-const QUOTA_PER_WORKER: u64 = 16 << 20;
 /// So many connections are taken whatever the memory.
 const CONNECTIONS_MIN: usize = 1024;
 /// How often the service manager is told who leads, if that has changed.
@@ -81,7 +78,7 @@ pub fn block_on(work: impl Future<Output = Result<(), String>>) -> Result<(), St
     // None is left to the thread that steps the replica: reads hardly need it, and writes wait for
     // it.
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let workers = memory::part(QUOTA_PER_WORKER, cpus).max(1);
+    let workers = memory::shares::WORKERS.up_to(cpus).max(1);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
     runtime.spawn(super::allocator::return_memory());
@@ -374,7 +371,7 @@ fn limit_connections(config: &mut Config, nodes: usize) -> Result<(), String> {
         return Err(format!("this process may have {limit} open files: allow it more (`ulimit -n`)"));
     }
     if config.connections_max == Config::default().connections_max {
-        let by_memory = memory::part(4, usize::MAX) / CONNECTION_BYTES / nodes;
+        let by_memory = memory::shares::CONNECTIONS.up_to(usize::MAX) / CONNECTION_BYTES / nodes;
         config.connections_max =
             config.connections_max.min(by_memory.max(CONNECTIONS_MIN)).min(each.max(CONNECTIONS_MIN));
     }

@@ -216,9 +216,9 @@ impl<M: Hosted> Running<M> {
         let peers: Arc<dyn Peers<M>> = Arc::new(network);
         let (configuration, mut options) = (Configuration::of_voters(file.len()), config.options());
         // The log is in memory, too.
-        options.tail_bytes = memory::part(64, options.tail_bytes);
-        options.kept_bytes = memory::part(8, options.kept_bytes);
-        options.window_bytes_max = memory::part(64, options.window_bytes_max).max(options.bytes_max);
+        options.tail_bytes = memory::shares::LOG_TAIL.up_to(options.tail_bytes);
+        options.kept_bytes = memory::shares::KEPT_LOG.up_to(options.kept_bytes);
+        options.window_bytes_max = memory::shares::PROPOSALS.up_to(options.window_bytes_max).max(options.bytes_max);
         let in_file = Arc::new(CommonSettings::of_file(&configuration, &options));
         let id = Id::from(number as usize);
         let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };

@@ -23,7 +23,7 @@ const BORROWED_BYTES_MAX: usize = 256 << 10;
 
 /// What all connections can borrow. Clients that read nothing keep it, and the others get along
 /// with smaller writes.
-static SHARED: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(memory::part(32, 1 << 30)));
+static SHARED: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(memory::shares::UNSENT_ANSWERS.up_to(1 << 30)));
 
 /// Bounds what `h2` keeps for a connection. A client may grant any window, and read nothing.
 pub(super) struct Backlog {

@@ -43,8 +43,8 @@ pub(super) struct Windows {
 
 impl Windows {
     pub(super) fn new() -> Windows {
-        let narrow = memory::part(4096, 256 << 10).max(64 << 10) as u32;
-        let wide = memory::part(128, 8 << 20).max(1 << 20) as u32;
+        let narrow = memory::shares::NARROW_WINDOW.up_to(256 << 10).max(64 << 10) as u32;
+        let wide = memory::shares::WIDE_WINDOW.up_to(8 << 20).max(1 << 20) as u32;
         Windows { narrow, wide, is_wide: false, of_connection: wide, permit: None }
     }
 

@@ -90,7 +90,7 @@ struct Cli {
 #[derive(Args)]
 struct LimitFlags {
     /// The memory quota of this process, in MiB. Without it, that is three quarters of the limit of
-    /// its cgroup, or else a quarter of the machine.
+    /// its cgroup, or else four fifths of the machine.
     #[arg(long, global = true, value_name = "MIB", value_parser = clap::value_parser!(u64).range(64..=1 << 30))]
     memory_max_mib: Option<u64>,
     /// The most entries in each list of a transaction, in place of the cluster's `max_txn_ops`.

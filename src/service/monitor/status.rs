@@ -49,6 +49,7 @@ pub(crate) struct Revisions {
     leases: usize,
     data_bytes: u64,
     data_limit_bytes: Option<u64>,
+    quota_needed_bytes: u64,
     is_outgrown: bool,
 }
 
@@ -243,6 +244,7 @@ impl Monitor {
                     quota_bytes: memory::limit(),
                     data_bytes: revisions.map(|it| it.data_bytes),
                     data_limit_bytes: revisions.and_then(|it| it.data_limit_bytes),
+                    quota_needed_bytes: revisions.map(|it| it.quota_needed_bytes),
                 },
                 takes_certificates: self.node.deployment.takes_certificates,
                 revisions,
@@ -267,6 +269,7 @@ impl Monitor {
             leases: store.leases().len(),
             data_bytes: store.data_bytes(),
             data_limit_bytes: Mvcc::data_bytes_max(state),
+            quota_needed_bytes: store.footprint().quota_needed(),
             is_outgrown: Mvcc::has_outgrown(state, self.node.about.node),
         }))
     }

@@ -32,7 +32,7 @@ pub(crate) type Turn<'a> = (SemaphorePermit<'a>, Option<SemaphorePermit<'a>>);
 
 impl Default for Turns {
     fn default() -> Turns {
-        let bytes_max = memory::part(64, BYTES_MAX);
+        let bytes_max = memory::shares::QUEUED_WRITES.up_to(BYTES_MAX);
         Turns {
             requests: Semaphore::new(ALL_TURNS),
             reads: Semaphore::new(READS_MAX),

@@ -17,7 +17,7 @@ pub(crate) const PAGE_VISITS: usize = 128;
 
 /// The memory for records that are sorted, in KiB.
 static SORTED_KIB: LazyLock<(Semaphore, usize)> = LazyLock::new(|| {
-    let kib = memory::part(16, 1 << 30) >> 10;
+    let kib = memory::shares::SORTING.up_to(1 << 30) >> 10;
     (Semaphore::new(kib), kib)
 });
 

@@ -10,6 +10,7 @@ mod grpc;
 mod lifecycle;
 mod limits;
 mod maintenance;
+mod memory;
 mod odd_member;
 mod proxies;
 mod roles;

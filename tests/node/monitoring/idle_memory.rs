@@ -7,7 +7,7 @@ use serde_json::json;
 #[ignore = "takes long: `.ci/run slow`"]
 fn an_idle_node_returns_the_memory_of_deleted_values() {
     const VALUES: u64 = 60;
-    let cluster = Cluster::started(1, &[("snapshot_every", json!(16)), ("tail", json!(4))]);
+    let cluster = Cluster::started(1, &[]);
     let put = |key: &str, val: &str| until("a write", || cluster.put(0, key, val, None).filter(|it| it.status == 200));
     let mib = || cluster.memory_kib(0, "RssAnon") >> 10;
     put("small", "v");
@@ -22,8 +22,6 @@ fn an_idle_node_returns_the_memory_of_deleted_values() {
         put("small", "v");
         cluster.ask(0, "POST", "/compact", Some(json!({"revision": revision + 1}))).filter(|it| it.status == 200)
     });
-    // Snapshots take the values out of the log.
-    (0..40).for_each(|_| drop(put("small", "v")));
     until("the memory to be returned", || (mib() < empty + VALUES / 3).then_some(()));
 }
 

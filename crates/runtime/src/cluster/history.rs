@@ -5,9 +5,11 @@
 //!   store is so small that the history would fill it before reaching its own limit. A follower
 //!   that cannot even hold the present keys leaves the history to the others, and one whose disk
 //!   stays full compacts only now and then.
+//! - If a retention is set, the history may fill the store. Then its oldest part goes.
 
 use super::maintenance::{Limits, Samples, submit};
 use crate::node::NodeHandle;
+use crate::storage::Usage;
 use paxos_model::mvcc::{Maintenance, Mvcc};
 use paxos_model::replica::message::Act;
 use std::time::Duration;
@@ -18,6 +20,8 @@ const SHORT_PAUSE: Duration = Duration::from_millis(200);
 /// A full follower compacts for this time, and then again after deletes or after [`RETRY_PAUSE`].
 const TRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(300);
+/// The time in which a nearly full store frees the space of its log, or of a trim.
+const FREEING_TIME: Duration = Duration::from_secs(1);
 
 /// Keeps one full disk from keeping the history of all nodes empty, which would end their paged
 /// listings and resumed watches. It holds the size of the keys when the last try began.
@@ -31,11 +35,25 @@ impl Tries {
     }
 }
 
+/// Since when the store has been nearly full without a trim.
+#[derive(Default)]
+struct Overflow(Option<Instant>);
+
+impl Overflow {
+    /// The bytes of history that must go in spite of a retention, to leave a fifth of the store
+    /// free. The log goes first, unless the store is beyond its limit.
+    fn excess(&mut self, usage: Usage, now: Instant) -> Option<u64> {
+        self.0 = usage.is_nearly_full().then(|| self.0.unwrap_or(now));
+        self.0.take_if(|since| now >= *since + FREEING_TIME || usage.used > usage.limit)?;
+        Some(usage.used - usage.limit / 5 * 4)
+    }
+}
+
 /// Runs until the task is aborted.
 pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max: u64) {
     let mut serials = Samples::default();
     let mut earlier_revision = None;
-    let (mut has_swept, mut tries) = (false, Tries::default());
+    let (mut has_swept, mut tries, mut overflow) = (false, Tries::default(), Overflow::default());
     loop {
         if !has_swept {
             pause(node, Samples::pause(&limits)).await;
@@ -56,11 +74,16 @@ pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max
         let is_outgrown = !leads && full && store.present_bytes() > usage.limit;
         let may_help = tries.allow(!leads && full, store.present_bytes(), Instant::now()) && !is_outgrown;
         // Watchers that keep up have had a pause to read what is trimmed.
-        let trim = if is_after_sweep { None } else { earlier_revision.replace(store.revision()) }.filter(|revision| {
-            may_help
-                && store.history_bytes() > if is_tight { 0 } else { store_bytes_max.min(usage.limit) / 3 }
-                && (*revision >= store.compacted() || store.needs_sweep())
-        });
+        let last = if is_after_sweep { None } else { earlier_revision.replace(store.revision()) };
+        let lacks_disk = is_tight && (usage.limit < store_bytes_max || !usage.is_nearly_full());
+        let trim = match last.filter(|_| may_help && store.history_bytes() > 0) {
+            Some(last) if node.vitals().has_retention() && !full && !lacks_disk => {
+                let excess = overflow.excess(usage, Instant::now()).filter(|_| !store.needs_sweep());
+                excess.map(|bytes| store.revision_that_frees(bytes, last))
+            }
+            last => last.filter(|_| is_tight || store.history_bytes() > store_bytes_max.min(usage.limit) / 3),
+        };
+        let trim = trim.filter(|revision| *revision >= store.compacted() || store.needs_sweep());
         let needs_sweep = store.needs_sweep();
         drop(state);
         if let Some(serial) = forget {
@@ -70,6 +93,7 @@ pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max
             && maintain(node, Maintenance::Trim(revision)).await
         {
             tracing::info!(revision, "the store is nearly full: compacted the history");
+            node.vitals().note_forced_trim(revision, false);
         }
         has_swept = leads && needs_sweep && maintain(node, Maintenance::Sweep).await;
     }

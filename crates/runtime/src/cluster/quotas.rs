@@ -10,7 +10,7 @@ use crate::memory::headroom::{self, Headroom};
 use crate::memory::{self, Pressure};
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle;
-use paxos_model::mvcc::{AutoCompaction, Declaration, Kept, LEVEL_3, Maintenance, Mvcc, Retention};
+use paxos_model::mvcc::{AutoCompaction, BY_AGE, Declaration, Kept, LEVEL_3, Maintenance, Mvcc, Retention};
 use paxos_model::replica::message::Act;
 use stateright::actor::Id;
 use std::time::Duration;
@@ -100,6 +100,10 @@ async fn declare_and_trim(node: &NodeHandle<Mvcc>, number: u64, own: OwnLimits, 
             let quota = Mvcc::memory_quota(&state).filter(|_| !is_short).unwrap_or(memory::quota());
             let leads = node.status().borrow().role == "leader";
             let asked_for = compaction.as_mut().and_then(|it| it.due(now_ms, &state.machine)).filter(|_| leads);
+            let has_history_mib = state.machine.history_bytes_max() != BY_AGE;
+            let oldest_wanted = compaction.as_ref().map(|it| it.oldest_wanted(now_ms, &state.machine));
+            node.vitals().set_retention(oldest_wanted.or(has_history_mib.then_some(0)));
+            let is_forced = asked_for.is_none() && (is_short || !has_history_mib);
             let due = if state.machine.declaration(number) != declaration {
                 drop(state);
                 Some(Maintenance::Declare(number, declaration))
@@ -116,7 +120,13 @@ async fn declare_and_trim(node: &NodeHandle<Mvcc>, number: u64, own: OwnLimits, 
             let is_stuck = is_short && memory::pressure() == Pressure::Exhausted && last_entry.elapsed() >= STUCK_PAUSE;
             if let Some(due) = due.or(is_stuck.then_some(Maintenance::Sweep)) {
                 last_entry = Instant::now();
-                submit(node, Act::Apply(due.into())).await;
+                let is_applied = submit(node, Act::Apply(due.clone().into())).await.is_some();
+                if let Maintenance::Trim(revision) = due
+                    && is_forced
+                    && is_applied
+                {
+                    node.vitals().note_forced_trim(revision, true);
+                }
             }
         }
         sleep(PAUSE).await;

@@ -204,6 +204,12 @@ pub trait Hosted: StateMachine {
         0
     }
 
+    /// About the size of all items, if the machine knows it without visiting them.
+    #[doc(hidden)]
+    fn state_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// The number of deleted items that the machine remembers.
     fn tombstones(&self) -> usize {
         0

@@ -22,6 +22,8 @@ const AROUND_BYTES: usize = FRAMING_BYTES_MAX + (16 << 10);
 pub(crate) const COMMAND_BYTES_MAX: usize = RequestLimits::CEILING.bytes + AROUND_BYTES;
 /// More than any item takes: a record, or all users.
 const ITEM_BYTES_MAX: usize = COMMAND_BYTES_MAX;
+/// About the memory of a deleted key whose `ver` is remembered.
+const TOMBSTONE_BYTES: u64 = 128;
 /// The first byte of the keys of feature level 2. No released key has it, since no text does.
 const TABLES: u8 = 0xfe;
 
@@ -125,6 +127,12 @@ impl Hosted for Mvcc {
 
     fn history_bytes(&self) -> u64 {
         Mvcc::history_bytes(self)
+    }
+
+    /// It lacks the keys from before feature level 2.
+    fn state_bytes(&self) -> Option<u64> {
+        let of_tombstones = TOMBSTONE_BYTES * Mvcc::tombstones(self) as u64;
+        self.released().is_none().then(|| self.present_bytes() + Mvcc::history_bytes(self) + of_tombstones)
     }
 
     fn tombstones(&self) -> usize {

@@ -2,12 +2,13 @@
 //!
 //! What counts is what the kernel counts: the anonymous pages of the process. The page cache does
 //! not, since the kernel takes it back. A program that wants the quota kept calls [`note_usage`]
-//! often. Queues and buffers are sized by the quota in any case: see [`part`].
+//! often. Queues and buffers are sized by the quota in any case: see [`shares`].
 
 #![allow(clippy::disallowed_types, reason = "the kernel says all this in files")]
 
 #[doc(hidden)]
 pub mod headroom;
+pub mod shares;
 
 use headroom::Headroom;
 use rlimit::Resource;
@@ -42,6 +43,9 @@ pub fn deletion_bytes(key: &[u8]) -> u64 {
 /// How often the largest request is in memory beyond what the pressure has seen: as a body, a
 /// message, a record and a page, and for a few requests at once.
 const COPIES: u64 = 12;
+
+/// The default quota leaves at least this much of a machine to other programs.
+const SYSTEM_BYTES: u64 = 384 << 20;
 
 struct Limits {
     quota: u64,
@@ -92,7 +96,9 @@ fn limits() -> &'static Limits {
         match of_group.into_iter().chain(of_data).min() {
             // The rest is for the program's code, sockets, and pages on their way to the disk.
             Some(all) if all < machine => Limits { quota: all / 4 * 3, all },
-            _ => Limits { quota: machine / 4, all: machine },
+            _ => {
+                Limits { quota: machine.saturating_sub(SYSTEM_BYTES).clamp(machine / 4, machine / 5 * 4), all: machine }
+            }
         }
     })
 }
@@ -102,15 +108,10 @@ pub fn set_quota(quota: u64) {
     LIMITS.get_or_init(|| Limits { quota, all: quota });
 }
 
-/// The quota in bytes: as it was set, or three quarters of the limit of the process, or else a
-/// quarter of the machine.
+/// The quota in bytes: as it was set, or three quarters of the limit of the process, or else
+/// four fifths of the machine.
 pub fn quota() -> u64 {
     limits().quota
-}
-
-/// The size of a buffer or a queue: the quota divided by `divisor`, and at most `most` bytes.
-pub fn part(divisor: u64, most: usize) -> usize {
-    usize::try_from(quota() / divisor).map_or(most, |part| part.min(most))
 }
 
 /// Says whether the store has had a quota from its beginning. Until then, and for one that has
@@ -164,7 +165,11 @@ pub(crate) fn note_arrival(bytes: usize) {
 pub fn pressure_at(used: u64) -> Pressure {
     // The last 16th is free in any case.
     let under_way = (COPIES * LARGEST.load(Relaxed)).saturating_sub(limit() / 16).min(limit() / 3);
-    match (used + under_way + RESERVED.load(Relaxed)) / (limit() / 16).max(1) {
+    pressure_of(used + under_way + RESERVED.load(Relaxed), limit())
+}
+
+fn pressure_of(bytes: u64, limit: u64) -> Pressure {
+    match bytes / (limit / 16).max(1) {
         ..10 => Pressure::Low,
         10..14 => Pressure::Tight,
         14 => Pressure::Short,

@@ -143,7 +143,7 @@ impl<M: Hosted> NodeHandle<M> {
         let bytes = sizes::of_message::<M>(&envelope.0);
         memory::note_arrival(bytes);
         let before = self.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let fits = before == 0 || before + bytes <= memory::part(16, INBOX_BYTES);
+        let fits = before == 0 || before + bytes <= memory::shares::INBOX.up_to(INBOX_BYTES);
         let taken = fits && self.peers.try_send((src, envelope, bytes)).is_ok();
         if !taken {
             self.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);

@@ -42,6 +42,7 @@ pub(crate) mod health;
 mod memory_guard;
 pub(crate) mod requests;
 mod run;
+mod stale_snapshot;
 
 pub use driver::disk::{Order, Report};
 #[doc(hidden)]

@@ -21,6 +21,7 @@ use super::health::vitals::{EventKind, OfLoop};
 use super::memory_guard::MemoryGuard;
 use super::requests::applied_state::StatePublisher;
 use super::requests::pending_requests::PendingRequests;
+use super::stale_snapshot::StaleSnapshot;
 use crate::StoredOf;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::memory::{self, Pressure};
@@ -183,6 +184,7 @@ pub(crate) fn start_boxed<M: Hosted>(
             vitals_due: begin,
             memory_due: begin,
             memory_guard,
+            stale_snapshot: StaleSnapshot::new(settings.options.tail_bytes, begin),
             resend: pause,
         };
         let ended = running.run();
@@ -306,6 +308,7 @@ struct ActorThread<M: Hosted> {
     vitals_due: Instant,
     memory_due: Instant,
     memory_guard: MemoryGuard,
+    stale_snapshot: StaleSnapshot,
     resend: Duration,
 }
 
@@ -358,7 +361,8 @@ impl<M: Hosted> ActorThread<M> {
         if now >= self.memory_due {
             self.memory_due = now + if pressure == Pressure::Tight { TIGHT_INTERVAL } else { CHECK_INTERVAL };
             self.memory_guard.follow(now);
-            if pressure >= Pressure::Tight {
+            self.driver.set_tail_bytes(self.stale_snapshot.tail_bytes(&self.driver.applied().machine));
+            if pressure >= Pressure::Tight || self.stale_snapshot.is_due(self.driver.state(), now) {
                 self.driver.free_log();
             }
         }

@@ -117,6 +117,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         {
             return Ok(());
         }
+        self.files.lmdb.free_buffers();
         let committed = self.storage.commit(&mut self.files, value);
         self.last_given = committed.is_ok().then(|| value.clone());
         committed.map_err(|fault| CommitError::of_fault(&self.files.path, fault))
@@ -171,6 +172,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn while_idle(&mut self) {
+        self.files.lmdb.free_buffers();
         if let Err(fault) = self.storage.while_idle(&mut self.files) {
             self.last_given = None;
             tracing::error!(error = %CommitError::of_fault(&self.files.path, fault), "a checkpoint has failed");

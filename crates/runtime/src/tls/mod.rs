@@ -383,7 +383,7 @@ where
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake was not completed in time");
     let mut stream = timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(begun)).await.map_err(late)??;
     // Each client that reads nothing keeps this much.
-    stream.get_mut().1.set_buffer_limit(Some(crate::memory::part(16 << 10, 64 << 10).max(17 << 10)));
+    stream.get_mut().1.set_buffer_limit(Some(crate::memory::shares::TLS_BUFFER.up_to(64 << 10).max(17 << 10)));
     Ok(Welcomed::Secured(Secured::Encrypted(Box::new(stream.into()))))
 }
 

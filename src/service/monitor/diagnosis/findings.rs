@@ -117,6 +117,8 @@ const SLOW_DISK: Kind = (
     "Look for another program that uses this disk, and for errors in the kernel's log. If it stays slow, replace \
      it: `kv member replace`.",
 );
+const RETENTION_LOST: Kind =
+    (Warning, "retention_not_kept", "Set a shorter retention, or give the history more room on every node.");
 const DISK_ERROR: Kind = (Warning, "disk_error", "Check the free space, the mount and the kernel's log.");
 const LAGGING: Kind = (
     Warning,
@@ -451,6 +453,14 @@ impl Rules<'_> {
                  voters are healthy, stop it with SIGTERM, and start it: its peers repair it, or it says what to do.",
                 status.applied
             ));
+        }
+        if let Some(loss) = vitals.reading.retention_loss {
+            self.add(RETENTION_LOST, &[node], format!("node {node} could not keep the retention"), loss.describe());
+            self.advise(match (loss.lacked_memory, status.setup().is_etcd()) {
+                (true, _) => "Add memory, and raise `--memory-max-mib` if that is set.",
+                (false, true) => "Raise `--quota-backend-bytes`, or free disk space.",
+                (false, false) => "Raise `store_max_mib`, or free disk space.",
+            });
         }
         if vitals.reading.has_files_aside {
             let why = "its damaged files are set aside, and while they exist it is not repaired again";

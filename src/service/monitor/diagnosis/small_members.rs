@@ -15,8 +15,8 @@ pub(super) fn finding(overview: &Overview, status: &Status) -> Option<Finding> {
         false => (Severity::Warning, "it is not promoted"),
     };
     let mut detail = format!("{effect}. Its quota is {} MiB", memory.quota_bytes >> 20);
-    if let Some(data_bytes) = overview.statuses().filter_map(|it| it.memory.data_bytes).max() {
-        detail += &format!(", and the data needs one of at least {} MiB", (data_bytes >> 19) + 1);
+    if let Some(bytes) = overview.statuses().filter_map(|it| it.memory.quota_needed_bytes).max() {
+        detail += &format!(", and the data needs one of at least {} MiB", (bytes >> 20) + 1);
     }
     let title = format!("node {node} has too little memory for the data");
     Some(Finding { severity, code: "memory_too_small", nodes: vec![node], title, detail, remedy: REMEDY.into() })

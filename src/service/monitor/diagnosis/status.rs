@@ -180,4 +180,5 @@ pub(crate) struct Memory {
     pub(crate) quota_bytes: u64,
     pub(crate) data_bytes: Option<u64>,
     pub(crate) data_limit_bytes: Option<u64>,
+    pub(crate) quota_needed_bytes: Option<u64>,
 }

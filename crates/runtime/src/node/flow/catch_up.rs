@@ -81,7 +81,7 @@ impl<M: Hosted> Transfer<M> {
         let (link, bytes_max) = (conditions.link(member), conditions.options.bytes_max);
         let time = QUEUE_TIME + link.distance * 3 / 2 + 2 * (conditions.sync(member) + conditions.sync(conditions.id));
         let bytes = link.bandwidth_out().map_or(bytes_max, |bandwidth| carried(bandwidth.min(BANDWIDTH_MAX), time));
-        let bytes = bytes.min(memory::part(64, WINDOW_BYTES_MAX)).max(WINDOW_BYTES_MIN);
+        let bytes = bytes.min(memory::shares::CATCH_UP.up_to(WINDOW_BYTES_MAX)).max(WINDOW_BYTES_MIN);
         let chunk_bytes = bytes_max.min(bytes / CHUNKS_MIN);
         let mut window =
             Window { chunks: bytes.saturating_sub(self.bytes()) / chunk_bytes, chunk_bytes, ..Window::default() };

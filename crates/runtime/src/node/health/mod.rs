@@ -9,6 +9,7 @@ pub mod gauges;
 pub(crate) mod leadership;
 pub(crate) mod member_events;
 pub(crate) mod peer_contact;
+mod retention;
 pub(crate) mod round_trips;
 pub(crate) mod timeouts;
 #[doc(hidden)]

@@ -1,6 +1,8 @@
 //! What a node measures about itself for operators: its syncs, its contact with peers, and recent
 //! events. No guarantee depends on it. It can be read while the loop or the disk hangs.
 
+use super::retention::Retained;
+pub use super::retention::RetentionLoss;
 use super::timeouts::Timeouts;
 use crate::machine::Intake;
 use crate::node::driver::timers::now;
@@ -56,6 +58,7 @@ struct Measured {
     /// What the last scrub has found.
     damage: Option<String>,
     has_files_aside: bool,
+    retained: Retained,
     links: BTreeMap<Id, LinkReading>,
     is_too_full_to_vote: bool,
     full_learners: Vec<Id>,
@@ -109,6 +112,7 @@ pub struct Reading {
     pub disk_error: Option<String>,
     pub damage: Option<String>,
     pub has_files_aside: bool,
+    pub retention_loss: Option<RetentionLoss>,
     pub resend_ms: f64,
     pub peers: Vec<Contact>,
     /// Unlike `peers`, it has followers that have exchanged only probes.
@@ -268,6 +272,20 @@ impl Vitals {
         self.lock().space.unwrap_or((Usage { used: 0, limit: u64::MAX }, None))
     }
 
+    /// Says which is the `oldest` revision that the operator has asked to keep, if any.
+    pub(crate) fn set_retention(&self, oldest: Option<i64>) {
+        self.lock().retained.oldest = oldest;
+    }
+
+    pub(crate) fn has_retention(&self) -> bool {
+        self.lock().retained.oldest.is_some()
+    }
+
+    /// Notes that this node has dropped the history up to `revision` for lack of memory or space.
+    pub(crate) fn note_forced_trim(&self, revision: i64, lacked_memory: bool) {
+        self.lock().retained.note_trim(RetentionLoss { revision, lacked_memory }, now());
+    }
+
     pub(crate) fn set_files_aside(&self, exist: bool) {
         self.lock().has_files_aside = exist;
     }
@@ -329,6 +347,7 @@ impl Vitals {
             sync_ms: measured.syncs.median(SAMPLE_AGE_MAX, now).max(measured.hanging(now)).map(in_ms),
             damage: measured.damage.clone(),
             has_files_aside: measured.has_files_aside,
+            retention_loss: measured.retained.loss(now),
             disk_error: measured.failed_probe.as_ref().map(|(_, why)| why.clone()),
             resend_ms: in_ms(measured.of_loop.resend),
             peers: measured.of_loop.heard.iter().map(contact).collect(),

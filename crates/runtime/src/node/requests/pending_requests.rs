@@ -292,7 +292,7 @@ impl<M: Hosted> PendingRequests<M> {
     /// Whether another write may be admitted, given whether the links and disks allow it.
     pub(crate) fn admits(&self, flow_admits: impl FnOnce(Admitted) -> bool) -> bool {
         let admitted = self.admitted();
-        admitted.bytes < memory::part(64, ADMITTED_BYTES) && flow_admits(admitted)
+        admitted.bytes < memory::shares::ADMITTED_WRITES.up_to(ADMITTED_BYTES) && flow_admits(admitted)
     }
 
     /// Moves the deadline of request `number`, if its waiter is patient. Returns whether it did.

@@ -46,8 +46,15 @@ use schema::{Tables, Used, level_of_change};
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 use transaction::{Committed, Failure, JournalAfter, Transaction, Writer};
 use upgrade::upgrade;
+
+/// A transaction is large if it changes the size of the store by so many bytes.
+const LARGE_BYTES: u64 = 16 << 20;
+/// For so long after a large transaction, LMDB keeps its page buffers for another one.
+const BUFFER_TIME: Duration = Duration::from_secs(5);
 
 /// The LMDB environment of a store, open for writing.
 struct Environment {
@@ -63,6 +70,8 @@ pub(super) struct LmdbStore<M: Hosted = Kv> {
     checkpoint: Option<Checkpoint<Checkpointed<M>>>,
     /// Whether the last transaction has failed.
     has_failed: bool,
+    /// When the last large transaction ended, if LMDB still has its page buffers.
+    large_commit: Option<Instant>,
     /// None if it was closed after a failed commit, and could not be opened again yet.
     environment: Option<Environment>,
     /// The value of the last transaction; none before the first commit and before [`Self::load`].
@@ -102,6 +111,7 @@ impl<M: Hosted> LmdbStore<M> {
             committed: None,
             checkpoint: None,
             has_failed: false,
+            large_commit: None,
             journal_start,
             writer,
             snapshot_in_second: false,
@@ -295,6 +305,9 @@ impl<M: Hosted> LmdbStore<M> {
         self.budget.set_history(value.snapshot.machine.history_bytes());
         (self.committed, self.snapshot_in_second, self.has_failed) = (Some(value), in_second, false);
         (self.identity.format, self.journal_start) = (format, journal);
+        if self.budget.usage().used.abs_diff(used.all) >= LARGE_BYTES {
+            self.large_commit = Some(Instant::now());
+        }
         self.budget.set_used(used);
         self.budget.count_commit();
         self.measure_disk();
@@ -349,6 +362,17 @@ impl<M: Hosted> LmdbStore<M> {
             self.environment = None;
             let env = environment(&self.path, Some(self.budget.configured_limit() as usize));
             self.environment = env.and_then(|env| Ok(Environment::of(&self.path, env, &self.writer)?.0)).ok();
+        }
+    }
+
+    /// Frees the page buffers of a large transaction. LMDB keeps up to 512 MiB of them for reuse,
+    /// until its environment is closed.
+    pub(super) fn free_buffers(&mut self) {
+        if self.checkpoint.is_none() && self.large_commit.take_if(|at| at.elapsed() >= BUFFER_TIME).is_some() {
+            // The next transaction must still notice a file that has changed behind its back.
+            let last = *self.writer.lock();
+            self.renew_descriptors();
+            *self.writer.lock() = last;
         }
     }
 

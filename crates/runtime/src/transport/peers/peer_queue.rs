@@ -29,7 +29,7 @@ impl QueuedBytes {
     /// Counts `message` if it fits. A node with little memory queues less, but any one message.
     fn add(&self, message: &Encoded) -> bool {
         let before = self.0.load(Relaxed);
-        let fits = before + message.len() <= QUEUED_BYTES && before <= memory::part(16, QUEUED_BYTES);
+        let fits = before + message.len() <= QUEUED_BYTES && before <= memory::shares::PEER_QUEUE.up_to(QUEUED_BYTES);
         if fits {
             self.0.fetch_add(message.len(), Relaxed);
             self.1.increment(message.len() as f64);
@@ -195,7 +195,7 @@ fn queue_full(dst: Id) {
         "queue_full",
         format_args!(
             "the queue to node {dst:?} is full: it holds {MESSAGES_MAX} messages or about {} bytes at most",
-            memory::part(16, QUEUED_BYTES)
+            memory::shares::PEER_QUEUE.up_to(QUEUED_BYTES)
         ),
     );
 }

@@ -1,0 +1,68 @@
+//! The history that the operator has asked to keep, and whether this node had to drop some of it.
+
+use crate::telemetry::log_throttle;
+use serde::{Deserialize, Serialize};
+use std::time::{Duration, Instant};
+
+/// A loss is reported until the retention has passed over it, and at most for this time.
+const REPORT_TIME: Duration = Duration::from_secs(86_400);
+
+/// A compaction that has dropped revisions within the retention.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RetentionLoss {
+    /// The newest revision that was dropped.
+    pub revision: i64,
+    /// Otherwise the node lacked space in its store.
+    pub lacked_memory: bool,
+}
+
+impl RetentionLoss {
+    /// What has happened, for the log and the doctor.
+    pub fn describe(self) -> String {
+        let limit = if self.lacked_memory { "its share of the memory quota" } else { "the store or its disk" };
+        format!("the revisions up to {} were compacted early: the history did not fit into {limit}", self.revision)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Retained {
+    /// The oldest revision that is to stay readable. `None` if no retention is set.
+    pub(crate) oldest: Option<i64>,
+    loss: Option<(Instant, RetentionLoss)>,
+}
+
+impl Retained {
+    fn covers(&self, revision: i64) -> bool {
+        self.oldest.is_some_and(|oldest| oldest <= revision)
+    }
+
+    /// Notes a compaction for lack of memory or space. It is a loss if the retention covers it.
+    pub(crate) fn note_trim(&mut self, trim: RetentionLoss, now: Instant) {
+        if self.covers(trim.revision) {
+            self.loss = Some((now, trim));
+            log_throttle::warn("the retention is not kept", "retention", trim.describe());
+        }
+    }
+
+    pub(crate) fn loss(&self, now: Instant) -> Option<RetentionLoss> {
+        self.loss.filter(|(at, loss)| now < *at + REPORT_TIME && self.covers(loss.revision)).map(|(_, loss)| loss)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loss_is_reported_only_while_the_retention_covers_it() {
+        let (now, trim) = (crate::node::driver::timers::now(), RetentionLoss { revision: 5, lacked_memory: true });
+        for (then, later, wanted) in [(None, 5, None), (Some(6), 5, None), (Some(5), 5, Some(trim)), (Some(5), 6, None)]
+        {
+            let mut retained = Retained { oldest: then, loss: None };
+            retained.note_trim(trim, now);
+            retained.oldest = Some(later);
+            assert_eq!([now, now + REPORT_TIME].map(|at| retained.loss(at)), [wanted, None]);
+        }
+    }
+}
