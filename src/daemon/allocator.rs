@@ -16,18 +16,15 @@ macro_rules! use_jemalloc {
         #[global_allocator]
         static ALLOCATOR: $crate::daemon::allocator::Jemalloc = $crate::daemon::allocator::Jemalloc;
 
-        #[cfg(target_os = "linux")]
         #[allow(unsafe_code, reason = "jemalloc reads its options before `main`")]
         mod jemalloc_options {
             #[unsafe(export_name = "_rjem_malloc_conf")]
             static mut OPTIONS: *const std::ffi::c_char = std::ptr::null();
 
-            #[used]
-            #[unsafe(link_section = ".init_array.00000")]
-            static CHOOSE: extern "C" fn() = choose;
+            paxos_runtime::before_main!(choose);
 
             extern "C" fn choose() {
-                $crate::daemon::allocator::disable_huge_pages();
+                paxos_runtime::platform::disable_huge_pages();
                 // SAFETY: no other thread exists yet.
                 unsafe { OPTIONS = $crate::daemon::allocator::options().as_ptr() };
             }
@@ -47,18 +44,6 @@ unsafe extern "C" {
 /// mappings than the kernel allows.
 pub fn options() -> &'static CStr {
     if rlimit::Resource::DATA.get().is_ok_and(|(soft, _)| soft != rlimit::INFINITY) { c"retain:false" } else { c"" }
-}
-
-/// Turns transparent huge pages off for this process. With them, the first byte of each thread's
-/// arena takes 2 MiB of the quota, and the kernel fills pages again that jemalloc has returned.
-#[cfg(target_os = "linux")]
-pub fn disable_huge_pages() {
-    let [yes, unused]: [libc::c_ulong; 2] = [1, 0];
-    // SAFETY: this option takes no pointers.
-    #[allow(unsafe_code, reason = "the standard library has no function for this")]
-    unsafe {
-        libc::prctl(libc::PR_SET_THP_DISABLE, yes, unused, unused, unused)
-    };
 }
 
 /// Runs a command of jemalloc, and returns its error. The arena 4096 stands for all.

@@ -7,7 +7,7 @@
 use std::env;
 use std::ffi::OsStr;
 use std::io;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
 /// How long a service manager may take to accept a message.
@@ -34,16 +34,6 @@ pub(crate) fn tell(state: &str) {
 fn send(socket: &OsStr, state: &str) -> io::Result<()> {
     let sender = UnixDatagram::unbound()?;
     sender.set_write_timeout(Some(SEND_TIME))?;
-    sender.send_to_addr(state.as_bytes(), &address(socket)?)?;
+    sender.send_to_addr(state.as_bytes(), &paxos_runtime::platform::unix_address(socket)?)?;
     Ok(())
-}
-
-/// The address that a value of `NOTIFY_SOCKET` names. An `@` begins the name of an abstract socket.
-fn address(socket: &OsStr) -> io::Result<SocketAddr> {
-    #[cfg(target_os = "linux")]
-    if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
-        use std::os::linux::net::SocketAddrExt;
-        return SocketAddr::from_abstract_name(name);
-    }
-    SocketAddr::from_pathname(socket)
 }

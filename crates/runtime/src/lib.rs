@@ -18,6 +18,8 @@ pub mod machine;
 #[doc(hidden)]
 pub mod memory;
 pub mod node;
+#[doc(hidden)]
+pub mod platform;
 pub mod running;
 pub mod storage;
 pub mod telemetry;

@@ -29,9 +29,10 @@ fn set_options(socket: &TcpStream) {
     let _ = sockopt::set_tcp_keepintvl(socket, QUESTION_INTERVAL);
     let _ = sockopt::set_tcp_keepcnt(socket, QUESTIONS_MAX);
     // The system would keep megabytes for each client that reads nothing, and a cgroup counts them.
-    #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(socket)
-        .set_tcp_notsent_lowat(memory::shares::SOCKET_BUFFER.up_to(256 << 10).max(16 << 10) as u32);
+    let _ = paxos_runtime::platform::limit_unsent_bytes(
+        socket,
+        memory::shares::SOCKET_BUFFER.up_to(256 << 10).max(16 << 10) as u32,
+    );
 }
 
 /// A socket that tells its [`ConnectionActivity`] what the connection is doing.

@@ -118,7 +118,8 @@ pub(crate) enum Printed {
 /// Whether the reader of a pipe has closed it. Nothing needs to be printed to notice that.
 pub(crate) fn nobody_reads() -> bool {
     let output = io::stdout();
-    let mut polled = [PollFd::new(&output, PollFlags::empty())];
+    // macOS reports nothing unless an event is asked for.
+    let mut polled = [PollFd::new(&output, PollFlags::OUT)];
     poll(&mut polled, Some(&Timespec::default())).is_ok()
         && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }

@@ -56,17 +56,7 @@ impl Process {
         if has_own_group {
             command.process_group(0);
         }
-        #[cfg(target_os = "linux")]
-        {
-            let parent = std::process::id() as pid_t;
-            // SAFETY: the closure only makes system calls, which is safe between fork and exec.
-            unsafe {
-                command.pre_exec(move || {
-                    libc::prctl(libc::PR_SET_PDEATHSIG, SIGKILL as libc::c_ulong);
-                    if libc::getppid() == parent { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
-                });
-            }
-        }
+        paxos_runtime::platform::kill_with_parent(&mut command);
         Ok(Process { child: command.spawn()?, has_own_group })
     }
 

@@ -408,7 +408,7 @@ async fn file_system(directory: &Path) -> Option<FileSystem> {
     static PERMIT: Semaphore = Semaphore::const_new(1);
     let directory = directory.to_owned();
     ask_disk(&PERMIT, DISK_TIMEOUT, move || {
-        let host = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        let host = paxos_runtime::platform::boot_id()?;
         let (device, status) = (directory.metadata().ok()?.dev(), rustix::fs::statvfs(&directory).ok()?);
         let id = crc32fast::hash(format!("{host}{device}").as_bytes());
         Some(FileSystem { id, free_bytes: status.f_bavail.saturating_mul(status.f_frsize) })

@@ -4,15 +4,13 @@
 //! not, since the kernel takes it back. A program that wants the quota kept calls [`note_usage`]
 //! often. Queues and buffers are sized by the quota in any case: see [`shares`].
 
-#![allow(clippy::disallowed_types, reason = "the kernel says all this in files")]
-
 #[doc(hidden)]
 pub mod headroom;
 pub mod shares;
 
+use crate::platform;
 use headroom::Headroom;
 use rlimit::Resource;
-use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{LazyLock, OnceLock};
@@ -60,32 +58,9 @@ static RESERVED: AtomicU64 = AtomicU64::new(0);
 static LARGEST: AtomicU64 = AtomicU64::new(0);
 static PRESSURE: LazyLock<watch::Sender<Pressure>> = LazyLock::new(watch::Sender::default);
 
-fn number_in(file: &Path) -> Option<u64> {
-    std::fs::read_to_string(file).ok()?.trim().parse().ok()
-}
-
-/// The least limit of the control groups that `listed` names, and of those above them.
-fn of_cgroups(root: &Path, listed: &str) -> Option<u64> {
-    let groups = listed.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
-    let groups = groups.filter(|(names, _)| names.is_empty() || names.split(',').any(|name| name == "memory"));
-    let limits = groups.flat_map(|(names, path)| {
-        // A container may see its own group as the root.
-        let folders = Path::new(path.trim_start_matches('/')).ancestors().map(move |it| root.join(names).join(it));
-        folders.flat_map(|folder| ["memory.max", "memory.high", "memory.limit_in_bytes"].map(|name| folder.join(name)))
-    });
-    limits.filter_map(|file| number_in(&file)).min()
-}
-
-fn of_machine() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let kib: u64 = text.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok()?;
-    Some(kib << 10)
-}
-
 /// The memory of the machine, and the limit of this process's control group.
 fn of_system() -> (u64, Option<u64>) {
-    let listed = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    (of_machine().unwrap_or(16 << 30), of_cgroups(Path::new("/sys/fs/cgroup"), &listed))
+    (platform::machine_memory().unwrap_or(16 << 30), platform::cgroup_memory())
 }
 
 fn limits() -> &'static Limits {
@@ -141,11 +116,7 @@ pub fn used() -> Option<u64> {
 
 /// The same, and the bytes that `ulimit -d` counts.
 fn used_and_mapped() -> Option<(u64, u64)> {
-    let text = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let mut pages = text.split(' ').skip(1).map_while(|number| number.parse::<u64>().ok());
-    let (resident, of_files) = pages.next().zip(pages.next())?;
-    let page = rustix::param::page_size() as u64;
-    Some((resident.saturating_sub(of_files) * page, pages.nth(2)? * page))
+    platform::process_memory().map(|memory| (memory.anonymous, memory.data))
 }
 
 /// Counts so many `bytes` as used from now on, for something that cannot be refused when it comes.
@@ -203,27 +174,4 @@ pub fn pressure() -> Pressure {
 pub async fn until(wanted: impl Fn(Pressure) -> bool) {
     // The sender is never dropped.
     let _ = PRESSURE.subscribe().wait_for(|pressure| wanted(*pressure)).await;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_least_limit_of_a_group_and_its_parents_counts_in_both_versions_of_cgroups() {
-        let root = tempfile::tempdir().unwrap();
-        for (file, text) in [
-            ("a/memory.max", "300\n"),
-            ("a/b/memory.max", "max\n"),
-            ("a/c/memory.high", "200\n"),
-            ("memory/memory.limit_in_bytes", "500\n"),
-            ("cpu/memory.max", "1\n"),
-        ] {
-            let file = root.path().join(file);
-            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-            std::fs::write(file, text).unwrap();
-        }
-        let found = ["0::/a/b\n", "0::/a/c\n", "0::/\n", "3:cpu:/\n2:memory:/docker/unseen\n", ""];
-        assert_eq!(found.map(|listed| of_cgroups(root.path(), listed)), [Some(300), Some(200), None, Some(500), None]);
-    }
 }

@@ -1,6 +1,7 @@
 //! The limits that the system sets for this process, as far as they concern a store.
 
 use super::lmdb::map::MAP_SIZE_FACTOR;
+use crate::platform;
 use rlimit::Resource;
 
 /// A store that is smaller than configured, because of a limit of this process.
@@ -25,7 +26,8 @@ const REST_BYTES: u64 = 512 << 20;
 /// leave at least `REST_BYTES` of that share free.
 pub fn store_mib_max(stores: usize) -> Option<SmallerStore> {
     let limit_of = |resource: Resource| resource.get().map_or(rlimit::INFINITY, |(soft, _)| soft);
-    largest(limit_of(Resource::AS), in_use(), limit_of(Resource::FSIZE), stores as u64)
+    let in_use = platform::process_memory().map_or(0, |memory| memory.address_space);
+    largest(limit_of(Resource::AS), in_use, limit_of(Resource::FSIZE), stores as u64)
 }
 
 fn largest(address_space: u64, in_use: u64, file: u64, stores: u64) -> Option<SmallerStore> {
@@ -39,13 +41,6 @@ fn largest(address_space: u64, in_use: u64, file: u64, stores: u64) -> Option<Sm
     let by_file =
         (file != rlimit::INFINITY).then(|| SmallerStore { mib: mib(file), limit: "the size of files (`ulimit -f`)" });
     by_space.into_iter().chain(by_file).min_by_key(|smaller| smaller.mib)
-}
-
-/// How much address space this process uses, in bytes.
-fn in_use() -> u64 {
-    let pages = std::fs::read_to_string("/proc/self/statm").ok();
-    let pages = pages.and_then(|text| text.split(' ').next()?.parse::<u64>().ok());
-    pages.unwrap_or(0) * rustix::param::page_size() as u64
 }
 
 /// Ignores SIGXFSZ, so that a write beyond the file size limit fails with an error. By default that

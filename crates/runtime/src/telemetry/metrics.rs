@@ -7,24 +7,15 @@ pub fn tell_process() {
     if let Ok(files_max) = rlimit::Resource::NOFILE.get_soft() {
         gauge!("process_max_fds").set(files_max as f64);
     }
-    #[cfg(target_os = "linux")]
-    if let Err(error) = tell_linux_process() {
-        tracing::debug!(%error, "the system does not say how this process is");
+    match crate::platform::process_statistics() {
+        Ok(process) => {
+            gauge!("process_start_time_seconds").set(process.start_seconds as f64);
+            metrics::counter!("process_cpu_seconds_total").absolute(process.cpu_seconds);
+            gauge!("process_resident_memory_bytes").set(process.resident_bytes as f64);
+            gauge!("process_open_fds").set(process.open_files as f64);
+        }
+        Err(error) => tracing::debug!(%error, "the system does not say how this process is"),
     }
-}
-
-#[cfg(target_os = "linux")]
-fn tell_linux_process() -> procfs::ProcResult<()> {
-    use procfs::WithCurrentSystemInfo;
-
-    let process = procfs::process::Process::myself()?;
-    let stat = process.stat()?;
-    let ticks = procfs::ticks_per_second();
-    gauge!("process_start_time_seconds").set((procfs::boot_time_secs()? + stat.starttime / ticks) as f64);
-    metrics::counter!("process_cpu_seconds_total").absolute((stat.utime + stat.stime) / ticks);
-    gauge!("process_resident_memory_bytes").set(stat.rss_bytes().get() as f64);
-    gauge!("process_open_fds").set(process.fd_count()? as f64);
-    Ok(())
 }
 
 /// The gauge for the bytes that wait at `node` to be sent to `peer`.

@@ -3,10 +3,10 @@
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::layout::Source;
-use rustix::fs::{Advice, fadvise};
+use crate::platform;
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// Direct reads need offsets, lengths and addresses that are multiples of the disk's block size.
@@ -20,13 +20,13 @@ pub(crate) struct DirectFile {
 
 impl DirectFile {
     pub(crate) fn open(path: &Path) -> io::Result<DirectFile> {
-        let direct = File::options().read(true).custom_flags(libc::O_DIRECT).open(path).ok();
+        let direct = platform::open_uncached(path).ok();
         Ok(DirectFile { direct, cached: File::open(path)? })
     }
 
     /// Drops the pages of the file that are clean and not mapped from the page cache.
     pub(crate) fn evict(&self) -> io::Result<()> {
-        Ok(fadvise(&self.cached, 0, None, Advice::DontNeed)?)
+        platform::evict(&self.cached, 0, 0)
     }
 }
 
@@ -43,7 +43,7 @@ impl Source for DirectFile {
             Some(Err(error)) if error.kind() != ErrorKind::InvalidInput => return Err(error),
             // This file system refuses the read. If it also refuses the advice, the cache answers.
             _ => {
-                let _ = fadvise(&self.cached, first, (length as u64).try_into().ok(), Advice::DontNeed);
+                let _ = platform::evict(&self.cached, first, length as u64);
                 self.cached.read_exact_at(bytes, at)?;
             }
         }

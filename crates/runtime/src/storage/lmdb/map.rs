@@ -1,19 +1,18 @@
 //! Maps the file of a store with LMDB, which `heed` wraps.
 //!
 //! Readers normally register in LMDB's memory-mapped reader table, so that the writer does not
-//! reuse pages that they are reading. On copy-on-write file systems the table is turned off,
-//! because writing to it on a full disk could kill the process with SIGBUS; see
-//! [`crate::storage::file_system`]. There, other processes read a clone (reflink) of the data file.
+//! reuse pages that they are reading. A copy-on-write file system needs free space even to
+//! overwrite a block, so on a full disk a write to that table could kill the process with SIGBUS.
+//! There the table is turned off, and other processes read a clone (reflink) of the data file.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::file_names::{FILE, READERS};
+use crate::platform::{self, copies_on_write};
 use crate::storage::OpenError;
 use crate::storage::directory::is_in_use;
-use crate::storage::file_system::copies_on_write;
 use crate::util::private_files;
 use heed::{Env, EnvFlags, EnvOpenOptions, WithoutTls};
-use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use std::fs;
 use std::io;
@@ -85,8 +84,7 @@ pub(crate) fn map_beside_writer(path: &Path) -> Result<Env<WithoutTls>, OpenErro
 /// original.
 fn clone(path: &Path) -> io::Result<tempfile::TempDir> {
     let directory = tempfile::Builder::new().prefix(".read-").tempdir_in(path)?;
-    let clone = fs::File::create_new(directory.path().join(FILE))?;
-    rustix::fs::ioctl_ficlone(&clone, fs::File::open(path.join(FILE))?)?;
+    platform::clone_file(&path.join(FILE), &directory.path().join(FILE))?;
     Ok(directory)
 }
 
@@ -107,7 +105,7 @@ pub(crate) fn allocate_reader_table(path: &Path) -> io::Result<()> {
             file.write_all_at(&[0; PAGE], at)?;
         }
     }
-    match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, BYTES as u64) {
+    match platform::allocate(&file, 0, BYTES as u64) {
         Err(Errno::OPNOTSUPP) if file.metadata()?.len() < BYTES as u64 => file.write_all_at(&[0; BYTES], 0),
         Err(Errno::OPNOTSUPP) => Ok(()),
         allocated => Ok(allocated?),

@@ -9,9 +9,9 @@
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::full_disk::{free_bytes, incompressible};
+use crate::platform;
 use crate::storage::{OpenError, journal};
 use crate::util::private_files;
-use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use std::fs;
 use std::io::{self, Write};
@@ -75,14 +75,14 @@ pub(crate) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
     if before >= wanted || free_bytes(path) < 4 * wanted {
         return Ok(before >= wanted);
     }
-    match rustix::fs::fallocate(&file, FallocateFlags::empty(), before, wanted - before) {
+    match platform::allocate(&file, before, wanted - before) {
         Ok(()) => Ok(true),
         Err(_) => file.set_len(before).map(|()| false),
     }
 }
 
 fn occupy(file: &mut fs::File) -> io::Result<()> {
-    let written = match rustix::fs::fallocate(&*file, FallocateFlags::empty(), 0, BYTES as u64) {
+    let written = match platform::allocate(file, 0, BYTES as u64) {
         Err(Errno::OPNOTSUPP) => BYTES,
         allocated => allocated.map(|()| WRITTEN_BYTES)?,
     };

@@ -8,6 +8,7 @@ use crate::identity::explanation;
 use crate::identity::introduction::Refused;
 use crate::identity::pins::{Pins, id};
 use crate::node::Links;
+use crate::platform;
 use crate::telemetry::log_throttle;
 use crate::tls::{Secured, of_io};
 use crate::transport::wire::codec::Seal;
@@ -44,7 +45,8 @@ pub(crate) fn limit_stalls(
     async move {
         let error = loop {
             let limit = STALL_MAX.0 + STALL_MAX.1 * links.round_trip(peer);
-            match socket.as_ref().map_err(io::Error::kind).and_then(|socket| set_user_timeout(socket, limit)) {
+            let set = |socket| platform::set_stall_timeout(socket, limit).map_err(|error| error.kind());
+            match socket.as_ref().map_err(io::Error::kind).and_then(set) {
                 Ok(()) => sleep(STALL_MAX.0 / 3).await,
                 Err(error) => break error,
             }
@@ -52,13 +54,6 @@ pub(crate) fn limit_stalls(
         tracing::warn!(node = usize::from(peer), %error, "cannot set a time limit for acknowledgements: the end of an outage will be noticed late");
         std::future::pending().await
     }
-}
-
-#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has this option"))]
-fn set_user_timeout(socket: &socket2::Socket, limit: Duration) -> Result<(), io::ErrorKind> {
-    #[cfg(target_os = "linux")]
-    rustix::net::sockopt::set_tcp_user_timeout(socket, limit.as_millis() as u32).map_err(|error| error.kind())?;
-    Ok(())
 }
 
 /// Whom this node calls, and why.

@@ -1,0 +1,71 @@
+//! The memory of the machine and of this process.
+
+use crate::platform::ProcessMemory;
+use std::path::Path;
+
+fn number_in(file: &Path) -> Option<u64> {
+    std::fs::read_to_string(file).ok()?.trim().parse().ok()
+}
+
+/// The least limit of the control groups that `listed` names, and of those above them.
+fn of_cgroups(root: &Path, listed: &str) -> Option<u64> {
+    let groups = listed.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+    let groups = groups.filter(|(names, _)| names.is_empty() || names.split(',').any(|name| name == "memory"));
+    let limits = groups.flat_map(|(names, path)| {
+        // A container may see its own group as the root.
+        let folders = Path::new(path.trim_start_matches('/')).ancestors().map(move |it| root.join(names).join(it));
+        folders.flat_map(|folder| ["memory.max", "memory.high", "memory.limit_in_bytes"].map(|name| folder.join(name)))
+    });
+    limits.filter_map(|file| number_in(&file)).min()
+}
+
+/// The memory of the machine, in bytes.
+pub(crate) fn machine_memory() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let kib: u64 = text.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok()?;
+    Some(kib << 10)
+}
+
+/// The limit of this process's control group, in bytes.
+pub(crate) fn cgroup_memory() -> Option<u64> {
+    of_cgroups(Path::new("/sys/fs/cgroup"), &std::fs::read_to_string("/proc/self/cgroup").ok()?)
+}
+
+pub(crate) fn process_memory() -> Option<ProcessMemory> {
+    let text = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let page = rustix::param::page_size() as u64;
+    let mut bytes = text.split(' ').map_while(|pages| Some(pages.parse::<u64>().ok()? * page));
+    let (address_space, resident, of_files) = (bytes.next()?, bytes.next()?, bytes.next()?);
+    Some(ProcessMemory { anonymous: resident.saturating_sub(of_files), data: bytes.nth(2)?, address_space })
+}
+
+/// Turns transparent huge pages off for this process. With them, the first byte of each thread's
+/// arena takes 2 MiB of the quota, and the kernel fills pages again that jemalloc has returned.
+pub fn disable_huge_pages() {
+    let [yes, unused]: [libc::c_ulong; 2] = [1, 0];
+    // SAFETY: this option takes no pointers.
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, yes, unused, unused, unused) };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_least_limit_of_a_group_and_its_parents_counts_in_both_versions_of_cgroups() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, text) in [
+            ("a/memory.max", "300\n"),
+            ("a/b/memory.max", "max\n"),
+            ("a/c/memory.high", "200\n"),
+            ("memory/memory.limit_in_bytes", "500\n"),
+            ("cpu/memory.max", "1\n"),
+        ] {
+            let file = root.path().join(file);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, text).unwrap();
+        }
+        let found = ["0::/a/b\n", "0::/a/c\n", "0::/\n", "3:cpu:/\n2:memory:/docker/unseen\n", ""];
+        assert_eq!(found.map(|listed| of_cgroups(root.path(), listed)), [Some(300), Some(200), None, Some(500), None]);
+    }
+}

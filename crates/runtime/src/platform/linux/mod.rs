@@ -1,0 +1,6 @@
+//! The implementation for Linux.
+
+pub(super) mod files;
+pub(super) mod memory;
+pub(super) mod process;
+pub(super) mod sockets;

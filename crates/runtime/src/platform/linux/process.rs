@@ -1,0 +1,35 @@
+//! This process, its children and its host.
+
+use crate::platform::ProcessStatistics;
+use procfs::WithCurrentSystemInfo;
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+pub(crate) fn process_statistics() -> procfs::ProcResult<ProcessStatistics> {
+    let process = procfs::process::Process::myself()?;
+    let (stat, ticks) = (process.stat()?, procfs::ticks_per_second());
+    Ok(ProcessStatistics {
+        start_seconds: procfs::boot_time_secs()? + stat.starttime / ticks,
+        cpu_seconds: (stat.utime + stat.stime) / ticks,
+        resident_bytes: stat.rss_bytes().get(),
+        open_files: process.fd_count()?,
+    })
+}
+
+/// Identifies this host until it restarts.
+pub fn boot_id() -> Option<String> {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()
+}
+
+/// Lets the kernel kill the process of `command` when the thread that spawns it ends.
+pub fn kill_with_parent(command: &mut Command) {
+    let parent = std::process::id() as libc::pid_t;
+    // SAFETY: the closure only makes system calls, which is safe between fork and exec.
+    unsafe {
+        command.pre_exec(move || {
+            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong);
+            if libc::getppid() == parent { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
+        });
+    }
+}

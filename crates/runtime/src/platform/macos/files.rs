@@ -1,0 +1,62 @@
+//! Kinds of file system, disk blocks, and the page cache.
+
+use super::checked;
+use rustix::fs::{CWD, CloneFlags, StatFs, statfs};
+use rustix::io::Errno;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::path::Path;
+
+/// Such a write reaches only the drive's cache.
+pub(crate) const DSYNC_IS_DURABLE: bool = false;
+
+fn kind(status: &StatFs) -> String {
+    status.f_fstypename.iter().take_while(|byte| **byte != 0).map(|byte| char::from(*byte as u8)).collect()
+}
+
+pub(crate) fn copies_on_write(path: &Path) -> bool {
+    statfs(path).is_ok_and(|status| kind(&status) == "apfs")
+}
+
+pub(crate) fn network_file_system(path: &Path) -> Option<String> {
+    statfs(path).ok().filter(|status| status.f_flags & libc::MNT_LOCAL as u32 == 0).map(|status| kind(&status))
+}
+
+/// Allocates only beyond the end of the file. rustix's `fallocate` would truncate a longer file.
+pub(crate) fn allocate(file: &File, at: u64, bytes: u64) -> rustix::io::Result<()> {
+    let missing = (at + bytes) as i64 - rustix::fs::fstat(file)?.st_size;
+    if missing <= 0 {
+        return Ok(());
+    }
+    let mut request = libc::fstore_t {
+        fst_flags: libc::F_ALLOCATEALL,
+        fst_posmode: libc::F_PEOFPOSMODE,
+        fst_offset: 0,
+        fst_length: missing,
+        fst_bytesalloc: 0,
+    };
+    // SAFETY: this command reads and writes one `fstore_t`.
+    let allocated = checked(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_PREALLOCATE, &raw mut request) });
+    match allocated.map_err(|error| Errno::from_io_error(&error)) {
+        Ok(()) => rustix::fs::ftruncate(file, at + bytes),
+        Err(None | Some(Errno::NOTSUP | Errno::INVAL)) => Err(Errno::OPNOTSUPP),
+        Err(Some(error)) => Err(error),
+    }
+}
+
+pub(crate) fn clone_file(from: &Path, to: &Path) -> io::Result<()> {
+    Ok(rustix::fs::fclonefileat(File::open(from)?, CWD, to, CloneFlags::empty())?)
+}
+
+/// Pages that are already cached are still read from the cache.
+pub(crate) fn open_uncached(path: &Path) -> io::Result<File> {
+    let file = File::open(path)?;
+    rustix::fs::fcntl_nocache(&file, true)?;
+    Ok(file)
+}
+
+/// Does nothing: macOS has no `posix_fadvise`.
+pub(crate) fn evict(_file: &File, _at: u64, _bytes: u64) -> io::Result<()> {
+    Ok(())
+}

@@ -1,0 +1,28 @@
+//! The memory of the machine and of this process.
+
+use super::process::task_info;
+use super::{checked, sysctl};
+use crate::platform::ProcessMemory;
+use std::mem;
+
+pub(crate) fn machine_memory() -> Option<u64> {
+    sysctl(c"hw.memsize").map(u64::from_ne_bytes)
+}
+
+pub(crate) fn cgroup_memory() -> Option<u64> {
+    None
+}
+
+/// Uses the physical footprint, which includes compressed pages and excludes clean mapped files.
+pub(crate) fn process_memory() -> Option<ProcessMemory> {
+    // SAFETY: zeros are a valid value of the struct, and it is the one that this flavor fills in.
+    let anonymous = unsafe {
+        let mut usage: libc::rusage_info_v0 = mem::zeroed();
+        checked(libc::proc_pid_rusage(libc::getpid(), libc::RUSAGE_INFO_V0, (&raw mut usage).cast())).ok()?;
+        usage.ri_phys_footprint
+    };
+    Some(ProcessMemory { anonymous, data: anonymous, address_space: task_info().ok()?.ptinfo.pti_virtual_size })
+}
+
+/// Does nothing: macOS has no transparent huge pages.
+pub fn disable_huge_pages() {}

@@ -1,0 +1,23 @@
+//! The implementation for macOS.
+
+pub(super) mod files;
+pub(super) mod memory;
+pub(super) mod process;
+pub(super) mod sockets;
+
+use std::ffi::{CStr, c_int};
+use std::{io, ptr};
+
+/// The result of a C function that returns -1 if it fails.
+fn checked(status: c_int) -> io::Result<()> {
+    if status == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// The value of a kernel variable, padded with zeros.
+fn sysctl<const BYTES: usize>(name: &CStr) -> Option<[u8; BYTES]> {
+    let (mut value, mut bytes) = ([0; BYTES], BYTES);
+    // SAFETY: the call writes at most `bytes` bytes to `value`.
+    let status =
+        unsafe { libc::sysctlbyname(name.as_ptr(), value.as_mut_ptr().cast(), &mut bytes, ptr::null_mut(), 0) };
+    (status == 0).then_some(value)
+}

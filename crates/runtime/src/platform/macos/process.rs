@@ -1,0 +1,40 @@
+//! This process, its children and its host.
+
+use super::{checked, sysctl};
+use crate::platform::ProcessStatistics;
+use std::ffi::{CStr, c_int};
+use std::process::Command;
+use std::{fs, io, mem};
+
+pub(super) fn task_info() -> io::Result<libc::proc_taskallinfo> {
+    let bytes = size_of::<libc::proc_taskallinfo>() as c_int;
+    // SAFETY: zeros are a valid value of the struct, and the call writes at most `bytes` bytes.
+    unsafe {
+        let mut info: libc::proc_taskallinfo = mem::zeroed();
+        let written = libc::proc_pidinfo(libc::getpid(), libc::PROC_PIDTASKALLINFO, 0, (&raw mut info).cast(), bytes);
+        if written == bytes { Ok(info) } else { Err(io::Error::last_os_error()) }
+    }
+}
+
+pub(crate) fn process_statistics() -> io::Result<ProcessStatistics> {
+    let info = task_info()?;
+    // The CPU times in `info` have a unit that depends on the machine.
+    let mut cpu = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call writes one `timespec`.
+    checked(unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &mut cpu) })?;
+    Ok(ProcessStatistics {
+        start_seconds: info.pbsd.pbi_start_tvsec,
+        cpu_seconds: cpu.tv_sec as u64,
+        resident_bytes: info.ptinfo.pti_resident_size,
+        open_files: fs::read_dir("/dev/fd")?.count(),
+    })
+}
+
+/// Identifies this host until it restarts.
+pub fn boot_id() -> Option<String> {
+    let uuid: [u8; 64] = sysctl(c"kern.bootsessionuuid")?;
+    Some(CStr::from_bytes_until_nul(&uuid).ok()?.to_string_lossy().into_owned())
+}
+
+/// Does nothing: macOS sends no signal when a parent ends.
+pub fn kill_with_parent(_command: &mut Command) {}

@@ -1,0 +1,39 @@
+//! Socket options and addresses.
+
+use super::checked;
+use std::ffi::{OsStr, c_int};
+use std::io;
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::net::SocketAddr;
+use std::time::Duration;
+
+// Options of <netinet/tcp.h>. The first two take seconds.
+const PERSIST_TIMEOUT: c_int = 0x40;
+const TCP_RXT_CONNDROPTIME: c_int = 0x80;
+const TCP_NOTSENT_LOWAT: c_int = 0x201;
+
+fn set_tcp_option(socket: &impl AsFd, option: c_int, value: u32) -> io::Result<()> {
+    let (socket, bytes) = (socket.as_fd().as_raw_fd(), size_of_val(&value) as libc::socklen_t);
+    // SAFETY: the call reads `bytes` bytes of `value`.
+    match checked(unsafe { libc::setsockopt(socket, libc::IPPROTO_TCP, option, (&raw const value).cast(), bytes) }) {
+        // A connection that has ended refuses all options. Its next read or write reports the end.
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::ECONNRESET)) => Ok(()),
+        set => set,
+    }
+}
+
+pub(crate) fn set_stall_timeout(socket: &impl AsFd, limit: Duration) -> io::Result<()> {
+    let seconds = limit.as_millis().div_ceil(1000) as u32;
+    set_tcp_option(socket, TCP_RXT_CONNDROPTIME, seconds)?;
+    set_tcp_option(socket, PERSIST_TIMEOUT, seconds)
+}
+
+/// Makes a TCP socket writable only while the kernel holds fewer unsent `bytes` for it.
+pub fn limit_unsent_bytes(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
+    set_tcp_option(socket, TCP_NOTSENT_LOWAT, bytes)
+}
+
+/// The address of the Unix socket at a path. macOS has no abstract sockets.
+pub fn unix_address(name: &OsStr) -> io::Result<SocketAddr> {
+    SocketAddr::from_pathname(name)
+}

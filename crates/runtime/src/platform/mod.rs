@@ -1,0 +1,62 @@
+//! Everything that differs between Linux and macOS. All other code uses only what both have.
+//!
+//! Both implementations have the items that are listed here. Those of Linux document the contract,
+//! and those of macOS only what differs.
+//!
+//! `File::sync_all` and `File::sync_data` need no wrapper: on macOS the standard library issues
+//! `F_FULLFSYNC` for them, which flushes the drive's cache. A plain `fsync` would not.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(unsafe_code, reason = "some system calls have no safe wrapper")]
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(target_os = "linux")]
+use linux as system;
+#[cfg(target_os = "macos")]
+mod macos;
+#[cfg(target_os = "macos")]
+use macos as system;
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
+compile_error!("a node runs only on Linux and macOS");
+
+pub(crate) use system::files::{
+    DSYNC_IS_DURABLE, allocate, clone_file, copies_on_write, evict, network_file_system, open_uncached,
+};
+pub use system::memory::disable_huge_pages;
+pub(crate) use system::memory::{cgroup_memory, machine_memory, process_memory};
+pub(crate) use system::process::process_statistics;
+pub use system::process::{boot_id, kill_with_parent};
+pub(crate) use system::sockets::set_stall_timeout;
+pub use system::sockets::{limit_unsent_bytes, unix_address};
+
+/// The memory of this process, in bytes.
+pub(crate) struct ProcessMemory {
+    /// Its pages that no file backs.
+    pub(crate) anonymous: u64,
+    /// What `ulimit -d` counts.
+    pub(crate) data: u64,
+    /// What `ulimit -v` counts.
+    pub(crate) address_space: u64,
+}
+
+/// The values of the standard process metrics.
+pub(crate) struct ProcessStatistics {
+    /// Since the Unix epoch.
+    pub(crate) start_seconds: u64,
+    pub(crate) cpu_seconds: u64,
+    pub(crate) resident_bytes: u64,
+    pub(crate) open_files: usize,
+}
+
+/// Runs an `extern "C" fn()` before `main`; on Linux also before the constructors of C libraries.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! before_main {
+    ($function:ident) => {
+        #[used]
+        #[cfg_attr(target_os = "linux", unsafe(link_section = ".init_array.00000"))]
+        #[cfg_attr(target_os = "macos", unsafe(link_section = "__DATA,__mod_init_func,mod_init_funcs"))]
+        static BEFORE_MAIN: extern "C" fn() = $function;
+    };
+}
