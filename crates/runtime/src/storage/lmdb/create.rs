@@ -6,15 +6,16 @@
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::file_names::FILE;
-use super::map::{allocate_reader_table, map};
+use super::layout::{PAGE, empty_file};
+use super::map::{allocate_reader_table, commit_durably, map};
 use super::schema::Tables;
 use crate::storage::directory::{LOCK, sync};
 use crate::storage::identity::Identity;
 use crate::storage::space::reserve::SMALL_COMMIT_BYTES;
 use crate::storage::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, OpenError, journal};
-use crate::util::private_files::is_unfinished;
+use crate::util::private_files::{self, is_unfinished};
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write};
 use std::path::Path;
 
 /// The directory in which a store is built.
@@ -82,15 +83,20 @@ fn refuse_remains(path: &Path) -> Result<(), OpenError> {
 
 /// Builds the data file in `place`.
 fn build(place: &Path, identity: &Identity, bytes_max: usize) -> heed::Result<()> {
+    // LMDB gives a new file the page size of the kernel, but keeps that of an existing file.
+    if rustix::param::page_size() != PAGE {
+        let mut file = private_files::open(fs::File::options().create_new(true).write(true), &place.join(FILE))?;
+        file.write_all(&empty_file())?;
+    }
     let env = map(place, Some(bytes_max))?;
     let mut txn = env.write_txn()?;
     let tables = Tables::create(&env, &mut txn, identity.format)?;
     tables.write_identity(&mut txn, identity)?;
-    txn.commit()?;
+    commit_durably(&env, txn)?;
     // LMDB alternates between two meta pages. After a second commit each has its stamp.
     let mut txn = env.write_txn()?;
     tables.write_stamp(&mut txn)?;
-    txn.commit()?;
+    commit_durably(&env, txn)?;
     env.prepare_for_closing().wait();
     Ok(())
 }

@@ -13,6 +13,8 @@ use std::os::unix::fs::FileExt;
 
 const MAGIC: u32 = 0xBEEF_C0DE;
 const VERSION: u32 = 1;
+/// The page size of new stores on every platform. All estimates of disk space assume it.
+pub(crate) const PAGE: usize = 4096;
 pub(crate) const PAGE_HEADER: usize = 16;
 const NODE_HEADER: usize = 8;
 const META_BYTES: usize = 152;
@@ -57,6 +59,26 @@ impl Source for File {
     fn length(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
     }
+}
+
+/// A data file before its first transaction: two meta pages, whose trees are empty.
+pub(crate) fn empty_file() -> Vec<u8> {
+    let (free, tables) = (PAGE_HEADER + 24, PAGE_HEADER + 24 + TREE_BYTES);
+    let mut file = vec![0; 2 * PAGE];
+    for (number, page) in (0u64..).zip(file.chunks_mut(PAGE)) {
+        let mut put = |at: usize, bytes: &[u8]| page[at..][..bytes.len()].copy_from_slice(bytes);
+        put(0, &number.to_ne_bytes());
+        put(10, &PAGE_IS_META.to_ne_bytes());
+        put(PAGE_HEADER, &MAGIC.to_ne_bytes());
+        put(PAGE_HEADER + 4, &VERSION.to_ne_bytes());
+        put(free, &(PAGE as u32).to_ne_bytes());
+        put(free + 4, &INTEGER_KEYS.to_ne_bytes());
+        for tree in [free, tables] {
+            put(tree + TREE_BYTES - 8, &NO_PAGE.to_ne_bytes());
+        }
+        put(PAGE_HEADER + LAST_PAGE, &1u64.to_ne_bytes());
+    }
+    file
 }
 
 /// The places of both meta pages in the file, and the number of bytes to read there.

@@ -12,7 +12,7 @@ use crate::platform::{self, copies_on_write};
 use crate::storage::OpenError;
 use crate::storage::directory::is_in_use;
 use crate::util::private_files;
-use heed::{Env, EnvFlags, EnvOpenOptions, WithoutTls};
+use heed::{Env, EnvFlags, EnvOpenOptions, RwTxn, WithoutTls};
 use rustix::io::Errno;
 use std::fs;
 use std::io;
@@ -30,6 +30,9 @@ pub(crate) const MAP_SIZE_FACTOR: usize = 4;
 const MAP_BYTES_MIN: usize = 2 << 20;
 /// More tables than any format has.
 const TABLES_MAX: u32 = 16;
+/// So many readers fit into the file of [`allocate_reader_table`] on every platform. For its
+/// default of 126, LMDB would extend the file by an unallocated block on Arm.
+const READERS_MAX: u32 = 120;
 
 /// Opens the store in `path`. `bytes_max` is the store's size limit in bytes. If it is `None`, the
 /// store is opened read-only.
@@ -41,7 +44,7 @@ pub(crate) fn environment(path: &Path, bytes_max: Option<usize>) -> Result<Env<W
 #[allow(unsafe_code, reason = "LMDB maps its file: nobody else may change it, which the lock sees to")]
 pub(crate) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<WithoutTls>> {
     let mut options = EnvOpenOptions::new().read_txn_without_tls();
-    options.max_dbs(TABLES_MAX);
+    options.max_dbs(TABLES_MAX).max_readers(READERS_MAX);
     let mut flags = EnvFlags::empty();
     match bytes_max {
         Some(bytes_max) => {
@@ -63,6 +66,19 @@ pub(crate) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<Wit
     // environment. Other processes either read a clone of the file, or register in LMDB's reader
     // table, which keeps the pages that they read from being overwritten.
     unsafe { options.open(path) }
+}
+
+/// Commits a write transaction so that it survives a power cut.
+///
+/// LMDB syncs the data pages, on macOS with `F_FULLFSYNC`. But for the meta page, which completes
+/// the commit, it relies on `O_DSYNC`.
+pub(crate) fn commit_durably(env: &Env<WithoutTls>, txn: RwTxn) -> heed::Result<()> {
+    txn.commit()?;
+    if !platform::DSYNC_IS_DURABLE {
+        // The commit is visible, so this error must not pass for a full disk, which is retried.
+        env.force_sync().map_err(|error| io::Error::other(format!("cannot sync {FILE}: {error}")))?;
+    }
+    Ok(())
 }
 
 /// Opens the store in `path` for reading, while another process may be writing it.

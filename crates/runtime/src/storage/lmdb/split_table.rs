@@ -9,6 +9,7 @@
 //! The checksum of a record covers both parts. So it detects a rest that is missing or that belongs
 //! to another record.
 
+use super::layout::{PAGE, PAGE_HEADER};
 use heed::types::Bytes;
 use heed::{Database, RoTxn, RwTxn, WithoutTls};
 use imbl::OrdMap;
@@ -18,10 +19,6 @@ use std::borrow::Cow;
 pub(crate) type Table = Database<Bytes, Bytes>;
 /// A key and its record.
 type Record<'t> = (&'t [u8], Cow<'t, [u8]>);
-
-const PAGE: usize = 4096;
-/// The bytes of LMDB's header on the first page of a long record.
-const PAGE_HEADER: usize = 16;
 
 #[derive(Clone, Copy)]
 pub(crate) struct SplitTable {

@@ -1,6 +1,7 @@
 //! One write transaction of LMDB. It owns all that it needs, so any thread can commit it.
 
 use super::file_names::FILE;
+use super::map::commit_durably;
 use super::schema::{Tables, Used};
 use crate::StoredOf;
 use crate::machine::Hosted;
@@ -127,7 +128,7 @@ impl<M: Hosted> Transaction<M> {
         }
         if commits {
             *last = None;
-            txn.commit().map_err(|error| Failure::of(&path, error, bytes))?;
+            commit_durably(&env, txn).map_err(|error| Failure::of(&path, error, bytes))?;
             *last = Some(number);
         }
         Ok((Committed { value, in_second, format, journal, used }, bytes))

@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
+use super::map::commit_durably;
 use super::schema::Tables;
 use crate::machine::Hosted;
 use crate::storage::directory::sync;
@@ -45,7 +46,7 @@ pub(crate) fn upgrade<M: Hosted>(
         }
     }
     Tables::upgrade::<M>(env, &mut txn, identity, from).map_err(damaged)?;
-    txn.commit().map_err(failed)
+    commit_durably(env, txn).map_err(failed)
 }
 
 /// Creates the journal of a store that had none. The store gets its new format only afterwards.
