@@ -30,6 +30,18 @@ jobs:
       - uses: ./.github/actions/setup
       - run: .ci/run
 
+  macos:
+    name: Type check for macOS
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container: rust:1-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: .ci/run macos
+
   each-commit:
     name: Every commit builds
     if: github.event_name == 'pull_request'

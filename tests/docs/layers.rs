@@ -1,6 +1,6 @@
 //! Imports point one way: `api` → `service` → `paxos-runtime` → `paxos-model`. Cargo enforces
 //! that between crates; these tests do it within the crate `paxos`. They also keep feature levels 0
-//! and 1 in `src/service/legacy/`, behind one entry.
+//! and 1 in `src/service/legacy/`, behind one entry, and system-specific code in `platform`.
 
 use paxos_harness::programs::workspace;
 use std::collections::{BTreeMap, BTreeSet};
@@ -178,5 +178,27 @@ fn the_modules_of_the_service_import_each_other_in_no_cycle() {
         let mut changed = service.clone();
         *changed.get_mut("service/request/error.rs").expect("a source") += &format!("\nuse {import};");
         assert!(import_cycle(&changed, depth).is_some(), "{import} closes a cycle");
+    }
+}
+
+/// Code that selects a system, or that compiles or works only on Linux.
+const PLATFORM_CODE: &str = "target_os target_vendor os::linux link_section \"/proc/ \"/sys/ /dev/shm 127.0.0.2 procfs \
+    prctl fallocate fadvise ficlone statfs O_DIRECT) O_DSYNC O_SYNC O_TMPFILE fsync( fdatasync( tcp_user_timeout \
+    notsent_lowat background_thread";
+
+#[test]
+fn only_the_platform_module_depends_on_the_operating_system() {
+    let found = |code: &str| {
+        // Users may pass such a path.
+        let code = code.replace("\"/proc/self/fd", "");
+        PLATFORM_CODE.split(' ').find(|word| code.contains(word))
+    };
+    let all = ["", "../crates", "../clients/rust/src"].into_iter().flat_map(sources);
+    let (inside, outside): (Vec<_>, Vec<_>) = all.partition(|(file, _)| file.contains("runtime/src/platform/"));
+    assert!(inside.iter().any(|(_, code)| found(code).is_some()));
+    for (file, code) in outside.iter().filter(|(file, _)| !file.contains("/tests/")) {
+        assert_eq!(found(code), None, "src/{file}: move this to crates/runtime/src/platform");
+        let is_durable = !code.contains("mut txn = env.write_txn(") || !code.contains("txn.commit()");
+        assert!(is_durable, "src/{file}: use commit_durably, since LMDB's own commit is not durable on macOS");
     }
 }
