@@ -47,6 +47,15 @@ pub fn disable_huge_pages() {
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, yes, unused, unused, unused) };
 }
 
+/// Returns the free pages of the C library's heap. By itself, glibc returns only those at its end.
+pub fn trim_c_heap() {
+    // SAFETY: the function takes no pointers, and any thread may call it.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::malloc_trim(0)
+    };
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

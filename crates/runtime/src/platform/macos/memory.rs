@@ -26,3 +26,6 @@ pub(crate) fn process_memory() -> Option<ProcessMemory> {
 
 /// Does nothing: macOS has no transparent huge pages.
 pub fn disable_huge_pages() {}
+
+/// Does nothing: the allocator of macOS returns free pages by itself.
+pub fn trim_c_heap() {}
