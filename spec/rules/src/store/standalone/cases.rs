@@ -242,7 +242,8 @@ fn short_jumps() -> Check {
         (now, 0, now, now + 2 * gap),
         (now + gap + 5, 0, now, now + 3 * gap),
         (now + gap + 5, 0, now + 1, now + 3 * gap + 1),
-        (gap, 0, -now, (now / gap + 3) * gap - now),
+        // Before the epoch, a part of a tick rounds up.
+        (gap, 0, -now, (now / gap + 3) * gap - now + 1),
         (gap, now, now, now + 2 * gap),
         (gap, 0, end - 1, end - 1),
         (gap, 0, end, time_of(end)),
