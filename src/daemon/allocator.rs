@@ -89,13 +89,8 @@ pub(crate) async fn return_memory() {
     loop {
         seconds.tick().await;
         let decay = || {
-            // LMDB allocates from the C library, which by itself returns only the end of its heap.
-            // SAFETY: the function takes no pointers, and any thread may call it.
-            #[cfg(target_env = "gnu")]
-            #[allow(unsafe_code, reason = "the standard library has no function for this")]
-            unsafe {
-                libc::malloc_trim(0)
-            };
+            // LMDB allocates from the C library.
+            paxos_runtime::platform::trim_c_heap();
             command(c"arena.4096.decay")
         };
         // The system may take long to unmap many pages.

@@ -184,7 +184,7 @@ fn the_modules_of_the_service_import_each_other_in_no_cycle() {
 /// Code that selects a system, or that compiles or works only on Linux.
 const PLATFORM_CODE: &str = "target_os target_vendor os::linux link_section \"/proc/ \"/sys/ /dev/shm 127.0.0.2 procfs \
     prctl fallocate fadvise ficlone statfs O_DIRECT) O_DSYNC O_SYNC O_TMPFILE fsync( fdatasync( tcp_user_timeout \
-    notsent_lowat background_thread target_env malloc_trim";
+    target_env notsent_lowat background_thread target_env malloc_trim";
 
 #[test]
 fn only_the_platform_module_depends_on_the_operating_system() {
