@@ -184,7 +184,7 @@ pub(crate) fn start_boxed<M: Hosted>(
             vitals_due: begin,
             memory_due: begin,
             memory_guard,
-            stale_snapshot: StaleSnapshot::new(settings.options.tail_bytes, begin),
+            stale_snapshot: StaleSnapshot::new(begin),
             resend: pause,
         };
         let ended = running.run();
@@ -361,7 +361,6 @@ impl<M: Hosted> ActorThread<M> {
         if now >= self.memory_due {
             self.memory_due = now + if pressure == Pressure::Tight { TIGHT_INTERVAL } else { CHECK_INTERVAL };
             self.memory_guard.follow(now);
-            self.driver.set_tail_bytes(self.stale_snapshot.tail_bytes(&self.driver.applied().machine));
             if pressure >= Pressure::Tight || self.stale_snapshot.is_due(self.driver.state(), now) {
                 self.driver.free_log();
             }

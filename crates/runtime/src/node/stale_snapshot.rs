@@ -13,25 +13,17 @@ use std::time::{Duration, Instant};
 const AGE_MIN: Duration = Duration::from_secs(2);
 /// An early snapshot must free so many bytes, and a 16th of the state.
 const FREED_BYTES_MIN: u64 = 2 << 20;
-/// So much of the log's tail stays, however small the state is.
-const TAIL_BYTES_MIN: usize = 4 << 20;
 
 pub(super) struct StaleSnapshot {
     /// The slot of the snapshot, and when it was first seen.
     seen: (Slot, Instant),
     /// A later slot, and the bytes of the log from the snapshot up to there.
     counted: (Slot, u64),
-    tail_bytes_max: usize,
 }
 
 impl StaleSnapshot {
-    pub(super) fn new(tail_bytes_max: usize, now: Instant) -> StaleSnapshot {
-        StaleSnapshot { seen: (0, now), counted: (0, 0), tail_bytes_max }
-    }
-
-    /// The tail spares a lagging peer the snapshot, so it need not be larger than the state.
-    pub(super) fn tail_bytes<M: Hosted>(&self, machine: &M) -> usize {
-        machine.state_bytes().map_or(usize::MAX, |bytes| TAIL_BYTES_MIN.max(bytes as usize)).min(self.tail_bytes_max)
+    pub(super) fn new(now: Instant) -> StaleSnapshot {
+        StaleSnapshot { seen: (0, now), counted: (0, 0) }
     }
 
     /// Whether the replica should take a snapshot now.

@@ -149,6 +149,9 @@ pub struct Allowance {
     /// Replaces [`super::Options::tail`]. The same writes take more slots while batches overlap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tail: Option<u64>,
+    /// Replaces [`super::Options::tail_bytes`]. A tail need not be larger than the snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tail_bytes: Option<usize>,
     /// What a flush or a resend tick sends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flow: Option<Flow>,

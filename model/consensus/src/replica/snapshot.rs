@@ -160,7 +160,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.end_transfers_far_behind();
         let needed = self.state.serving.values().map(OutgoingTransfer::needs).min();
         let slots_max = self.replica.allowance.tail.unwrap_or(self.replica.options.tail);
-        let tail = self.tail_start(slots_max, self.replica.options.tail_bytes);
+        let bytes_max = self.replica.allowance.tail_bytes.unwrap_or(self.replica.options.tail_bytes);
+        let tail = self.tail_start(slots_max, bytes_max);
         if needed.is_some_and(|slot| slot < tail) {
             CoveragePoint::LogKeptForOther.hit();
         }

@@ -69,7 +69,7 @@ fn broken_in_memory<S: Judged>(
     let counts_tick = *seen.input == Input::Timeout(Timer::Resend) && !allowance.flow.is_some_and(|it| it.awaits_chunk);
     goes_back(seen, before, after)
         .or_else(|| elsewhere((options, is_early), seen, before, after, extent))
-        .or_else(|| cut_elsewhere((options, allowance.tail.unwrap_or(options.tail), counts_tick), seen, before, after))
+        .or_else(|| cut_elsewhere((options, &allowance, counts_tick), seen, before, after))
         .or_else(|| gone_too_soon(seen, after))
         .or_else(|| given_up(options, seen, before, after))
         .or_else(|| not_continued(allowance.window, seen, before))
@@ -165,7 +165,7 @@ fn elsewhere<S: Judged>(
 /// A member is too far behind if the log entries that it still needs exceed its byte budget. The
 /// budget is the option `kept_bytes` plus the snapshot bytes that the member has already received.
 fn cut_elsewhere<S: Judged>(
-    (options, tail_slots, counts_tick): (&Options, u64, bool),
+    (options, allowance, counts_tick): (&Options, &Allowance, bool),
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -199,13 +199,15 @@ fn cut_elsewhere<S: Judged>(
         *bytes += durable.log.get(&slot).map_or(0, entry_bytes::<S>);
         Some((slot, *bytes))
     });
-    let within = |(at, bytes): &(u64, usize)| slot - at <= tail_slots && *bytes <= options.tail_bytes;
+    let tail_slots = allowance.tail.unwrap_or(options.tail);
+    let tail_bytes = allowance.tail_bytes.unwrap_or(options.tail_bytes);
+    let within = |(at, bytes): &(u64, usize)| slot - at <= tail_slots && *bytes <= tail_bytes;
     let tail = kept.take_while(within).last().map_or(slot, |(at, _)| at);
     if first < tail.min(needed) {
         return Some(format!("keeps slot {first} in the log, which nobody needs beside the snapshot of slot {slot}"));
     }
     let last = (before.durable.first()..first).next_back()?;
-    let fitted = slot - last <= tail_slots && (last..slot).filter_map(bytes).sum::<usize>() <= options.tail_bytes;
+    let fitted = slot - last <= tail_slots && (last..slot).filter_map(bytes).sum::<usize>() <= tail_bytes;
     (fitted && before.durable.log.contains_key(&last))
         .then(|| format!("cuts slot {last} off the log, which belongs to the tail before slot {slot}"))
 }

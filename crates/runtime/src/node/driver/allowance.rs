@@ -8,6 +8,9 @@ use paxos_model::replica::room::Allowance;
 use paxos_model::replica::{State, Timer};
 use std::time::Instant;
 
+/// So much of the log's tail stays, however small the state is.
+const TAIL_BYTES_MIN: usize = 4 << 20;
+
 impl<M: Hosted> ReplicaDriver<M> {
     /// What the links, the memory and the space on the disks allow the replica in `step`.
     pub(super) fn allowance(&mut self, step: &Step<M>, state: &State<M>, now: Instant) -> Allowance {
@@ -18,7 +21,12 @@ impl<M: Hosted> ReplicaDriver<M> {
                 | Step::Message(_, Message::Accepted { .. } | Message::ReadIndex { .. })
         );
         let mut allowance = Allowance { takes_shortcuts: has_shortcut && self.flow.is_some(), ..Allowance::default() };
-        allowance.tail = self.flow.as_ref().and_then(|flow| flow.tail);
+        if !matches!(step, Step::Message(_, Message::Request { .. })) {
+            allowance.tail = self.flow.as_ref().and_then(|flow| flow.tail);
+            // The tail spares a lagging peer the snapshot, so it need not be larger than the state.
+            let bytes = state.executor.machine.state_bytes().map(|bytes| TAIL_BYTES_MIN.max(bytes as usize));
+            allowance.tail_bytes = bytes.filter(|bytes| *bytes < self.replica.options.tail_bytes);
+        }
         match step {
             Step::Timer(Timer::Flush) => {
                 allowance.flow = self.flow.as_ref().map(|flow| flow.flush(state, now));

@@ -292,13 +292,6 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.frees_log = true;
     }
 
-    /// Changes [`Options::tail_bytes`], unless a trace has recorded the options.
-    pub(super) fn set_tail_bytes(&mut self, bytes: usize) {
-        if self.router.trace().is_none() {
-            self.replica.options.tail_bytes = bytes;
-        }
-    }
-
     /// Keeps to [`Options::pipeline`] on every link, although it has the default value.
     pub(super) fn fix_pipeline(&mut self) {
         self.flow.iter_mut().for_each(|flow| flow.has_fixed_pipeline = true);

@@ -93,10 +93,12 @@ fn kept(cluster: &Cluster<'_>) -> Result<(), Broken> {
     decide(&mut node, 1);
     node.expect("the first slot of its log", node.state.durable.first(), 3)?;
 
-    let mut node = sender(cluster, &replica);
-    node.allowance.tail = Some(2);
-    decide(&mut node, 3);
-    node.expect("the first slot of an allowed tail of 2 slots", node.state.durable.first(), 4)?;
+    for (bytes, first) in [(None, 4), (Some(64), 5)] {
+        let mut node = sender(cluster, &replica);
+        (node.allowance.tail, node.allowance.tail_bytes) = (Some(2), bytes);
+        decide(&mut node, 3);
+        node.expect("the first slot of the allowed tail", node.state.durable.first(), first)?;
+    }
 
     let replica = cluster.with(Options { tail: 3, tail_bytes: 128, ..options(cluster) });
     let mut node = sender(cluster, &replica);
