@@ -173,7 +173,9 @@ async fn introduce(
             pins.apply_in(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
         }
     }
-    let is_of_other_cluster = matches!(verdict, Err(Rejection::Cluster(_) | Rejection::Namesake(_)))
+    // Peers that were wiped form a cluster of the same name. Then this node has the only data, and
+    // must not log the line after which an image erases it.
+    let is_of_other_cluster = matches!(verdict, Err(Rejection::Cluster(_)))
         || peer.as_ref().is_some_and(|peer| peer.hello.cluster != book.me.cluster);
     if is_of_other_cluster && !is_probe {
         pins.refused.note_displaced(node);
