@@ -102,11 +102,24 @@ class Run:
             expect("damaged" not in self.processes.output(node.name), f"{node.name} found its store damaged")
 
 
+def with_defaults(arm: Path) -> None:
+    """qemu cannot map a store of the default size, so the nodes must lower it."""
+    with Processes() as processes:
+        cluster = Cluster(processes, 3, {}, arm)
+        for node in cluster.members:
+            node.program[:0] = QEMU
+        cluster.start()
+        kv = [*QEMU, arm / "kv", "--endpoint", f"http://{cluster.endpoints[0]}"]
+        expect("held" in processes.run(*kv, "lock", "name", "--", "echo", "held"), "`kv lock` has not run its command")
+        print("ok: three Arm nodes with default options", flush=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("arm", type=Path, help="the directory with `node` and `kv` for Arm")
     parser.add_argument("x86", type=Path, help="the directory with `node` for x86-64")
     given = parser.parse_args()
+    with_defaults(given.arm.resolve())
     for story, transport in [(Run.only_arm, "udp"), (Run.mixed, "tcp")]:
         with Processes() as processes:
             run = Run(processes, given.arm.resolve(), given.x86.resolve(), transport)
