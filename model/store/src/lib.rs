@@ -216,6 +216,12 @@ impl Mvcc {
         self.keyspace.marks.history_bytes
     }
 
+    /// The highest revision that a client has compacted to, or -1.
+    #[doc(hidden)]
+    pub fn compacted_by_client(&self) -> Revision {
+        self.keyspace.marks.compacted_by_client
+    }
+
     /// The part of [`Mvcc::history_bytes`] that the compacted revision itself has replaced or
     /// deleted. No read can reach it, but only the next compaction frees it. This visits each
     /// record of that revision.

@@ -60,6 +60,20 @@ fn an_idle_node_drops_the_compacted_values_from_its_log() {
 }
 
 #[test]
+fn a_compaction_at_a_large_delete_frees_the_deleted_values() {
+    let (cluster, client) = member(&[]);
+    for key in 0..17 {
+        let put = || client.call(PUT, message().with(1, [b'a', key]).with(2, vec![0; 1 << 20])).ok();
+        until("a value to be taken", put);
+    }
+    let revision = client.put("b", "") + 1;
+    client.call("/etcdserverpb.KV/DeleteRange", message().with(1, "a").with(2, "b")).unwrap();
+    assert_eq!(cluster.ask(0, "POST", "/compact", Some(json!({"revision": revision}))).unwrap().status, 200);
+    let metrics = || cluster.ask(0, "GET", "/metrics", None).map(|answer| answer.body);
+    until("an empty history", || metrics()?.as_str()?.find("paxos_history_bytes{node=\"0\"} 0\n"));
+}
+
+#[test]
 fn a_small_key_counts_with_what_it_takes_and_its_deletion_towards_the_quota() {
     let (cluster, client) = member(&[]);
     let put = message().with(1, [b'k'; 16]).with(2, [b'v'; 16]);

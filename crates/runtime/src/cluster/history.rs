@@ -6,11 +6,13 @@
 //!   that cannot even hold the present keys leaves the history to the others, and one whose disk
 //!   stays full compacts only now and then.
 //! - If a retention is set, the history may fill the store. Then its oldest part goes.
+//! - A client's compaction keeps the values that its own revision has deleted. If they are many,
+//!   the leader compacts that revision, too.
 
 use super::maintenance::{Limits, Samples, submit};
 use crate::node::NodeHandle;
 use crate::storage::Usage;
-use paxos_model::mvcc::{Maintenance, Mvcc};
+use paxos_model::mvcc::{Maintenance, Mvcc, Revision};
 use paxos_model::replica::message::Act;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -22,6 +24,10 @@ const TRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(300);
 /// The time in which a nearly full store frees the space of its log, or of a trim.
 const FREEING_TIME: Duration = Duration::from_secs(1);
+/// How long the revision of a client's compaction stays readable in any case.
+const LEFTOVER_TIME: Duration = Duration::from_secs(5);
+/// It stays for good unless it has deleted so many bytes, and a quarter of what the keys take.
+const LEFTOVER_BYTES_MIN: u64 = 16 << 20;
 
 /// Keeps one full disk from keeping the history of all nodes empty, which would end their paged
 /// listings and resumed watches. It holds the size of the keys when the last try began.
@@ -49,10 +55,31 @@ impl Overflow {
     }
 }
 
+/// The revision of the last compaction by a client, and when to look at what it has left.
+#[derive(Default)]
+struct Leftover(Revision, Option<Instant>);
+
+impl Leftover {
+    /// Frees the values that this revision has deleted, if that is due and worth the revision.
+    async fn free(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc) {
+        if self.0 != store.compacted_by_client() {
+            *self = Leftover(store.compacted_by_client(), Some(Instant::now() + LEFTOVER_TIME));
+        }
+        if self.0 != store.compacted() || self.1.is_none_or(|due| Instant::now() < due) {
+            return;
+        }
+        let (store, least) = (store.clone(), LEFTOVER_BYTES_MIN.max(store.present_bytes() / 4));
+        let bytes = tokio::task::spawn_blocking(move || store.compacted_revision_bytes()).await;
+        if bytes.unwrap_or(0) < least || maintain(node, Maintenance::Trim(self.0)).await {
+            self.1 = None;
+        }
+    }
+}
+
 /// Runs until the task is aborted.
 pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max: u64) {
     let mut serials = Samples::default();
-    let mut earlier_revision = None;
+    let (mut earlier_revision, mut leftover) = (None, Leftover::default());
     let (mut has_swept, mut tries, mut overflow) = (false, Tries::default(), Overflow::default());
     loop {
         if !has_swept {
@@ -85,6 +112,9 @@ pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max
         };
         let trim = trim.filter(|revision| *revision >= store.compacted() || store.needs_sweep());
         let needs_sweep = store.needs_sweep();
+        if leads {
+            leftover.free(node, store).await;
+        }
         drop(state);
         if let Some(serial) = forget {
             maintain(node, Maintenance::Forget(serial)).await;

@@ -275,6 +275,7 @@ fn compacted_revision() -> Check {
     store.apply(&txn([put("b", "4444")]));
     same!(store.compacted_revision_bytes(), 0, "the bytes before any compaction");
     store.apply(&call(Request::Compact(3)));
+    same!(store.compacted_by_client(), 3, "the revision that the client has compacted to");
     same!(store.compacted_revision_bytes(), left, "the bytes of the compacted revision");
     Ok(())
 }
