@@ -4,7 +4,7 @@ use super::etcd_snapshot::Export;
 use super::format::{PART_BYTES, Parts, check_format_1};
 use crate::service::auth::{Audit, Authorizer};
 use crate::service::level::{Gate, fits_format_1, require_revisions_in};
-use crate::service::node::{Node, State};
+use crate::service::node::Node;
 use crate::service::request::{Context, Error, Unavailable};
 use crate::service::store::{Store, settings_of};
 use paxos_model::identity::History;
@@ -104,20 +104,6 @@ impl Backups {
         self.permits.clone().try_acquire_owned().map_err(busy)
     }
 
-    async fn authorized_state(
-        &self,
-        context: &Context<'_>,
-        required: &Required,
-        consistency: Consistency,
-    ) -> Result<State, Error> {
-        // Even a local barrier needs a quorum after a start.
-        let is_local = consistency == Consistency::Local;
-        let slot = if is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
-        let state = self.node.applied_state(context.deadline, slot).await?;
-        self.auth.authorize_against(context, required, &state.machine.permissions())?;
-        Ok(state)
-    }
-
     /// A snapshot in etcd's format, without its SHA-256: its length, and its parts. They end early
     /// if the node stops. It has the hashes of passwords, so it takes whoever may set them.
     ///
@@ -126,7 +112,9 @@ impl Backups {
         let consistency = self.node.best_consistency(context).await;
         self.gate.authorize(context, &Required::Admin, consistency).await?;
         let permit = self.permit()?;
-        let state = self.authorized_state(context, &Required::Admin, consistency).await?;
+        // A node that has had no quorum since its start may lack writes that it has served.
+        // Its local barrier fails.
+        let state = self.auth.authorized_state(context, &Required::Admin, consistency).await?;
         require_revisions_in(&state.machine)?;
         state.machine.check_restored()?;
         let is_open = self.node.deployment.serving.is_auth_open;
@@ -166,7 +154,10 @@ impl Backups {
         let consistency = if source.is_local { Consistency::Local } else { Consistency::Linearizable };
         self.gate.authorize(context, &required, consistency).await?;
         let permit = self.permit()?;
-        let state = self.authorized_state(context, &required, consistency).await?;
+        // Even a local barrier needs a quorum after a start.
+        let slot = if source.is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
+        let state = self.node.applied_state(context.deadline, slot).await?;
+        self.auth.authorize_against(context, &required, &state.machine.permissions())?;
         if !source.may_be_unfinished {
             state.machine.check_restored()?;
         }

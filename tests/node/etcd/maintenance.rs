@@ -52,7 +52,7 @@ fn log(cluster: &Cluster) -> String {
 
 #[test]
 fn a_survivor_answers_an_administrator_from_its_own_state() {
-    let (mut cluster, _) = started(2, &["--bcrypt-cost=4"]);
+    let (mut cluster, mut command) = started(2, &["--bcrypt-cost=4"]);
     let anybody = Client::at(&cluster.stores[0]);
     anybody.call(PUT, two("k", "the last write")).unwrap();
     super::roles::add_users(&anybody);
@@ -77,6 +77,23 @@ fn a_survivor_answers_an_administrator_from_its_own_state() {
     let snapshot = Vec::from_iter(answers[0][0].lines().filter_map(blob).flatten());
     assert!(String::from_utf8_lossy(&snapshot).contains("the last write"));
     until("the warning", || log(&cluster).find("may lack writes"));
+
+    cluster.kill(0);
+    cluster.start_as(0, &mut command);
+    until("the member to listen", || cluster.ask(0, "GET", "/livez", None));
+    assert!(!ask(paths[0], &token).contains("blob"), "after a restart, its state may lack what it has served");
+}
+
+#[test]
+fn a_member_that_restarts_without_a_quorum_still_demands_a_login() {
+    let (mut cluster, mut command) = started(2, &["--bcrypt-cost=4"]);
+    super::roles::add_users(&Client::at(&cluster.stores[0]));
+    cluster.kill(1);
+    until("the loss of the quorum", || log(&cluster).find("no quorum"));
+    cluster.kill(0);
+    cluster.start_as(0, &mut command);
+    let answer = || cluster.ask(0, "GET", "/backup?consistency=local", None).filter(|it| it.status != 503);
+    assert_eq!(until("an answer", answer).status, 401);
 }
 
 #[test]
