@@ -373,7 +373,8 @@ impl Cluster {
                 let answered = transport::answers(node as u64, rpc.clone(), book, pins).await;
                 answered.or_else(|why| refuse(format!("node {node} does not answer at {rpc}: {why}")))
             }
-            (Desired::Add { rpc, .. }, Act::ChangeMembers { .. }) => {
+            // A proxy may listen there, and etcd's tools cannot force the change.
+            (Desired::Add { rpc, .. }, Act::ChangeMembers { .. }) if !self.node.deployment.serving.is_like_etcd => {
                 match timeout(PROBE_TIME + self.node.timeouts().round, TcpStream::connect(rpc)).await {
                     Ok(Ok(_)) => {
                         refuse(format!("something listens at {rpc} already, and the new node is not started yet"))

@@ -108,6 +108,12 @@ fn authentication_is_enabled_before_the_member_has_certificates() {
 }
 
 #[test]
+fn a_member_is_added_although_a_proxy_listens_at_its_address() {
+    let ((cluster, _), proxy) = (started(1, &[]), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    post(&cluster, "/v3/cluster/member/add", json!({"peerURLs": [format!("http://{}", proxy.local_addr().unwrap())]}));
+}
+
+#[test]
 fn all_sizes_fall_with_a_compaction() {
     let (cluster, _) = started(1, &[]);
     let sizes = || {
