@@ -13,7 +13,8 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-const STOP_CLEANLY: &str = "Start etcd on it, stop it cleanly with SIGTERM, and start this member again";
+/// etcd 3.4 saves its applied index only with a write of a key.
+const STOP_CLEANLY: &str = "Start etcd on it, put any key, stop it cleanly with SIGTERM, and start this member again";
 
 /// The fields of etcd's internal request that change no key, lease, user or role: its ID and
 /// header; a range, compaction, alarm or lease checkpoint; a login; reads of users and roles; and
