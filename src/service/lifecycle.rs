@@ -86,22 +86,29 @@ impl Service {
             phase.send_replace(Phase::Serving);
             std::future::pending::<()>().await;
         };
-        let removal = async {
-            let mut has_logged = false;
-            while !node.is_removed() {
-                has_logged = has_logged || self.log_mismatch();
-                sleep(CHECK_INTERVAL).await;
-            }
-        };
         tokio::select! {
             () = start => {}
-            () = removal => {}
+            () = self.until_removed() => phase.send_modify(|phase| *phase = Phase::Removed),
         }
-        let steps = node.deployment.refused_stores.setup.get().map(Setup::add).unwrap_or_default();
-        tracing::warn!("the member has been permanently removed from the cluster. If you want it back, {steps}");
-        // An empty disk may have heard that from another cluster. It stays up for `kv doctor`.
-        if node.status().borrow().decided > 0 || node.about.members.is_empty() {
-            phase.send_replace(Phase::Removed);
+    }
+
+    async fn until_removed(&self) {
+        let (node, mut has_logged, mut was_removed) = (&self.node, false, false);
+        loop {
+            let is_removed = node.is_removed();
+            if is_removed && !was_removed {
+                let steps = node.deployment.refused_stores.setup.get().map(Setup::add).unwrap_or_default();
+                tracing::warn!(
+                    "the member has been permanently removed from the cluster. If you want it back, {steps}"
+                );
+                // An empty disk may have heard that from another cluster, and serve later.
+                if node.status().borrow().decided > 0 || node.about.members.is_empty() {
+                    return;
+                }
+            }
+            was_removed = is_removed;
+            has_logged = has_logged || !is_removed && self.log_mismatch();
+            sleep(CHECK_INTERVAL).await;
         }
     }
 }
