@@ -18,7 +18,7 @@ use crate::node::health::differing_state;
 use crate::node::vitals::Reading;
 use crate::node::{self, Admission, Ended, NodeHandle, Peers, Settings, Status};
 use crate::storage::disk::DiskStore;
-use crate::storage::process_limits::{SmallerStore, store_mib_max};
+use crate::storage::process_limits::{SmallerStore, mappable, store_mib_max};
 use crate::storage::{OpenError, Store, refuse_network};
 use crate::telemetry::trace::Trace;
 use crate::tls::{self, Tls};
@@ -112,8 +112,8 @@ pub fn open_store<M: Hosted>(
 /// Lowers `store_max_mib` if `nodes` stores of that size would exceed the process's resource
 /// limits.
 pub fn limit_store(config: &mut Config, nodes: usize) -> Result<(), String> {
-    let Some(SmallerStore { mib, limit }) = store_mib_max(nodes).filter(|smaller| smaller.mib < config.store_max_mib)
-    else {
+    let by_limits = store_mib_max(nodes).filter(|smaller| smaller.mib < config.store_max_mib);
+    let Some(SmallerStore { mib, limit }) = by_limits.or_else(|| mappable(config.store_max_mib, nodes)) else {
         return Ok(());
     };
     config.store_max_mib = mib;

@@ -17,8 +17,6 @@ pub struct SmallerStore {
 /// The address space that a node needs besides the store's map: thread stacks, allocator arenas and
 /// the heap. With less, any allocation could abort the process.
 const REST_BYTES: u64 = 512 << 20;
-/// A system that maps a file of this size has enough addresses for any store.
-const AMPLE_MAP_BYTES: usize = 512 << 30;
 
 /// The largest store size that the resource limits of this process allow, if it runs `stores`
 /// stores. `None` if neither the address space nor the file size is limited.
@@ -30,26 +28,24 @@ const AMPLE_MAP_BYTES: usize = 512 << 30;
 pub fn store_mib_max(stores: usize) -> Option<SmallerStore> {
     let limit_of = |resource: Resource| resource.get().map_or(rlimit::INFINITY, |(soft, _)| soft);
     let in_use = platform::process_memory().map_or(0, |memory| memory.address_space);
-    let by_limits = largest(limit_of(Resource::AS), in_use, limit_of(Resource::FSIZE), stores as u64);
-    // Under `ulimit -v`, a trial map could take the addresses that another thread needs.
-    let map_bytes = (limit_of(Resource::AS) == rlimit::INFINITY).then(largest_map).flatten();
-    let by_system = map_bytes.filter(|bytes| *bytes < AMPLE_MAP_BYTES).map(|bytes| SmallerStore {
-        mib: (bytes / stores.max(1) / MAP_SIZE_FACTOR) >> 20,
-        limit: "the size of memory maps",
-    });
-    by_limits.into_iter().chain(by_system).min_by_key(|smaller| smaller.mib)
+    largest(limit_of(Resource::AS), in_use, limit_of(Resource::FSIZE), stores as u64)
 }
 
-/// Tries how many bytes of a file can be mapped. Some kernels for Arm have addresses of only 39
-/// bits, and emulators have their own limits.
+/// A smaller store, if the system refuses the maps of so many `stores` of `mib`. Some kernels for
+/// Arm have addresses of only 39 bits, and emulators have their own limits.
 #[allow(unsafe_code, clippy::disallowed_types, reason = "no safe function maps a file")]
-fn largest_map() -> Option<usize> {
+pub(crate) fn mappable(mib: usize, stores: usize) -> Option<SmallerStore> {
     let file = std::fs::File::open(std::env::current_exe().ok()?).ok()?;
-    // SAFETY: the system chooses unused addresses, and nothing reads them.
-    (0..10).map(|halvings| AMPLE_MAP_BYTES >> halvings).find(|bytes| unsafe {
-        let map = libc::mmap(std::ptr::null_mut(), *bytes, libc::PROT_READ, libc::MAP_SHARED, file.as_raw_fd(), 0);
-        map != libc::MAP_FAILED && libc::munmap(map, *bytes) == 0
-    })
+    let fits = |mib: &usize| {
+        let bytes = mib.saturating_mul((stores * MAP_SIZE_FACTOR) << 20);
+        // SAFETY: the system chooses unused addresses, and nothing reads them.
+        unsafe {
+            let map = libc::mmap(std::ptr::null_mut(), bytes, libc::PROT_READ, libc::MAP_SHARED, file.as_raw_fd(), 0);
+            map != libc::MAP_FAILED && libc::munmap(map, bytes) == 0
+        }
+    };
+    let mib = (0..10).map(|halvings| mib >> halvings).find(fits).filter(|found| *found < mib)?;
+    Some(SmallerStore { mib, limit: "the size of memory maps" })
 }
 
 fn largest(address_space: u64, in_use: u64, file: u64, stores: u64) -> Option<SmallerStore> {
