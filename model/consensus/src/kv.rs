@@ -318,6 +318,12 @@ impl StateMachine for Kv {
         }
     }
 
+    /// The empty key holds the users. The `ver` of an absent key follows the floor, and is ignored.
+    fn permissions_version(&self) -> u64 {
+        let users = self.get(&Arc::default());
+        if users.val.is_empty() { 0 } else { users.ver }
+    }
+
     fn adds_data(command: &Command) -> bool {
         match command {
             Command::Write { puts, .. } => puts.iter().any(|put| !put.val.is_empty()),

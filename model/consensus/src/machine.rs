@@ -98,6 +98,12 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     #[doc(hidden)]
     fn seed(&mut self, _cluster_id: u64) {}
 
+    /// A number that changes whenever the machine's users or their permissions do.
+    #[doc(hidden)]
+    fn permissions_version(&self) -> u64 {
+        0
+    }
+
     /// Whether `reply` ends its operation, so that the session keeps it. After any other reply, the
     /// same operation can be applied with another command. Such a reply must have changed nothing,
     /// and its command must never get another one.

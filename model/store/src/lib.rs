@@ -285,11 +285,8 @@ impl Mvcc {
     /// The users at any feature level, for [`Users::parse`]: a version that rises with each change,
     /// and a text. It takes no time.
     pub fn permissions(&self) -> (u64, Arc<str>) {
-        match self.released().map(|base| base.get(&Arc::default())) {
-            // The `ver` of an absent key follows the floor, which has no bearing on permissions.
-            Some(entry) => (if entry.val.is_empty() { 0 } else { entry.ver }, entry.val),
-            None => (self.users.version(), self.users_record.clone()),
-        }
+        let record = self.released().map_or_else(|| self.users_record.clone(), |base| base.get(&Arc::default()).val);
+        (self.permissions_version(), record)
     }
 
     fn set_users(&mut self, users: Users) {
@@ -565,6 +562,10 @@ impl StateMachine for Mvcc {
 
     fn highest_level() -> u32 {
         NEWEST_LEVEL
+    }
+
+    fn permissions_version(&self) -> u64 {
+        self.released().map_or(self.users.version(), Kv::permissions_version)
     }
 
     fn draft() -> u32 {

@@ -64,8 +64,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Records `entry` as decided in `slot`, which must be the first undecided slot, and applies
     /// it. Then answers this node's clients whose writes are in the entry or whose reads waited for
-    /// this slot. Nothing is saved, because the decision can be recovered from the votes that a
-    /// quorum has saved.
+    /// this slot. The decision need not be saved, because it can be recovered from the votes that a
+    /// quorum has saved. A change of permissions is saved all the same: a node that restarts without
+    /// a quorum must not let in those whom it has already locked out.
     pub(super) fn learn(&mut self, slot: Slot, entry: Entry<S::Command>) {
         assert_eq!(slot, self.state.durable.decided, "slots are decided in order");
         assert_eq!(slot, self.state.executor.applied, "whatever is decided is applied");
@@ -80,14 +81,22 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         self.count_lag(slot, &entry);
         let (ruling, _) = self.all_configurations().latest();
+        let permissions = self.replica.allowance.saves_permissions.then(|| self.permissions_version());
         let verdicts = self.state.to_mut().executor.apply(slot, &entry, self.replica.configurations.at(slot));
         self.take_snapshot();
+        if permissions.is_some_and(|before| before != self.permissions_version()) {
+            self.save();
+        }
         self.forget_proposal(slot);
         for (key, verdict) in verdicts {
             self.complete(key, verdict);
         }
         self.serve_reads();
         self.lead_new_members(ruling);
+    }
+
+    fn permissions_version(&self) -> u64 {
+        self.state.executor.machine.permissions_version()
     }
 
     /// Runs on each resend tick. A voter saves its decisions with its next vote. A replica that is

@@ -130,6 +130,10 @@ pub struct Allowance {
     /// deleted key only once it knows that the delete is decided.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub saves_decisions: bool,
+    /// Whether the replica saves a decision that changes permissions before it answers anybody.
+    /// Releases up to 0.3.0 don't, and a node with a full disk can't.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub saves_permissions: bool,
     /// Whether a commit has found no space. The replica then saves no decision and no snapshot by
     /// itself: see [`super::catching_up`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

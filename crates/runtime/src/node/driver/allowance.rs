@@ -22,6 +22,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         );
         let mut allowance = Allowance { takes_shortcuts: has_shortcut && self.flow.is_some(), ..Allowance::default() };
         if !matches!(step, Step::Message(_, Message::Request { .. })) {
+            allowance.saves_permissions = !self.space.is_full();
             allowance.tail = self.flow.as_ref().and_then(|flow| flow.tail);
             // The tail spares a lagging peer the snapshot, so it need not be larger than the state.
             let bytes = state.executor.machine.state_bytes().map(|bytes| TAIL_BYTES_MIN.max(bytes as usize));
@@ -42,9 +43,6 @@ impl<M: Hosted> ReplicaDriver<M> {
                 // A transfer keeps a whole old state, so it gets no more time while memory lacks.
                 allowance.flow.iter_mut().for_each(|flow| flow.awaits_chunk &= !allowance.lacks_memory);
                 allowance.saves_decisions = self.space.granted.room.is_some_and(|it| it.is_tight);
-                // A node that restarts without a quorum must not go back to earlier permissions.
-                let permissions = state.executor.machine.permissions().0;
-                allowance.saves_decisions |= std::mem::replace(&mut self.permissions, permissions) != permissions;
                 self.router.granted().is_full_learner =
                     (allowance.is_full || allowance.lacks_memory) && is_learner(state, self.id);
                 self.router.granted().grant.report.free_at_quorum = self.reports.free(&self.replica, state);

@@ -113,8 +113,6 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     intake: Intake,
     /// See [`ReplicaDriver::free_log`].
     frees_log: bool,
-    /// The version of the applied permissions at the last resend tick.
-    permissions: u64,
     pressure: Pressure,
 }
 
@@ -173,7 +171,6 @@ impl<M: Hosted> ReplicaDriver<M> {
             has_progressed: true,
             intake: Intake::default(),
             frees_log: false,
-            permissions: 0,
             pressure: Pressure::Low,
         };
         driver.start_replica(&stored, now);

@@ -31,8 +31,12 @@ impl Cases<'_> {
 }
 
 fn write(sequence: u64, val: &str) -> Operation<Command> {
+    write_to("k", sequence, val)
+}
+
+fn write_to(key: &str, sequence: u64, val: &str) -> Operation<Command> {
     let act =
-        Act::Apply(Command::Write { puts: vec![Put { key: "k".into(), val: val.into(), ver: None }], atomic: false });
+        Act::Apply(Command::Write { puts: vec![Put { key: key.into(), val: val.into(), ver: None }], atomic: false });
     let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };
     Operation::InSession { id, by_node: false, acknowledged_below: 0, act }
 }
@@ -121,7 +125,7 @@ impl Node {
 
 pub(super) fn cases(tally: &Tally) -> Result<(), Broken> {
     let cases = Cases(tally);
-    [grants, reports, proposals, memory, retained, recoveries].into_iter().try_for_each(|each| each(&cases))
+    [grants, reports, restarts, proposals, memory, retained, recoveries].into_iter().try_for_each(|each| each(&cases))
 }
 
 fn grants(c: &Cases<'_>) -> Result<(), Broken> {
@@ -210,6 +214,23 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
     follower.deliver(1, Message::Heartbeat { ballot: Ballot { round: 1, node: 1.into() }, decided: 9, round: 0 });
     let led = of(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
     c.expect("the space that a follower knows of", [alone, led], [u64::MAX, 5])
+}
+
+/// A node learns of a write, crashes, and starts again alone. The empty key holds the users.
+fn restarts(c: &Cases<'_>) -> Result<(), Broken> {
+    let kept = [("", true), ("k", true), ("", false)].map(|(key, saves_permissions)| {
+        let Node { mut replica, state } = Node::of(Durable::default());
+        replica.allow(Allowance { saves_permissions, ..Allowance::default() });
+        let mut put = write_to(key, 1, "v");
+        if let Operation::InSession { by_node, .. } = &mut put {
+            *by_node = true;
+        }
+        let entries = vec![Entry::Batch([Operation::Open { node: 1.into(), incarnation: 0 }, put].into())];
+        let input = Input::Deliver { src: 1.into(), msg: Message::Decided { from: 0, entries } };
+        let saved = cluster::step(&replica, 0.into(), Cow::Owned(state), input).saved;
+        !replica.on_start(0.into(), &saved, &mut Out::new()).executor.machine.get(&key.into()).val.is_empty()
+    });
+    c.expect("a restart keeps new users, if there is space; other keys cost no save", kept, [true, false, false])
 }
 
 fn proposals(c: &Cases<'_>) -> Result<(), Broken> {

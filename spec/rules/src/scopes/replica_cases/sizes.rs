@@ -32,6 +32,7 @@ fn levels(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let levels = sent.map(|message| (message.level(), message.is_of_first_release()));
     node.expect("the levels of three messages", levels, [(0, true), (1, false), (1, false)])?;
     let told = (LevelsTold::highest_level(), LevelsTold::command_level(&()), LevelsTold::default().level());
+    node.expect("the permissions of a machine without users", LevelsTold::default().permissions_version(), 0)?;
     node.expect("the draft of a machine that names none", LevelsTold::draft(), 0)?;
     node.expect("the highest level, and those of a command and a state, if a machine names none", told, (1, 0, 0))
 }
