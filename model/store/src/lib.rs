@@ -135,7 +135,7 @@ pub const NEWEST_LEVEL: u32 = LEVEL_4;
 /// [`StateMachine::draft`]. While [`NEWEST_LEVEL`] is unreleased, raise it with each change of what
 /// that level means or stores.
 #[doc(hidden)]
-pub const DRAFT: u32 = 1;
+pub const DRAFT: u32 = 0;
 /// This crate's share of `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();

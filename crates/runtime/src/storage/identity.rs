@@ -14,13 +14,11 @@ use std::fmt;
 /// never released. Format 2 added snapshots, format 3 the journal, and format 4 the splitting of
 /// long records. Formats up to 4 do not store the cluster's settings. Format 7 has the tables of
 /// format 6, with entries and items of feature level 2, and its journal is a ring. Format 8 has
-/// entries and items of feature level 3, and a checksum in every sector of its journal.
-pub const FORMAT: u32 = 8;
+/// entries and items of feature level 3, and a checksum in every sector of its journal. Format 9
+/// has the same layout, and feature level 4.
+pub const FORMAT: u32 = 9;
 /// The format of a draft is this many times its later number, plus the draft: 8007 became 8.
 pub(super) const DRAFT_FACTOR: u32 = 1000;
-/// The format at the unreleased feature level 4. It has the layout of format 8.
-#[doc(hidden)]
-pub const FORMAT_DRAFT: u32 = 9 * DRAFT_FACTOR + DRAFT;
 /// Versions between two releases wrote this format. Its settings have another layout.
 pub(super) const FORMAT_UNRELEASED: u32 = 5;
 /// The format of a store until the feature level is raised. Programs of the first release read it.
@@ -33,7 +31,7 @@ pub(super) const fn format_at(level: u32) -> u32 {
         1 => 6,
         2 => 7,
         3 => 8,
-        4.. => FORMAT_DRAFT,
+        4.. => 9,
     }
 }
 
@@ -46,7 +44,7 @@ const _: () = {
 
 /// Whether this program knows the layout of a store with this format.
 pub(super) fn is_known(format: u32) -> bool {
-    format <= FORMAT || format == FORMAT_DRAFT
+    format <= FORMAT || format == format_at(NEWEST_LEVEL)
 }
 
 /// A random number that a store gets when it is created. If a node's disk is wiped or swapped, the
