@@ -19,7 +19,7 @@ const TIMEOUT_MS: u64 = 10_000;
 #[test]
 fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
     let directory = tempfile::tempdir().unwrap();
-    let network = Network::new(1, false, 1).unwrap();
+    let network = Network::new(1, false, 1, None).unwrap();
     let node = Path::new(env!("CARGO_BIN_EXE_node"));
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap();
     let (sender, store) = (Sender::default(), network.stores()[0]);
@@ -54,7 +54,7 @@ fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
 fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
     const NO_SPACE: u32 = 28;
     let directory = tempfile::tempdir().unwrap();
-    let network = Network::new(1, false, 1).unwrap();
+    let network = Network::new(1, false, 1, None).unwrap();
     let node = Path::new(env!("CARGO_BIN_EXE_node"));
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
     let (sender, store) = (Sender::default(), network.stores()[0]);
@@ -81,7 +81,7 @@ fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
 fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can() {
     let (error, words, at_start) = (5, "Input/output error", "cannot use the data directory");
     let directory = tempfile::tempdir().unwrap();
-    let network = Network::new(1, false, 1).unwrap();
+    let network = Network::new(1, false, 1, None).unwrap();
     let node = Path::new(env!("CARGO_BIN_EXE_node"));
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
     let (sender, store) = (Sender::default(), network.stores()[0]);
@@ -123,7 +123,7 @@ fn a_network_that_was_gone_for_long_is_used_as_soon_as_it_is_back() {
     /// So a node that relied on TCP alone would resume long after the network is back.
     const GONE: Duration = Duration::from_secs(14);
     let directory = tempfile::tempdir().unwrap();
-    let network = Network::new(3, true, 1);
+    let network = Network::new(3, true, 1, None);
     let Ok(Network::Namespaces(spaces)) = &network else {
         println!("SKIPPED: {}", network.err().unwrap_or_default());
         return;
@@ -147,6 +147,18 @@ fn a_network_that_was_gone_for_long_is_used_as_soon_as_it_is_back() {
     println!("served again after {:?}", back.elapsed());
 }
 
+#[test]
+fn a_slow_link_has_its_latency_and_its_bandwidth() {
+    use std::io::{Read, Write};
+    let slow = paxos_faults::proxy::SlowLinks { round_trip_ms: 400, mbit: 8 };
+    let network = Network::new(2, false, 1, Some(slow)).unwrap();
+    let (listener, began) = (std::net::TcpListener::bind(network.rpc(1)).unwrap(), std::time::Instant::now());
+    let link = network.routes(0)[0][1];
+    std::thread::spawn(move || std::net::TcpStream::connect(link).unwrap().write_all(&vec![0; 300_000]));
+    assert_eq!(listener.accept().unwrap().0.read_to_end(&mut Vec::new()).unwrap(), 300_000);
+    assert!(began.elapsed().as_millis() >= 200 + 300, "{:?}", began.elapsed());
+}
+
 fn settings(seconds: u64, members: bool) -> Settings {
     Settings {
         seed: 1,
@@ -157,6 +169,7 @@ fn settings(seconds: u64, members: bool) -> Settings {
         logcat: env!("CARGO_BIN_EXE_logcat").into(),
         check: Some(programs::check()),
         namespaces: false,
+        slow: None,
         members,
         only: String::new(),
         tell: false,

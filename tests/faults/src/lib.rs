@@ -86,6 +86,7 @@ pub struct Settings {
     /// Whether each node gets a network namespace. Otherwise a proxy on the loopback interface
     /// carries all messages.
     pub namespaces: bool,
+    pub slow: Option<proxy::SlowLinks>,
     /// Whether the run changes the membership, by turning voters into learners for a while.
     pub members: bool,
     /// Only faults whose names contain this text take place.
@@ -116,7 +117,7 @@ fn in_directory<R>(
 }
 
 fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
-    let network = Network::new(settings.nodes, settings.namespaces, settings.seed)?;
+    let network = Network::new(settings.nodes, settings.namespaces, settings.seed, settings.slow)?;
     let mut random = Random::new(settings.seed, 998);
     let mut transports: Vec<&str> = (0..settings.nodes).map(|_| *random.pick(&["tcp", "udp"])).collect();
     let mut fields = vec![

@@ -2,7 +2,7 @@
 //! messages, or the kernel does, between network namespaces.
 
 use super::namespaces::Namespaces;
-use super::proxy::{Proxy, Tally, Weather};
+use super::proxy::{Proxy, SlowLinks, Tally, Weather};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::process::Command;
 use std::sync::Arc;
@@ -45,15 +45,15 @@ pub enum Network {
 }
 
 impl Network {
-    /// Sets up undisturbed links between `count` nodes.
-    pub fn new(count: usize, namespaces: bool, seed: u64) -> Result<Network, String> {
+    /// Sets up undisturbed links between `count` nodes. Only those of the proxy can be `slow`.
+    pub fn new(count: usize, namespaces: bool, seed: u64, slow: Option<SlowLinks>) -> Result<Network, String> {
         if namespaces {
             let spaces =
                 Namespaces::make(count).map_err(|error| format!("no network namespaces can be made: {error}"))?;
             return Ok(Network::Namespaces(spaces));
         }
         let addresses = Addresses::new(count);
-        let proxy = Proxy::start(&addresses.rpc, addresses.links, seed).map_err(|error| error.to_string())?;
+        let proxy = Proxy::start(&addresses.rpc, addresses.links, seed, slow).map_err(|error| error.to_string())?;
         Ok(Network::Proxy { proxy, addresses })
     }
 

@@ -17,8 +17,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// How many datagrams a link can delay at a time. It loses further ones.
 const DELAYED_MAX: usize = 4096;
@@ -30,6 +30,15 @@ const CHUNK: usize = 64 << 10;
 const CONNECT_TIME: Duration = Duration::from_secs(2);
 /// How late a lost piece of a connection arrives, as if TCP had sent it again.
 const RESENT: Duration = Duration::from_millis(200);
+/// A slow link queues what it can send in this time. Then it drops datagrams, and blocks connections.
+const QUEUE_TIME: Duration = Duration::from_millis(200);
+
+/// The latency and bandwidth that every link has for a whole run, with or without faults.
+#[derive(Clone, Copy, Debug)]
+pub struct SlowLinks {
+    pub round_trip_ms: u64,
+    pub mbit: u64,
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
@@ -69,6 +78,9 @@ fn count(counter: &AtomicU64) {
 /// One direction between two nodes.
 struct Link {
     weather: watch::Receiver<Weather>,
+    slow: Option<SlowLinks>,
+    /// When the link has sent all that it has queued.
+    idle_at: Mutex<Instant>,
     random: Mutex<Random>,
     delayed: AtomicUsize,
     connections: AtomicUsize,
@@ -92,6 +104,20 @@ impl Link {
         let ms = (weather.delay_ms > 0).then(|| self.random(|random| random.below(weather.delay_ms + 1)))?;
         count(&self.tally.delayed);
         Some(Duration::from_millis(ms))
+    }
+
+    /// How long it takes until the queue has room again, if it is full.
+    fn congestion(&self) -> Option<Duration> {
+        let idle_at = *self.idle_at.lock().unwrap_or_else(PoisonError::into_inner);
+        idle_at.checked_duration_since(Instant::now() + QUEUE_TIME)
+    }
+
+    /// Queues `bytes` on a slow link, and returns the time until they arrive.
+    fn transit(&self, bytes: usize) -> Option<Duration> {
+        let SlowLinks { round_trip_ms, mbit } = self.slow?;
+        let (now, mut idle_at) = (Instant::now(), self.idle_at.lock().unwrap_or_else(PoisonError::into_inner));
+        *idle_at = now.max(*idle_at) + Duration::from_micros(8 * bytes as u64 / mbit);
+        Some(*idle_at - now + Duration::from_millis(round_trip_ms) / 2)
     }
 
     /// Flips a bit, cuts off the end, or repeats the end. In half of all cases this happens within
@@ -127,7 +153,7 @@ pub struct Proxy {
 impl Proxy {
     /// Sets up links between nodes that listen at `nodes`. The proxy itself listens at the address
     /// `at`.
-    pub fn start(nodes: &[SocketAddr], at: SocketAddrV4, seed: u64) -> io::Result<Proxy> {
+    pub fn start(nodes: &[SocketAddr], at: SocketAddrV4, seed: u64, slow: Option<SlowLinks>) -> io::Result<Proxy> {
         let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("proxy").enable_all().build()?;
         let count = nodes.len();
         let tally = Arc::<Tally>::default();
@@ -140,7 +166,8 @@ impl Proxy {
                     let random = Mutex::new(Random::new(seed, (from * count + to) as u64 + 1000));
                     let tally = tally.clone();
                     let (delayed, connections) = Default::default();
-                    (sender, Arc::new(Link { weather, random, delayed, connections, tally }))
+                    let idle_at = Mutex::new(Instant::now());
+                    (sender, Arc::new(Link { weather, slow, idle_at, random, delayed, connections, tally }))
                 })
                 .unzip();
             weather.push(senders);
@@ -203,7 +230,7 @@ async fn datagrams(socket: UdpSocket, to: SocketAddr, link: Arc<Link>) {
             continue;
         };
         let weather = link.now();
-        if weather.state != State::Up || link.happens(weather.loss) {
+        if weather.state != State::Up || link.happens(weather.loss) || link.congestion().is_some() {
             count(&link.tally.lost);
             continue;
         }
@@ -217,7 +244,7 @@ async fn datagrams(socket: UdpSocket, to: SocketAddr, link: Arc<Link>) {
                 link.corrupt(&mut bytes);
             }
             count(&link.tally.carried);
-            match link.delay(weather) {
+            match link.delay(weather).into_iter().chain(link.transit(bytes.len())).reduce(Duration::saturating_add) {
                 None => drop(socket.send_to(&bytes, to).await),
                 Some(_) if link.delayed.load(Ordering::Relaxed) >= DELAYED_MAX => count(&link.tally.lost),
                 Some(delay) => {
@@ -277,29 +304,45 @@ async fn reach(to: SocketAddr, link: &Link) -> Option<TcpStream> {
     Some(stream)
 }
 
+/// A piece of a connection, and when it arrives if the link is slow.
+type Piece = (Vec<u8>, Option<Instant>);
+
 /// Carries one direction of a connection until it ends or the link is cut.
-async fn carry(mut from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt + Unpin, link: &Link) {
+async fn carry(from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt + Unpin, link: &Link) {
+    let (sender, mut under_way) = mpsc::channel::<Piece>(if link.slow.is_some() { DELAYED_MAX } else { 1 });
+    let deliver = async move {
+        while let Some((bytes, arrival)) = under_way.recv().await {
+            if let Some(arrival) = arrival {
+                sleep_until(arrival).await;
+            }
+            to.write_all(&bytes).await?;
+        }
+        io::Result::Ok(())
+    };
+    let take = async {
+        disturb(from, sender, link).await;
+        // What is under way still arrives.
+        std::future::pending::<()>().await;
+    };
+    let mut changes = link.weather.clone();
+    tokio::select! {
+        biased;
+        _ = changes.wait_for(|weather| weather.state == State::Cut) => {}
+        () = take => {}
+        _ = deliver => {}
+    }
+}
+
+/// Reads a connection to its end, and passes each piece on as the weather leaves it.
+async fn disturb(mut from: impl AsyncReadExt + Unpin, to: mpsc::Sender<Piece>, link: &Link) {
     let mut changes = link.weather.clone();
     let mut buffer = vec![0; CHUNK];
-    loop {
-        let read = tokio::select! {
-            read = from.read(&mut buffer) => read,
-            cut = changes.wait_for(|weather| weather.state == State::Cut) => { drop(cut); return },
-        };
-        let length = match read {
-            Ok(0) | Err(_) => return,
-            Ok(length) => length,
-        };
-        if link.now().state == State::Stalled
-            && changes.wait_for(|weather| weather.state != State::Stalled).await.is_err()
-        {
+    while let Ok(length @ 1..) = from.read(&mut buffer).await {
+        if changes.wait_for(|weather| weather.state == State::Up).await.is_err() {
             return;
         }
         let weather = link.now();
-        if weather.state == State::Cut {
-            return;
-        }
-        if let Some(delay) = link.delay(weather) {
+        if let Some(delay) = link.delay(weather).max(link.congestion()) {
             sleep(delay).await;
         }
         if link.happens(weather.loss) {
@@ -311,11 +354,8 @@ async fn carry(mut from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt +
             link.corrupt(&mut bytes);
         }
         count(&link.tally.carried);
-        let written = tokio::select! {
-            written = to.write_all(&bytes) => written,
-            cut = changes.wait_for(|weather| weather.state == State::Cut) => { drop(cut); return },
-        };
-        if written.is_err() {
+        let arrival = link.transit(bytes.len()).map(|time| Instant::now() + time);
+        if to.send((bytes, arrival)).await.is_err() {
             return;
         }
     }

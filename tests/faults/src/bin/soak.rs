@@ -16,6 +16,7 @@
 use clap::Parser;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use paxos_faults::Settings;
+use paxos_faults::proxy::SlowLinks;
 use paxos_harness::programs;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -42,6 +43,12 @@ struct Cli {
     /// privileged user can do this.
     #[arg(long)]
     namespaces: bool,
+    /// Give all links between the nodes this round-trip time, in addition to the faults.
+    #[arg(long, conflicts_with = "namespaces")]
+    round_trip_ms: Option<u64>,
+    /// The bandwidth of each such link, in Mbit/s.
+    #[arg(long, default_value_t = 100, requires = "round_trip_ms", value_parser = clap::value_parser!(u64).range(1..))]
+    mbit: u64,
     /// Turn voters into learners for a while, and back into voters.
     #[arg(long)]
     members: bool,
@@ -75,16 +82,21 @@ fn main() -> ExitCode {
         logcat: programs.join("logcat"),
         check: (!cli.untraced).then(|| cli.programs.map_or_else(programs::check, |given| given.join("check"))),
         namespaces: cli.namespaces,
+        slow: cli.round_trip_ms.map(|round_trip_ms| SlowLinks { round_trip_ms, mbit: cli.mbit }),
         members: cli.members,
         only: cli.only,
         tell: !cli.quiet,
     };
     let Settings { seconds, seed, nodes, clients, only, .. } = &settings;
-    let spaces = if settings.namespaces { " --namespaces" } else { "" };
+    let links = match settings.slow {
+        Some(SlowLinks { round_trip_ms, mbit }) => format!(" --round-trip-ms {round_trip_ms} --mbit {mbit}"),
+        None if settings.namespaces => " --namespaces".to_owned(),
+        None => String::new(),
+    };
     let members = if settings.members { " --members" } else { "" };
     let only = if only.is_empty() { String::new() } else { format!(" --only {only:?}") };
     let again = format!(
-        "cargo soak --seconds {seconds} --seed {seed} --nodes {nodes} --clients {clients}{spaces}{members}{only}"
+        "cargo soak --seconds {seconds} --seed {seed} --nodes {nodes} --clients {clients}{links}{members}{only}"
     );
     println!("{again}");
     let report = match paxos_faults::run(&settings) {

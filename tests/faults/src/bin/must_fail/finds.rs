@@ -54,6 +54,7 @@ pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<Str
             logcat,
             check: None,
             namespaces: false,
+            slow: None,
             members: false,
             only: mutant.faults().to_owned(),
             tell: false,
