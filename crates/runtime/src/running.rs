@@ -119,7 +119,7 @@ pub fn limit_store(config: &mut Config, nodes: usize) -> Result<(), String> {
     config.store_max_mib = mib;
     let too_little =
         |why| format!("{limit} of this process is limited: allow it more. With the store that fits, {why}");
-    config.validate().map_err(too_little)?;
+    config.check_options().map_err(too_little)?;
     tracing::warn!(store_max_mib = mib, "store_max_mib is lowered: {limit} of this process is limited");
     Ok(())
 }

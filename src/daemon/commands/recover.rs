@@ -13,6 +13,7 @@ use crate::daemon::output::print_line;
 use crate::daemon::retired::Origin;
 use crate::daemon::started_with::{StartedWith, absolute};
 use crate::join_command::{is_loopback, join_command, option, word};
+use crate::server::limit_store;
 use crate::service::revision_jump;
 use crate::storage::disk::DiskStore;
 use crate::storage::{Store, identity_in};
@@ -101,7 +102,8 @@ impl Recovery {
 
     /// Shows what the node has, and makes the new cluster from it if that is accepted.
     pub fn run(&self, jump: RevisionJump) -> Result<(), String> {
-        let (config, data, started) = self.find()?;
+        let (mut config, data, started) = self.find()?;
+        limit_store(&mut config, 2)?;
         let Target { is_of_etcd, into, new_data } = self.target(&data)?;
         let in_data = |why: String| format!("{}: {why}", data.display());
         let identity = identity_in(&data).map_err(|error| in_data(error.to_string()))?;

@@ -433,10 +433,12 @@ fn an_upgraded_store_refuses_a_delete_that_would_end_its_node() {
     (0..1200).for_each(|part| drop(client.call(TXN, puts(part * 100..(part + 1) * 100)).unwrap()));
     (0..30).for_each(|number| _ = client.put(&format!("v{number}"), vec![0; 1 << 20]));
     assert_eq!(paxos_harness::kv(&cluster.stores, &["upgrade", "finish"]).0, 0);
-    until("the new level", || cluster.status(0)?["memory"]["data_limit_bytes"].as_u64());
+    let limit = |cluster: &Cluster| cluster.status(0)?["memory"]["data_limit_bytes"].as_u64();
+    let before = until("the new level", || limit(&cluster));
     cluster.kill(0);
     start(&mut cluster, 0, 128, &[]);
-    until("the quota", || (cluster.status(0)?["memory"]["data_limit_bytes"].as_u64()? <= 64 << 20).then_some(()));
+    let after = until("the smaller quota", || limit(&cluster).filter(|after| *after < before));
+    assert!(after <= 64 << 20, "{after}");
     let client = connect(&cluster, 0);
     let (code, why) = client.call(DELETE, prefix("k")).map(drop).unwrap_err();
     assert_eq!(code, 8, "{why}");

@@ -88,9 +88,8 @@ fn a_survivor_answers_an_administrator_from_its_own_state() {
 fn a_member_that_restarts_without_a_quorum_still_demands_a_login() {
     let (mut cluster, mut command) = started(2, &["--bcrypt-cost=4"]);
     super::roles::add_users(&Client::at(&cluster.stores[0]));
-    cluster.kill(1);
-    until("the loss of the quorum", || cluster.ask(0, "GET", "/readyz", None).filter(|it| it.status == 503));
     cluster.kill(0);
+    cluster.kill(1);
     cluster.start_as(0, &mut command);
     let answer = || cluster.ask(0, "GET", "/backup?consistency=local", None).filter(|it| it.status != 503);
     assert_eq!(until("an answer", answer).status, 401);

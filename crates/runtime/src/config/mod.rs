@@ -87,7 +87,7 @@ macro_rules! options {
 
         impl Config {
             /// Checks the value of each option.
-            fn check_options(&self) -> Result<(), ConfigError> {
+            pub(crate) fn check_options(&self) -> Result<(), ConfigError> {
                 $($(
                     let check: fn(&Config) -> Result<(), String> = $check;
                     check(self).map_err(|why| ConfigError(format!("{}: {why}", stringify!($name))))?;

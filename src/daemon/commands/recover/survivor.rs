@@ -4,10 +4,10 @@ use super::replace_secret;
 use crate::StoredOf;
 use crate::config::{Config, cluster_name};
 use crate::daemon::retired;
+use crate::server::limit_store;
 use crate::service::revision_jump;
 use crate::storage::disk::DiskStore;
 use crate::storage::identity::Identity;
-use crate::storage::process_limits::store_mib_max;
 use crate::storage::{Store, identity_in};
 use crate::transport::pins::Pins;
 use paxos_model::identity::History;
@@ -40,8 +40,7 @@ impl Survivor {
     pub fn open(data: &Path, config: &Config, founders: usize) -> Result<Survivor, String> {
         retired::refuse(data)?;
         let mut config = config.clone();
-        let limit = store_mib_max(2).map_or(usize::MAX, |smaller| smaller.mib);
-        config.store_max_mib = config.store_max_mib.min(limit);
+        limit_store(&mut config, 2)?;
         let Identity { cluster, node, .. } = identity_in(data).map_err(|error| error.to_string())?;
         let store = DiskStore::<Mvcc>::of_machine(data, &cluster, node, config.store_max_mib << 20);
         let mut store = store.map_err(|error| error.to_string())?;

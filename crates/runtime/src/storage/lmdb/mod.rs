@@ -361,7 +361,8 @@ impl<M: Hosted> LmdbStore<M> {
         if !self.is_unusable() {
             self.environment = None;
             let env = environment(&self.path, Some(self.budget.configured_limit() as usize));
-            self.environment = env.and_then(|env| Ok(Environment::of(&self.path, env, &self.writer)?.0)).ok();
+            let opened = env.and_then(|env| Ok(Environment::of(&self.path, env, &self.writer)?.0));
+            self.environment = opened.inspect_err(|error| tracing::error!(%error, "cannot open the store again")).ok();
         }
     }
 
