@@ -60,11 +60,11 @@ pub struct Allowed {
     /// Allows serving other hosts without TLS. Then whoever reaches the node can read and write
     /// everything.
     ///
-    /// A configuration file that the first release could read needs no such flag: its nodes serve
-    /// without TLS, as they always did.
+    /// This flag is not needed with a configuration file in the first release's format: such nodes
+    /// serve without TLS.
     #[arg(long, global = true)]
     pub insecure: bool,
-    /// Keeps data on a network file system, on which LMDB does not work reliably.
+    /// Allows a data directory on a network file system, where LMDB is unreliable.
     #[arg(long, global = true)]
     pub allow_network_disk: bool,
 }

@@ -65,10 +65,10 @@ pub(super) struct CheckArguments {
     /// How many seconds to search for a shorter counterexample
     #[arg(long, value_name = "N", hide = true)]
     pub(super) shortening_seconds: Option<u64>,
-    /// Search for a violation of this property alone, past violations of others
+    /// Check only this property, and ignore violations of others
     #[arg(long, value_name = "NAME", requires = "scopes", conflicts_with_all = ["record", "verify", "list"])]
     pub(super) property: Option<String>,
-    /// Visit also the states that the reductions leave out
+    /// Also visit the states that the state space reductions skip
     #[arg(long)]
     pub(super) no_reductions: bool,
     /// Search breadth first, with stateright's own checker: slower, with the same numbers of states
@@ -86,11 +86,11 @@ pub(super) struct CheckArguments {
 /// The arguments of `check run`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct OwnArguments {
-    /// A file with bounds, each on a line, as in `replicas = 4`; options count more
+    /// A file with one bound per line, as in `replicas = 4`; command-line options override it
     pub(super) file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) bounds: Bounds,
-    /// Walk through the states in a browser, and search nothing
+    /// Explore the states in a browser instead of checking them
     #[arg(long)]
     pub(super) explore: bool,
     /// Address to listen on
@@ -148,7 +148,7 @@ pub(super) enum Command {
         #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = threads)]
         threads: Option<usize>,
     },
-    /// Repeat and check the steps that deployed nodes recorded with `node --trace`
+    /// Replay and check the steps that deployed nodes recorded with `node --trace`
     Replay {
         /// Trace files of one cluster, or directories of such files
         #[arg(value_name = "FILE", required = true)]
@@ -160,9 +160,9 @@ pub(super) enum Command {
         #[arg(long, value_name = "HOST:PORT", default_value = ADDRESS, requires = "explore")]
         address: String,
     },
-    /// Check a scope of your own: its bounds are options, or lines of a file
+    /// Check a custom scope, with bounds from options or from a file
     Run(Box<OwnArguments>),
-    /// Refute the Go program that this project began as, with the shortest counterexamples
+    /// Print the shortest counterexamples for this project's original Go implementation
     Original,
     /// Put each known bug of spec/mutants into a copy of the sources, and fail unless it is found
     Mutants {

@@ -52,9 +52,10 @@ impl Source<'_> {
             Source::Directory(data) => {
                 let (parts, votes) = paxos::backup_of_directory(&paxos_runtime::storage::data_directory(data))
                     .map_err(Failure::Refused)?;
+                let entries = if votes == 1 { "entry" } else { "entries" };
                 output::note(&format!(
-                    "warning: this is a backup of one node's disk. {lacks}. It includes {votes} entries that the node has \
-                     only voted for, so a write may be in it that was answered with a conflict or refused"
+                    "warning: this is a backup of one node's disk. {lacks}. It includes {votes} {entries} that the \
+                     node has only voted for, so a write may be in it that was answered with a conflict or refused"
                 ));
                 Ok(Box::new(Joined { parts, part: io::Cursor::default() }))
             }

@@ -42,12 +42,12 @@ kv help COMMAND says more about a command.";
 
 #[derive(Subcommand)]
 pub(crate) enum Task {
-    /// Prints the entry of a key.
+    /// Prints a key's value and version.
     Get {
         /// The key.
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         key: String,
-        /// Prints what the node has applied, which may be old.
+        /// Reads the node's local state, which may be stale.
         #[arg(long)]
         local: bool,
         /// Prints the bytes of the value and nothing else, not even a line break. Prints nothing
@@ -66,7 +66,8 @@ pub(crate) enum Task {
         /// Takes the value from this file, byte for byte. `-` is the standard input.
         #[arg(long)]
         file: Option<PathBuf>,
-        /// Writes only if this is greater than the present version. Without it, always writes.
+        /// Writes only if this is greater than the key's current version. By default, always
+        /// writes.
         #[arg(long)]
         ver: Option<u64>,
         #[command(flatten)]
@@ -77,11 +78,11 @@ pub(crate) enum Task {
         /// The key.
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         key: String,
-        /// Deletes only if this is greater than the present version.
+        /// Deletes only if this is greater than the key's current version.
         #[arg(long)]
         ver: Option<u64>,
     },
-    /// Prints the keys in order, one a line.
+    /// Lists keys in order, one per line.
     Keys {
         /// Prints only keys that begin with this.
         #[arg(long, default_value = "")]
@@ -97,7 +98,7 @@ pub(crate) enum Task {
         #[arg(long)]
         limit: Option<u64>,
     },
-    /// Prints keys with their values and revisions, one a line, all as of one revision.
+    /// Prints keys with their values and revisions, one per line, all read at the same revision.
     List {
         /// Prints only keys that begin with this.
         #[arg(long, default_value = "")]
@@ -105,11 +106,11 @@ pub(crate) enum Task {
         /// Prints the keys as they were at this revision.
         #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
         revision: Option<i64>,
-        /// Prints the revision in a first line. A watch from the next one misses no change.
+        /// Prints the revision first. A watch that starts at the next revision misses no change.
         #[arg(long)]
         print_revision: bool,
     },
-    /// Does a transaction: conditions, and operations for both outcomes.
+    /// Runs a transaction: conditions, and operations for success and for failure.
     ///
     /// The transaction is JSON, as POST /txn takes it:
     ///
@@ -145,22 +146,22 @@ pub(crate) enum Task {
     /// 127 there is no such command.
     #[command(verbatim_doc_comment)]
     Lock(LockTask),
-    /// Makes the revisions below this one unreadable. The store also does that by itself.
+    /// Compacts the history before a revision. The store also compacts automatically.
     Compact {
-        /// The oldest revision that stays.
+        /// The oldest revision to keep.
         #[arg(value_parser = clap::value_parser!(i64).range(1..))]
         revision: i64,
     },
     /// Prints the status of each endpoint as JSON, or of all nodes as a table.
     Status {
-        /// Prints a table of all nodes of the cluster, also of those that are no endpoint.
+        /// Prints a table of all nodes in the cluster, including those not given as endpoints.
         #[arg(long)]
         table: bool,
         /// Prints that table with each node's feature level, revision and oldest revision.
         #[arg(long)]
         wide: bool,
     },
-    /// Asks all nodes, and prints what is wrong and what to do, the worst first.
+    /// Checks all nodes, and prints problems and their remedies, most severe first.
     ///
     /// The exit status is 1 if there is a critical finding or a warning.
     Doctor {
@@ -173,8 +174,8 @@ pub(crate) enum Task {
     /// If a node stops, the command continues at another endpoint. If no node answers, it waits.
     /// If the cluster was restored or rebuilt, it says so and prints the present entry.
     ///
-    /// With any of --prefix, --revision and --previous it prints events instead: every change, in
-    /// order and once. It ends with status 5 if the next change is compacted.
+    /// With --prefix, --revision or --previous it prints events instead: every change, in order and
+    /// exactly once. It exits with status 5 if the next change has been compacted.
     Watch {
         /// The key.
         #[arg(value_parser = NonEmptyStringValueParser::new(), required_unless_present = "prefix")]
@@ -185,16 +186,16 @@ pub(crate) enum Task {
         /// Begins with the changes of this revision. Without it, begins with the next change.
         #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
         revision: Option<i64>,
-        /// Prints with each event the record that it replaces.
+        /// Includes the key's previous record in each event.
         #[arg(long)]
         previous: bool,
     },
-    /// Shows or changes the settings that all nodes have in common.
+    /// Shows or changes cluster-wide settings.
     Config {
         #[command(subcommand)]
         task: ConfigTask,
     },
-    /// Shows which versions run, or ends an upgrade.
+    /// Shows the version of each node, or finishes an upgrade.
     Upgrade {
         #[command(subcommand)]
         task: UpgradeTask,
@@ -209,12 +210,12 @@ pub(crate) enum Task {
         #[command(subcommand)]
         task: UserTask,
     },
-    /// Lets another node lead.
+    /// Transfers leadership to another node.
     Leader {
         #[command(subcommand)]
         task: LeaderTask,
     },
-    /// Writes the whole store, as it is at one moment, to a file.
+    /// Saves a point-in-time backup of the whole store to a file.
     ///
     /// Deleted keys and all versions are included. From feature level 2 on, so are revisions,
     /// leases, settings and, for an administrator, the users.
@@ -225,16 +226,16 @@ pub(crate) enum Task {
         /// Overwrites the file if it exists.
         #[arg(long)]
         force: bool,
-        /// Takes what the first node that answers has applied, without a quorum. Answered writes
-        /// may be missing.
+        /// Backs up the local state of the first node that responds, without a quorum. Acknowledged
+        /// writes may be missing.
         #[arg(long)]
         local: bool,
-        /// Reads the data directory of a node, which may be stopped, and asks no node. Answered
-        /// writes may be missing.
+        /// Reads a node's data directory directly; the node may be stopped. Acknowledged writes may
+        /// be missing.
         #[arg(long, value_name = "DIR", conflicts_with = "local")]
         data: Option<PathBuf>,
     },
-    /// Writes a backup to an empty cluster.
+    /// Restores a backup into an empty cluster.
     Restore {
         /// The file, from `kv backup` or from `etcdctl snapshot save` at a node. If it is truncated
         /// or altered, nothing is written. `-` is the standard input.
@@ -249,20 +250,21 @@ pub(crate) enum Task {
     /// writes and old revisions are not. Users and roles come without their passwords. Stop etcd's
     /// clients first.
     ///
-    /// All is read into a temporary file, in TMPDIR, before anything is written.
+    /// All data is read into a temporary file in TMPDIR before anything is written.
     Import(ImportTask),
 }
 
 /// What `kv put` can do from feature level 2 on.
 #[derive(Args)]
 pub(crate) struct PutOptions {
-    /// The file may have any bytes. Without this, it must be text in UTF-8.
+    /// Allows binary data in the file. By default, it must be UTF-8 text.
     #[arg(long, requires = "file", conflicts_with = "val")]
     pub(crate) binary: bool,
-    /// The key is deleted after so many seconds, or a time such as 5m, unless its new lease is renewed.
+    /// Attaches the key to a new lease with this TTL, in seconds or as in 5m. The key is deleted
+    /// unless the lease is renewed.
     #[arg(long, value_name = "SECONDS", value_parser = duration::<u64>(SECONDS, 1..=TTL_MAX as u64))]
     pub(crate) ttl: Option<u64>,
-    /// The key is deleted when this lease ends.
+    /// Attaches the key to this lease. The key is deleted when the lease expires or is revoked.
     #[arg(long, value_name = "ID", conflicts_with = "ttl", allow_hyphen_values = true, value_parser = lease_id)]
     pub(crate) lease: Option<i64>,
 }
@@ -272,10 +274,10 @@ pub(crate) struct LockTask {
     /// The name of the lock. All keys below NAME/ belong to it.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(crate) name: String,
-    /// How long the lock outlives a holder that has died or is cut off.
+    /// How long the lock stays held after its holder dies or is disconnected.
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = duration::<u64>(SECONDS, 2..=TTL_MAX as u64))]
     pub(crate) ttl: u64,
-    /// Gives up after so many seconds. With 0, takes only a lock that is free.
+    /// Gives up after this many seconds. With 0, takes the lock only if it is free.
     #[arg(long, value_name = "SECONDS", value_parser = duration::<u64>(SECONDS, 0..=u64::MAX))]
     pub(crate) wait: Option<u64>,
     /// The command with its arguments.
@@ -294,16 +296,16 @@ pub(crate) enum LeaseTask {
         #[arg(long, allow_hyphen_values = true, value_parser = lease_id)]
         id: Option<i64>,
     },
-    /// Begins the time to live of a lease again.
+    /// Renews a lease, which resets its time to live.
     Renew {
         /// The lease: decimal, hexadecimal after 0x, or as etcdctl prints it.
         #[arg(allow_hyphen_values = true, value_parser = lease_id)]
         id: i64,
-        /// Goes on renewing it. Ends with status 1 once the lease has ended.
+        /// Keeps renewing the lease. Exits with status 1 once it has expired or been revoked.
         #[arg(long)]
         keep_alive: bool,
     },
-    /// Ends a lease, and deletes its keys.
+    /// Revokes a lease, and deletes its keys.
     Revoke {
         /// The lease: decimal, hexadecimal after 0x, or as etcdctl prints it.
         #[arg(allow_hyphen_values = true, value_parser = |text: &str| lease_id(text).map(|id| (id, lease_id_of_etcdctl(text))))]
@@ -315,13 +317,13 @@ pub(crate) enum LeaseTask {
         #[arg(allow_hyphen_values = true, value_parser = lease_id)]
         id: i64,
     },
-    /// Prints the IDs of all leases, one a line.
+    /// Prints the IDs of all leases, one per line.
     List,
 }
 
 #[derive(Subcommand)]
 pub(crate) enum ConfigTask {
-    /// Prints the settings, and where the file of the asked node differs.
+    /// Prints the settings, and any differences from the queried node's configuration file.
     Get,
     /// Changes settings: window=16 snapshot_every=512
     ///
@@ -348,7 +350,7 @@ pub(crate) enum UpgradeTask {
 pub(crate) enum MemberTask {
     /// Prints each member with its role and addresses, and how many slots it is behind.
     List,
-    /// Adds a node, and prints the one command that starts it.
+    /// Adds a node, and prints the command that starts it.
     ///
     /// It votes once it has caught up.
     Add {
@@ -360,15 +362,15 @@ pub(crate) enum MemberTask {
         /// offset is the client port minus the peer port of the node that takes the request.
         #[arg(long, value_name = "HOST:PORT")]
         http: Option<String>,
-        /// It learns only, and does not vote.
+        /// Adds the node as a learner (a non-voting member).
         #[arg(long)]
         learner: bool,
         #[command(flatten)]
         how: How,
     },
-    /// Adds a node that replaces another one, which may be down for good.
+    /// Adds a node that replaces another one, which may be permanently down.
     ///
-    /// The old node is removed at the moment at which the new one votes.
+    /// The old node is removed when the new one becomes a voter.
     Replace {
         /// The node that is replaced.
         #[arg(value_parser = number)]
@@ -381,7 +383,7 @@ pub(crate) enum MemberTask {
         #[command(flatten)]
         how: How,
     },
-    /// Lets a learner vote, once it has caught up.
+    /// Promotes a learner to a voter, once it has caught up.
     Promote {
         /// The learner.
         #[arg(value_parser = number)]
@@ -389,7 +391,7 @@ pub(crate) enum MemberTask {
         #[command(flatten)]
         how: How,
     },
-    /// Lets a node learn only, and not vote any more.
+    /// Demotes a voter to a learner.
     Demote {
         /// The node.
         #[arg(value_parser = number)]
@@ -448,14 +450,14 @@ pub(crate) enum UserTask {
         /// Keeps the old token valid beside the new one.
         #[arg(long)]
         add: bool,
-        /// Makes no token, and revokes the older one of two.
+        /// Revokes the older of the user's two tokens, without creating a new one.
         #[arg(long, conflicts_with = "add")]
         drop_old: bool,
     },
-    /// Enforces the permissions of the users that were prepared.
+    /// Enables authentication, and enforces the permissions of the existing users.
     Enforce {
-        /// Stops enforcing them, and keeps the users. Whoever reaches a node may then read and
-        /// write everything.
+        /// Disables authentication, but keeps the users. Anyone who can reach a node can then read
+        /// and write everything.
         #[arg(long)]
         off: bool,
     },
@@ -464,17 +466,17 @@ pub(crate) enum UserTask {
         /// The name of the user.
         name: String,
     },
-    /// Removes all users. Whoever reaches a node may do everything then.
+    /// Removes all users. Anyone who can reach a node then has full access.
     RemoveAll,
 }
 
 /// How members are changed.
 #[derive(Args)]
 pub(crate) struct How {
-    /// Changes nothing, and prints how many nodes vote and may fail, before and after.
+    /// Changes nothing. Prints the number of voters and of tolerated failures, before and after.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Ends once the change is complete. A new node must be started for that.
+    /// Waits until the change is complete, which requires any new node to be started.
     #[arg(long)]
     pub(crate) wait: bool,
     /// Makes the change even if too few of the nodes that would vote are connected, or an address
@@ -485,9 +487,9 @@ pub(crate) struct How {
 
 #[derive(Subcommand)]
 pub(crate) enum LeaderTask {
-    /// Moves the leadership. Clients wait for some hundredths of a second.
+    /// Transfers leadership. Requests pause for some tens of milliseconds.
     Move {
-        /// The node that is to lead, counted from 0. Without it, the nearest other voter.
+        /// The new leader's node number, counted from 0. The default is the nearest other voter.
         #[arg(value_parser = number)]
         node: Option<u64>,
     },

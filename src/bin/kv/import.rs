@@ -104,7 +104,8 @@ struct Found {
 fn read(etcd: &mut Etcd, revision: Option<Revision>, roles: Roles) -> Result<(File, Found), Exit> {
     let (present, count) = etcd.count(revision.unwrap_or(0))?;
     let revision = revision.unwrap_or(present);
-    output::note(&format!("etcd has {count} keys at revision {revision}"));
+    let keys = if count == 1 { "key" } else { "keys" };
+    output::note(&format!("etcd has {count} {keys} at revision {revision}"));
     let file = tempfile::tempfile().map_err(unwritable)?;
     let account = |holder: &Holder| Account { name: holder.name.clone(), permissions: Vec::new(), tokens: Vec::new() };
     let beginning =

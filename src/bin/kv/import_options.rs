@@ -11,7 +11,7 @@ const PASSWORD: &str = "ETCDCTL_PASSWORD";
 
 #[derive(Args)]
 pub(crate) struct ImportTask {
-    /// The client address of one member of etcd: HOST:PORT, or that after http:// or https://
+    /// The client address of one etcd member: HOST:PORT, optionally after http:// or https://
     ///
     /// Without a scheme, TLS is used if a certificate is given.
     #[arg(long, value_name = "ENDPOINT")]
@@ -37,7 +37,7 @@ pub(crate) struct ImportTask {
     /// Copies the keys as they were at this revision of etcd, instead of the present one.
     #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
     pub(crate) revision: Option<i64>,
-    /// Continues an interrupted import. The cluster may have keys, if etcd has the same.
+    /// Resumes an interrupted import. Any keys already in the cluster must match those in etcd.
     #[arg(long)]
     pub(crate) resume: bool,
 }

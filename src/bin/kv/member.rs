@@ -73,9 +73,11 @@ fn change(client: &Client, method: &'static str, path: &str, fields: Fields, how
             );
         }
         output::note(&format!("start the new node with: {command}"));
+        output::note("before you run it, set --data to the new node's data directory: the path shown is an example");
         if has_tls {
             output::note(
-                "for FILE write the path of a file on that host with the option `tls`, such as a copy of the other nodes' configuration",
+                "replace FILE with the path of a configuration file on that host that sets `tls`, such as a copy of \
+                 the other nodes' configuration",
             );
         }
     }

@@ -140,6 +140,7 @@ fn write(
     let floor = restore.run(input, contents);
     client.end_session(&restore.session);
     let Restore { restored, present, has_written, .. } = restore;
+    let entries_were = if restored == 1 { "entry was" } else { "entries were" };
     let floor = floor.map_err(|failure| match failure {
         Failure::Conflict(entry) => Failure::Conflict(entry),
         Failure::Usage(_) if !has_written && contents.state.is_some() && is_below_level_2(client) => Failure::Refused(
@@ -148,15 +149,15 @@ fn write(
                 .into(),
         ),
         Failure::Usage(why) => Failure::Usage(format!(
-            "{restored} entries were restored; the cluster refuses the next ones for good: {why}. Give this restore up: \
-             stop the nodes, move their data directories aside (`logcat DIR` shows what one holds), and begin again \
-             without the cause"
+            "{restored} {entries_were} restored; the cluster refuses the next ones for good: {why}. Give this restore \
+             up: stop the nodes, move their data directories aside (`logcat DIR` shows what one holds), and begin \
+             again without the cause"
         )),
         Failure::Refused(why) | Failure::Declined(why) if !has_written => {
             Failure::Refused(format!("nothing was written: {why}"))
         }
         Failure::Refused(why) | Failure::Declined(why) | Failure::Unknown(why) | Failure::SessionLost(why) => {
-            Failure::Unknown(format!("{restored} entries were restored; go on with {next}: {why}"))
+            Failure::Unknown(format!("{restored} {entries_were} restored; go on with {next}: {why}"))
         }
     })?;
     Ok(summary(contents, (restored, present), floor))

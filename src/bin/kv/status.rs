@@ -49,7 +49,7 @@ fn all_answered(silent: usize, nodes: usize) -> Result<(), Failure> {
     if silent == 0 {
         Ok(())
     } else {
-        Err(Failure::Refused(format!("{silent} of {nodes} nodes do not tell their status")))
+        Err(Failure::Refused(format!("{silent} of {nodes} nodes do not report their status")))
     }
 }
 

@@ -47,24 +47,24 @@ struct Cli {
     /// Refuses to start unless this binary was built from the protocol that was model checked.
     #[arg(long, global = true)]
     require_checked: bool,
-    /// Never founds a cluster on an empty data directory, which may be a lost disk. The node waits
-    /// for `node init`, or until a peer admits it after `node replace`.
+    /// Never bootstraps a cluster on an empty data directory, which may indicate a lost disk. The
+    /// node waits for `node init`, or until a peer admits it after `node replace`.
     #[arg(long)]
     require_init: bool,
-    /// Ends with status 1 if the store is damaged, instead of asking the peers to repair it.
+    /// Exits with status 1 if the store is damaged, instead of repairing it from peers.
     #[arg(long, global = true)]
     no_repair: bool,
-    /// Refuses every client that has no certificate of `tls.client_ca` or `tls.ca`, also without
+    /// Requires a client certificate signed by `tls.client_ca` or `tls.ca`, even if there are no
     /// users.
     #[arg(long, global = true)]
     client_cert_auth: bool,
-    /// Lets anybody make users and roles with etcd's API until `auth enable`, as etcd does.
+    /// Lets anyone create users and roles through etcd's API until `auth enable`, as etcd does.
     #[arg(long, global = true)]
     etcd_auth: bool,
-    /// Gives `etcdctl snapshot save` a file in etcd's format, and not a backup of this store.
+    /// Makes `etcdctl snapshot save` produce etcd's snapshot format instead of a native backup.
     #[arg(long, global = true)]
     etcd_snapshots: bool,
-    /// Keeps the revision to 14 digits in a restore or a recovery, as clients in Lua need it.
+    /// Keeps revisions within 14 digits after a restore or a recovery, as Lua clients require.
     #[arg(long, global = true)]
     etcd_revisions: bool,
     /// Makes a restore or a recovery begin above this revision, which clients may have seen.
@@ -78,7 +78,7 @@ struct Cli {
     /// certificates that name only hosts. Repeat the option for each such member.
     #[arg(long, value_name = "N=HOST", value_parser = peer, value_delimiter = ',')]
     peer_host: Vec<(u64, String)>,
-    /// How often a watch of etcd's API is told its progress, if it asks for that and has no events.
+    /// The interval between progress notifications for idle etcd watches that request them.
     #[arg(long, global = true, value_name = "MS", default_value_t = WATCH_PROGRESS.as_millis() as u64, value_parser = duration::<u64>(MILLISECONDS, 10..=86_400_000))]
     watch_progress_ms: u64,
     #[command(flatten)]
@@ -89,14 +89,15 @@ struct Cli {
 
 #[derive(Args)]
 struct LimitFlags {
-    /// The memory quota of this process, in MiB. Without it, that is three quarters of the limit of
-    /// its cgroup, or else four fifths of the machine.
+    /// The memory quota of this process, in MiB. The default is 75% of its cgroup limit, or else
+    /// 80% of the machine's memory.
     #[arg(long, global = true, value_name = "MIB", value_parser = clap::value_parser!(u64).range(64..=1 << 30))]
     memory_max_mib: Option<u64>,
-    /// The most entries in each list of a transaction, in place of the cluster's `max_txn_ops`.
+    /// The maximum number of entries in each list of a transaction. Overrides the cluster's
+    /// `max_txn_ops`.
     #[arg(long, global = true, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..=RequestLimits::CEILING.operations as u64))]
     max_txn_ops: Option<usize>,
-    /// The most bytes of keys and values in a request, in place of the cluster's
+    /// The maximum size of the keys and values in a request, in bytes. Overrides the cluster's
     /// `max_request_bytes`.
     #[arg(long, global = true, value_name = "BYTES", value_parser = RangedU64ValueParser::<usize>::new().range(1..=RequestLimits::CEILING.bytes as u64))]
     max_request_bytes: Option<usize>,
@@ -108,7 +109,7 @@ struct LogFlags {
     /// option.
     #[arg(long, global = true, default_value = "info")]
     log_level: String,
-    /// Logs one JSON object a line.
+    /// Logs one JSON object per line.
     #[arg(long, global = true)]
     log_json: bool,
 }
@@ -123,26 +124,26 @@ enum Task {
         /// Where the nodes keep their data. Without it they use a temporary directory.
         #[arg(long)]
         data: Option<PathBuf>,
-        /// Uses TLS for all connections, and lets nobody in without a token.
+        /// Uses TLS for all connections, and requires a token from every client.
         #[arg(long)]
         tls: bool,
         /// The feature level at which a new cluster starts.
         #[arg(long, value_name = "LEVEL", default_value_t = NEWEST_LEVEL, value_parser = clap::value_parser!(u32).range(..=i64::from(NEWEST_LEVEL)))]
         initial_feature_level: u32,
     },
-    /// Makes the store of a node for a new cluster. Run this once for every node of the file,
-    /// before its first start. Never run it for a node that has lost its disk.
+    /// Initializes a node's store for a new cluster. Run this once for every node in the
+    /// configuration file, before its first start. Never run it for a node that has lost its disk.
     Init {
         /// The configuration file; or, with --force, the data directory of a fenced node.
         config: PathBuf,
         /// The node in the file, counted from 0.
         #[arg(required_unless_present = "force")]
         index: Option<usize>,
-        /// Keeps the node's cluster even if another one of the same name has fenced it.
+        /// Unfences a node that has detected another cluster with the same name, and keeps its own.
         #[arg(long)]
         force: bool,
     },
-    /// Makes a certificate authority (CA), and a TLS certificate for each node.
+    /// Creates a certificate authority (CA), and a TLS certificate for each node.
     Certs(certs::Certs),
     /// Makes an administrator's token: the cluster's first token, or a replacement for a lost
     /// token. The user's previous token is revoked.
@@ -152,7 +153,7 @@ enum Task {
     Token {
         /// The configuration file; or the data directory of a node that joined without one.
         from: PathBuf,
-        /// The node at which the token is left, counted from 0.
+        /// The node that activates the token, counted from 0.
         index: Option<usize>,
         /// The user.
         #[arg(long, value_name = "NAME", default_value = "admin")]
@@ -172,8 +173,8 @@ enum Task {
         index: usize,
         /// The peer that has a new store, counted from 0.
         peer: usize,
-        /// Replaces the peer even if writes that were answered may be lost for good. Only below
-        /// feature level 2: later, `node recover` is the way back from a lost majority.
+        /// Replaces the peer even if acknowledged writes may be permanently lost. Only works below
+        /// feature level 2; from that level on, use `node recover` after losing a majority.
         #[arg(long)]
         accept_lost_writes: bool,
         /// With a data directory: the file with the node's options, if it is not where it was at
@@ -187,7 +188,7 @@ enum Task {
         /// The name of the cluster.
         #[arg(long)]
         cluster: String,
-        /// The number of the cluster, which tells it from others of the same name.
+        /// The cluster ID, which distinguishes clusters with the same name.
         #[arg(long, value_name = "HEX", default_value = "0", value_parser = |text: &str| u64::from_str_radix(text, 16))]
         cluster_id: u64,
         /// The number of this node.
@@ -199,32 +200,32 @@ enum Task {
         /// The address at which clients reach it: host:port.
         #[arg(long)]
         http: String,
-        /// The data directory of this node alone.
+        /// This node's data directory. It must not be shared with another node.
         #[arg(long)]
         data: PathBuf,
-        /// The host at which the node listens, if not at these addresses.
+        /// The host to listen on, if it differs from the advertised addresses.
         #[arg(long, value_name = "HOST")]
         listen: Option<String>,
-        /// The same for other nodes only: a host, or host:port.
+        /// The address to listen on for peers: a host, or host:port.
         #[arg(long, value_name = "ADDRESS")]
         listen_rpc: Option<String>,
-        /// The same for clients only: a host, or host:port.
+        /// The address to listen on for clients: a host, or host:port.
         #[arg(long, value_name = "ADDRESS")]
         listen_http: Option<String>,
         /// Another node's number and its new host:port. Use this if all nodes changed their
         /// addresses at once. Repeat the option for each other node.
         #[arg(long, value_name = "N=HOST:PORT", value_parser = peer, value_delimiter = ',')]
         peer: Vec<(u64, String)>,
-        /// A member's number and its host, for certificates that name only hosts. It counts until
-        /// the node has the log. Repeat the option for each member.
+        /// A member's number and its host, for certificates that name only hosts. Used until the
+        /// node has received the log. Repeat the option for each member.
         #[arg(long, value_name = "N=HOST", value_parser = peer, value_delimiter = ',')]
         peer_host: Vec<(u64, String)>,
-        /// A configuration file with the other options, such as `tls`. Its `cluster` does not
-        /// count. It needs no `nodes`; if it has any, they count as --peer-host.
+        /// A configuration file with the other options, such as `tls`. Its `cluster` is ignored.
+        /// `nodes` is optional, and its entries are treated as --peer-host.
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
-    /// Makes a new cluster from the data of one node, after a majority was lost for good.
+    /// Creates a new cluster from one node's data, after a majority is permanently lost.
     ///
     /// The old data stays as it is. Stop all nodes of the old cluster first. Without
     /// --accept-lost-writes, it only shows what the node has, and prints the next command.
@@ -240,8 +241,8 @@ enum Task {
         /// the node's last start.
         #[arg(long, value_name = "FILE", conflicts_with = "index")]
         config: Option<PathBuf>,
-        /// Makes the new cluster even though writes that were answered may be lost for good, and
-        /// writes that were answered with a conflict or refused may take effect.
+        /// Creates the new cluster even though acknowledged writes may be permanently lost, and
+        /// writes that were rejected or reported as conflicts may take effect.
         #[arg(long)]
         accept_lost_writes: bool,
         /// Adds a voter at this address for peers, and prints the command that starts it. An

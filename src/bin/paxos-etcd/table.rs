@@ -37,34 +37,42 @@ pub(crate) const ROWS: &[Row] = &[
         Honoured,
         "initial-advertise-peer-urls=http://localhost:2380 initial-cluster= initial-cluster-state=new \
          initial-cluster-token=etcd-cluster",
-        "they decide who a member is only on an empty directory",
+        "they set the member's identity only if the data directory is empty",
     ),
     row(
         Honoured,
         "listen-peer-urls=http://localhost:2380 listen-client-urls=http://localhost:2379 listen-client-http-urls= \
          listen-metrics-urls= advertise-client-urls=",
-        "any number of URLs with http or https, and no Unix socket. Peers call the first of a member's URLs",
+        "any number of http or https URLs, but no Unix sockets. Peers connect to a member's first URL",
     ),
-    row(Honoured, "force-new-cluster=false", "it acts only if the previous start lacked it"),
-    row(Honoured, "wal-dir=", "only to find etcd's WAL when a member moves in"),
-    row(Honoured, "log-outputs=default", "the standard error or the standard output, and a copy in each file"),
-    row(Honoured, "enable-grpc-gateway=true", "with `false`, neither the gateway nor our own HTTP API serves keys"),
-    row(Honoured, "heartbeat-interval=100 election-timeout=1000", "without both, the node's own times hold"),
-    row(Honoured, "quota-backend-bytes=0", "0 leaves the limit to the memory quota"),
+    row(Honoured, "force-new-cluster=false", "takes effect only if it was not set at the previous start"),
+    row(Honoured, "wal-dir=", "only used to find etcd's WAL when migrating a member"),
+    row(Honoured, "log-outputs=default", "logs go to stderr or stdout, and are copied to each listed file"),
+    row(Honoured, "enable-grpc-gateway=true", "with `false`, neither the gateway nor the native HTTP API serves keys"),
+    row(Honoured, "heartbeat-interval=100 election-timeout=1000", "if neither is set, the node's own defaults apply"),
+    row(Honoured, "quota-backend-bytes=0", "with 0, the memory quota sets the limit"),
     row(Honoured, "max-txn-ops=128 max-request-bytes=1572864", "up to 65,536 operations and 10 MiB"),
-    row(Honoured, "auto-compaction-mode=periodic auto-compaction-retention=0", "0 keeps five minutes at least"),
+    row(
+        Honoured,
+        "auto-compaction-mode=periodic auto-compaction-retention=0",
+        "0 keeps at least five minutes of history",
+    ),
     row(
         Honoured,
         "watch-progress-notify-interval=0s experimental-watch-progress-notify-interval=0s log-level=info \
          log-format=json",
         "as in etcd",
     ),
-    row(Honoured, "memory-max-mib=0 allow-network-disk=false revision-floor=0", "not etcd's: as for `node`"),
+    row(
+        Honoured,
+        "memory-max-mib=0 allow-network-disk=false revision-floor=0",
+        "not etcd flags; they work as in `node`",
+    ),
     security(
         Honoured,
         "cert-file= key-file= trusted-ca-file= client-cert-auth=false client-crl-file= client-cert-allowed-hostname= \
          auto-tls=false self-signed-cert-validity=1",
-        "as in etcd, a CA alone demands certificates of clients",
+        "as in etcd, setting a CA is enough to require client certificates",
     ),
     security(
         Honoured,
@@ -77,17 +85,17 @@ pub(crate) const ROWS: &[Row] = &[
     security(
         Refused,
         "client-cert-file= client-key-file= peer-client-cert-file= peer-client-key-file=",
-        "a node calls others with the certificate that it serves with: give that both usages",
+        "a node also uses its server certificate as a client: give it both usages, server and client",
     ),
     security(
         Honoured,
         "auth-token=simple auth-token-ttl=300 bcrypt-cost=10",
-        "tokens are no JWT: the `ttl` of `jwt` counts, and its key files are not read",
+        "tokens are not JWTs: the `ttl` of `jwt` applies, but its key files are not read",
     ),
     security(
         Refused,
         "cors=* host-whitelist=*",
-        "there is no such list. Web pages of other sites can neither write nor read answers",
+        "allowlists are not supported. Cross-origin pages can neither write nor read responses",
     ),
     security(
         Refused,
@@ -108,7 +116,7 @@ pub(crate) const ROWS: &[Row] = &[
          proxy-dial-timeout= proxy-write-timeout= proxy-read-timeout=",
         "there is no discovery and no proxy",
     ),
-    row(Ignored, "enable-v2=false v2-deprecation= experimental-enable-v2v3=", "the API of v2 is not served"),
+    row(Ignored, "enable-v2=false v2-deprecation= experimental-enable-v2v3=", "the v2 API is not served"),
     row(
         Ignored,
         "snapshot-count= snapshot-catchup-entries= experimental-snapshot-catchup-entries= max-snapshots= \
@@ -117,27 +125,27 @@ pub(crate) const ROWS: &[Row] = &[
          experimental-stop-grpc-service-on-defrag=false compaction-batch-limit= experimental-compaction-batch-limit= \
          compaction-sleep-interval= experimental-compaction-sleep-interval= memory-mlock=false \
          experimental-memory-mlock=false experimental-txn-mode-write-with-shared-buffer=true unsafe-no-fsync=false",
-        "the store has neither etcd's WAL nor bbolt, keeps all in the data directory, and always syncs",
+        "the store has neither etcd's WAL nor bbolt, keeps everything in the data directory, and always syncs",
     ),
     row(
         Ignored,
         "initial-election-tick-advance=true pre-vote=true strict-reconfig-check=true max-learners= \
          experimental-max-learners= raft-read-timeout= raft-write-timeout= downgrade-check-time= \
          experimental-downgrade-check-time=",
-        "nodes always ask before an election, and check the quorum before a change of members",
+        "nodes always use pre-vote, and check the quorum before a membership change",
     ),
     row(
         Ignored,
         "experimental-initial-corrupt-check=false corrupt-check-time= experimental-corrupt-check-time= \
          experimental-compact-hash-check-enabled=false compact-hash-check-time= experimental-compact-hash-check-time= \
          experimental-enable-lease-checkpoint=false experimental-enable-lease-checkpoint-persist=false feature-gates=",
-        "nodes always check their files, compare their states, and keep the ages of leases",
+        "nodes always check their files, compare their states, and checkpoint leases",
     ),
     row(
         Ignored,
         "max-concurrent-streams= grpc-keepalive-min-time= grpc-keepalive-interval= grpc-keepalive-timeout= \
          socket-reuse-port=false socket-reuse-address=false",
-        "each connection has a share of the memory, and may ping at will",
+        "each connection is limited by a memory budget, and pings are not limited",
     ),
     row(
         Ignored,
@@ -189,8 +197,8 @@ pub(crate) fn find(name: &str) -> Option<Flag> {
 pub(crate) fn help() -> String {
     let mut text = "Usage: paxos-etcd [FLAGS]\n\n\
         Runs a node of a replicated key-value store that serves etcd's API. It takes etcd's flags, its\n\
-        variables ETCD_*, or the YAML file of --config-file. An ignored flag gets a line in the log. A\n\
-        refused one ends the start, unless it has etcd's default value.\n"
+        variables ETCD_*, or the YAML file of --config-file. Each ignored flag is noted in the log. A\n\
+        refused one prevents startup, unless it has etcd's default value.\n"
         .to_owned();
     for row in ROWS {
         text += &format!("\n{}: {}\n", format!("{:?}", row.fate).to_lowercase(), row.why);

@@ -18,10 +18,10 @@ pub struct Certs {
     /// away from the nodes.
     #[arg(long, value_name = "DIR", default_value = "tls")]
     into: PathBuf,
-    /// Makes a certificate for a client with this name, too.
+    /// Also issues a client certificate with this name.
     #[arg(long = "user", value_name = "NAME")]
     users: Vec<String>,
-    /// Makes one for a node that is not in the file, and is reached at this host.
+    /// Issues a certificate for a node at this host that is not in the configuration file.
     #[arg(long = "node", value_name = "NUMBER=HOST", value_parser = node, value_delimiter = ',')]
     nodes: Vec<(u64, String)>,
     /// How long the certificates are valid.
@@ -32,13 +32,13 @@ pub struct Certs {
     /// file, or if `--user` or `--node` names its holder.
     #[arg(long)]
     renew: bool,
-    /// Makes another CA, which signs from now on. The present one is still trusted.
+    /// Creates a new CA, which signs all future certificates. The current CA remains trusted.
     #[arg(long)]
     new_authority: bool,
     /// Trusts only the newest CA from now on.
     #[arg(long, conflicts_with = "new_authority")]
     forget_old_authority: bool,
-    /// Adds a certificate to the list of revoked ones, and makes no other.
+    /// Revokes a certificate, without issuing any new ones.
     #[arg(long, value_name = "FILE")]
     revoke: Vec<PathBuf>,
 }

@@ -5,7 +5,7 @@ use super::format::{PART_BYTES, Parts, check_format_1};
 use crate::service::auth::{Audit, Authorizer};
 use crate::service::level::{Gate, fits_format_1, require_revisions_in};
 use crate::service::node::Node;
-use crate::service::request::{Context, Error, Unavailable};
+use crate::service::request::{Context, Error, Rejection, Unavailable};
 use crate::service::store::{Store, settings_of};
 use paxos_model::identity::History;
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Required};
@@ -115,6 +115,11 @@ impl Backups {
         // A node that has had no quorum since its start may lack writes that it has served.
         // Its local barrier fails.
         let state = self.auth.authorized_state(context, &Required::Admin, consistency).await?;
+        // An empty member has not learned the cluster's feature level, so no upgrade would help.
+        if consistency == Consistency::Local && state.applied == 0 && fits_format_1(&state.machine) {
+            let why = "this member has no data and no quorum: take the snapshot from another member";
+            return Err(Rejection::LevelTooLow.because(why));
+        }
         require_revisions_in(&state.machine)?;
         state.machine.check_restored()?;
         let is_open = self.node.deployment.serving.is_auth_open;

@@ -206,7 +206,8 @@ impl<R: BufRead> Lines<R> {
             return Ok(None);
         }
         let after = self.entries;
-        let truncated = || format!("is truncated after {after} entries");
+        let entries = if after == 1 { "entry" } else { "entries" };
+        let truncated = || format!("is truncated after {after} {entries}");
         let (bytes, has_line_break) = read_line(&mut self.input)?.ok_or_else(truncated)?;
         match parse(&bytes).map_err(|error| (error, serde_json::from_slice::<End>(&bytes))) {
             Err((_, Ok(end))) => self.check(&end).map(|()| None),
@@ -217,7 +218,7 @@ impl<R: BufRead> Lines<R> {
                 self.ended = false;
                 Ok(Some(line))
             }
-            Err((error, Err(_))) => Err(format!("is damaged after {after} entries: {error}")),
+            Err((error, Err(_))) => Err(format!("is damaged after {after} {entries}: {error}")),
         }
     }
 

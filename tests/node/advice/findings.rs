@@ -19,7 +19,7 @@ fn with_two_clusters(binary: Binary, [majority, minority]: [&str; 2]) -> (Hosts,
     hosts.start([2]);
     hosts.put(0, "probe", "1");
     let [_, found] = [0, 2].map(|asked| {
-        let found = hosts.finding("two_clusters", asked, "the disk of another cluster is at node 2");
+        let found = hosts.finding("two_clusters", asked, "the serving cluster differs from the one stored at node 2");
         let all = hosts.doctor(asked)["findings"].to_string();
         assert!(["no_quorum", "is silent", "is fenced"].iter().all(|words| !all.contains(words)), "{all}");
         found
@@ -66,7 +66,7 @@ fn stopped_nodes_are_started_and_a_lost_majority_is_recovered() {
         let mut hosts = Hosts::serving(binary, 3, &[]);
         hosts.stop(0..3);
         hosts.finding("no_answer", 0, "Start the nodes");
-        assert!(hosts.refused("kv doctor").contains("CRITICAL: no node tells its status"));
+        assert!(hosts.refused("kv doctor").contains("CRITICAL: no node reports its status"));
         hosts.start(0..3);
         hosts.serve_the_data(0..3);
         hosts.swap_disks(0..2, "lost");
@@ -89,7 +89,7 @@ fn voters_that_run_and_do_not_hear_each_other_get_the_right_certificates() {
     hosts.run(&format!("cp -r {other}/tls wrong && sed 's|tls/|wrong/|g' config.json > wrong.json"));
     let unit = std::mem::replace(&mut hosts.units[1], "node wrong.json 1".into());
     hosts.start([1]);
-    assert!(remedy(&hosts.finding("no_quorum", 0, "Enough voters run")).contains("certificates"));
+    assert!(remedy(&hosts.finding("no_quorum", 0, "Enough voters are running")).contains("certificates"));
     hosts.stop([1]);
     hosts.units[1] = unit;
     hosts.start([1]);
@@ -160,7 +160,7 @@ fn a_restore_is_resumed_or_given_up() {
     };
     hosts.swap_disks([0], "lost");
     hosts.start([0]);
-    hosts.follow(0, remedy(&interrupt(&hosts)), "If you give it up");
+    hosts.follow(0, remedy(&interrupt(&hosts)), "If you abandon it");
     crate::levels::until_ready(&hosts.cluster, 0);
     hosts.run(quoted(remedy(&interrupt(&hosts)), "If a restore was interrupted")[0]);
     hosts.serve_the_data([0]);
@@ -190,7 +190,7 @@ fn a_full_node_gets_a_higher_limit_or_fewer_keys() {
     for deletes in [false, true] {
         let (mut hosts, count) = filled(" --quota-backend-bytes 8000000");
         let found = hosts.finding("store_full", 0, "node 0");
-        let delete = quoted(remedy(&found), "If keys can go")[0];
+        let delete = quoted(remedy(&found), "If some keys are not needed")[0];
         match deletes {
             true => (0..count).for_each(|key| drop(hosts.run(&delete.replace("KEY", &key.to_string())))),
             false => restart_with_flag(&mut hosts, &found, "80000000"),
@@ -210,7 +210,7 @@ fn a_certificate_is_renewed_and_then_demanded() {
     hosts.run("node certs config.json --renew --days 1");
     hosts.found("real");
     hosts.run(quoted(remedy(&hosts.finding("certificate", 0, "critical")), "If you have tls/ca.key")[0]);
-    let found = hosts.finding("admits_everybody", 0, "without a port that lacks TLS");
+    let found = hosts.finding("admits_everybody", 0, "with TLS on every port");
     hosts.run("sed -i s/optional/required/ config.json");
     restart_with_flag(&mut hosts, &found, "");
     let kv = format!("kv --ca tls/ca.pem --endpoint https://{}", hosts.cluster.stores[0]);

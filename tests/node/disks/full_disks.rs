@@ -203,7 +203,7 @@ fn a_node_that_is_too_full_to_vote_gets_the_space_that_the_doctor_asks_for() {
     let doctor = || paxos_harness::programs::kv(&cluster.stores, &["doctor", "--json"]).1;
     nodes.fill(small, 6 << 20);
     (0..50).for_each(|key| drop(write(key)));
-    until("the advice", || doctor().find("Free space on its file system, also for the newest keys"));
+    until("the advice", || doctor().find("Free space on its file system, including room for the writes"));
     nodes.free(small);
     until("no critical finding", || (!doctor().contains("critical")).then_some(()));
     nodes.signal(other, "-KILL");

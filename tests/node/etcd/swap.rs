@@ -220,7 +220,7 @@ fn a_wiped_member_that_has_served_alone_pauses_while_its_peers_call() {
     members.until_ready(1);
     members.put(1, "alone");
     members.start(0, &list, &[]);
-    until("the pause", || members.get(1, "/status").1["fenced"].as_str()?.find("1 keys"));
+    until("the pause", || members.get(1, "/status").1["fenced"].as_str()?.find("1 key)"));
     assert!(!members.has(1, "alone"));
     members.cluster.kill(0);
     until("its end", || members.has(1, "alone").then_some(()));

@@ -222,7 +222,7 @@ fn nodes_that_do_not_answer_are_listed_among_the_versions() {
     let nobody = Cluster::new(3, &[]);
     let (status, said, why) = kv(&nobody.stores, &["upgrade", "status"]);
     assert!(
-        status == 1 && said.lines().count() == 4 && why.contains("3 of 3 nodes do not tell their status"),
+        status == 1 && said.lines().count() == 4 && why.contains("3 of 3 nodes do not report their status"),
         "{said}{why}"
     );
 }

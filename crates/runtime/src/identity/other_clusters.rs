@@ -29,6 +29,7 @@ impl fmt::Display for ClusterSketch {
         let id = self.cluster_id.map_or("no cluster ID".into(), |id| format!("cluster ID {id:x}"));
         write!(f, "{} ({id}", self.address.escape_debug())?;
         match self.extent {
+            Some(Extent { revision, keys: 1 }) => write!(f, ", revision {revision}, 1 key)"),
             Some(Extent { revision, keys }) => write!(f, ", revision {revision}, {keys} keys)"),
             None => write!(f, ", unknown data)"),
         }

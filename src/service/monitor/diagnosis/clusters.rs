@@ -75,7 +75,7 @@ impl Cluster<'_> {
         let name = self.answered.first().map_or(String::new(), |it| format!(" {:?}", it.cluster));
         let state = match self.serves() {
             true => "serves",
-            false if self.answered.is_empty() => "was only heard",
+            false if self.answered.is_empty() => "was only seen by peers",
             false => "does not serve",
         };
         format!("the cluster{name} at {} {state} ({})", addresses([self]), self.nodes[0].data())

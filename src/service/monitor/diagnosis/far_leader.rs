@@ -34,7 +34,7 @@ pub(super) fn finding(overview: &Overview) -> Option<Finding> {
         nodes: vec![leader],
         title: format!("the leader, node {leader}, is far from its peers"),
         detail: format!(
-            "its round trip to a majority takes {present_ms:.0} ms, and that of node {best} {best_ms:.0} ms"
+            "its round trip to a majority takes {present_ms:.0} ms, compared with node {best}'s {best_ms:.0} ms"
         ),
         remedy: format!(
             "Move the leadership with `kv leader move {best}`, unless most clients are near node {leader}."

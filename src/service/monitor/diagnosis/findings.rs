@@ -53,58 +53,61 @@ const NO_ANSWER: Kind = (
 );
 const ONLY_EXCLUDED: Kind = (Critical, "no_answer", "Ask another member: the cluster may be healthy.");
 const TWO_CLUSTERS: Kind =
-    (Critical, "two_clusters", "Erase nothing: either cluster may have your data, also one that does not serve.");
+    (Critical, "two_clusters", "Erase nothing: either cluster may have your data, even one that is not serving.");
 const STRANGER: Kind = (Warning, "stranger", TWO_CLUSTERS.2);
 const MIXED_ENDPOINTS: Kind =
-    (Critical, "two_clusters", "These clusters do not call each other. Give each client the endpoints of only one.");
+    (Critical, "two_clusters", "These clusters are independent. Give each client the endpoints of only one.");
 const TWO_LEADERS: Kind = (
     Critical,
     "two_leaders",
-    "If this lasts longer than an election, copies of data directories run apart, and both sides take writes. Stop \
-     the copies, and erase nothing before you have compared their keys.",
+    "If this lasts longer than an election, copied data directories are running as a separate cluster, and both sides \
+     accept writes. Stop the copies, and erase nothing before you have compared their keys.",
 );
 const NO_QUORUM: Kind = (
     Critical,
     "no_quorum",
-    "Ask the silent voters yourself: they may serve beyond a broken network. Otherwise start them, each on its \
-     own disk.",
+    "Query the unreachable voters directly: they may be serving behind a network partition. Otherwise start them, each \
+     on its own disk.",
 );
 const NO_WINNER: Kind = (
     Critical,
     "no_quorum",
-    "Enough voters run. Look for disks that hang, or whose syncs take several seconds. Otherwise check the \
+    "Enough voters are running. Look for disks that hang, or whose syncs take several seconds. Otherwise check the \
      network between the `rpc` addresses, and the certificates. If members have new addresses, read their logs.",
 );
-const FENCED: Kind = (Critical, "fenced", "Do what the node says. Do not run `node init` on a disk that was lost.");
+const FENCED: Kind =
+    (Critical, "fenced", "Follow the node's instructions. Do not run `node init` on a disk that was lost.");
 const FENCED_STRANGER: Kind = (Warning, "stranger", FENCED.2);
 const QUORUM_FENCED: Kind = (
     Critical,
     "fenced",
-    "Most voters are fenced. Erase nothing, and replace no node. If their own disks exist, start them on these.",
+    "Most voters are fenced. Erase nothing, and replace no node. If their original disks exist, start them on those.",
 );
 const DAMAGED: Kind = (Critical, "store_damaged", "Check its disk.");
-const RESTORING: Kind = (Critical, "restore_unfinished", "Wait if it still runs.");
+const RESTORING: Kind = (Critical, "restore_unfinished", "Wait if it is still running.");
 const FULL: Kind = (Critical, "store_full", "Free space on its file system.");
-const TOO_FULL: Kind = (Critical, "store_full", "Free space on its file system, also for the newest keys.");
+const TOO_FULL: Kind =
+    (Critical, "store_full", "Free space on its file system, including room for the writes that it missed.");
 const NO_MEMORY: Kind =
     (Critical, "memory_full", "Delete keys. Or give the node more memory, or a higher `--memory-max-mib`.");
 const ADMITS_EVERYBODY: Kind = (
     Critical,
     "admits_everybody",
-    "Start the node with `--client-cert-auth`, and without a port that lacks TLS. Or enforce users: see \
+    "Start the node with `--client-cert-auth`, and with TLS on every port. Or enforce users: see \
      docs/operate/users.md.",
 );
 const REFUSED: Kind = (Warning, "store_refused", "Mount the right disk, or run `kv member replace`.");
 const SILENT: Kind = (
     Warning,
     "silent",
-    "Read the end of its log, and start it: a new member with `node join`. If its process runs, it hangs, its \
-     certificate is refused, or the network drops its packets. If the host is gone, run `kv member replace`.",
+    "Read the end of its log, and start it (a new member with `node join`). If it is already running, then it is hung, \
+     its certificate is refused, or the network drops its packets. If the host is gone, run `kv member replace`.",
 );
 const CUT_OFF: Kind = (
     Warning,
     "cut_off",
-    "Check the network between the `rpc` addresses, and the certificates. `not connected` in the logs has the cause.",
+    "Check the network between the `rpc` addresses, and the certificates. Search the logs for `not connected` to find \
+     the cause.",
 );
 const UNREACHABLE: Kind = (
     Warning,
@@ -130,11 +133,8 @@ const SLOW_LINK: Kind = (
     "slow_link",
     "Check that node's network and CPU. Between distant sites this is expected, and the timeouts adapt to it.",
 );
-const SATURATED_LINK: Kind = (
-    Warning,
-    "slow_link",
-    "Write less, or give the link more bandwidth. A node that catches up fills it only for a while.",
-);
+const SATURATED_LINK: Kind =
+    (Warning, "slow_link", "Write less, or give the link more bandwidth. This is temporary if a node is catching up.");
 const ELECTIONS: Kind = (
     Warning,
     "elections",
@@ -163,8 +163,8 @@ const NO_USERS: Kind = (
 const CLIENT_AT_PEER_PORT: Kind = (
     Warning,
     "client_at_peer_port",
-    "Give that client a client URL. If it was to set a password, check `etcdctl auth status`. A restart of the node \
-     clears this finding.",
+    "Give that client a client URL. If it was trying to set a password, check `etcdctl auth status`. A restart of the \
+     node clears this finding.",
 );
 const IMPLICIT_LOGIN: Kind = (
     Warning,
@@ -262,8 +262,8 @@ impl Rules<'_> {
             self.advise("But first decide which cluster has your data: see `two_clusters`.");
         } else if let Some(best) = best {
             self.advise(&format!(
-                "If a majority is lost for good, stop all nodes, and run {} at node {}, which has the most of those \
-                 that answer ({}).",
+                "If a majority is lost for good, stop all nodes, and run {} at node {}, the most up-to-date node that \
+                 responds ({}).",
                 best.setup().recover(),
                 best.node,
                 best.sketch().data()
@@ -303,7 +303,7 @@ impl Rules<'_> {
         let (kind, title) = match nodes.is_empty() {
             _ if !first.serves() || second.serves() => (TWO_CLUSTERS, title),
             true => (STRANGER, format!("a node of another cluster runs at {}", clusters::addresses(rest))),
-            false => (TWO_CLUSTERS, format!("the disk of another cluster is at {}", named(&nodes))),
+            false => (TWO_CLUSTERS, format!("the serving cluster differs from the one stored at {}", named(&nodes))),
         };
         self.add(kind, &nodes, title, detail);
         self.advise(&format!("Compare their keys: {}.", joined(all.iter().map(Cluster::show_keys))));
@@ -334,7 +334,7 @@ impl Rules<'_> {
         let of_members = overview.members.iter().filter_map(|it| Some((&it.address, it.error.as_ref()?)));
         let errors = overview.unknown.iter().map(|(address, why)| (address, why)).chain(of_members);
         let (kind, title) = if overview.answered.is_empty() {
-            (NO_ANSWER, "no node tells its status")
+            (NO_ANSWER, "no node reports its status")
         } else {
             (ONLY_EXCLUDED, "only fenced or removed nodes answer")
         };
@@ -347,7 +347,8 @@ impl Rules<'_> {
             let up = overview.voters().filter(|voter| voter.status.as_ref().is_some_and(Status::takes_part)).count();
             let (all, needed) = (overview.voters().count(), overview.quorum());
             let detail = format!(
-                "voters that answer and may vote: {up} of {all}. None knows a leader, which needs {needed} that hear each other"
+                "voters that answer and may vote: {up} of {all}. None has a leader; an election needs {needed} that \
+                 can reach each other"
             );
             self.add(if up < needed { NO_QUORUM } else { NO_WINNER }, &[], "no quorum", detail);
             if up < needed {
@@ -373,7 +374,9 @@ impl Rules<'_> {
             let node = members.find(|it| it.rpc == rpc && !works(&it.node)).map(|it| it.node);
             let is_member = overview.statuses().any(|it| it.node == status.node && it.setup().rpc == rpc);
             match node.or((is_member || overview.leader.is_none()).then_some(status.node)) {
-                None => self.add(FENCED_STRANGER, &[], format!("the node at {rpc} is no member, and is fenced"), why),
+                None => {
+                    self.add(FENCED_STRANGER, &[], format!("the node at {rpc} is not a member, and is fenced"), why)
+                }
                 // New nodes that wait for `node init` have nothing to lose.
                 Some(node) if status.applied > 0 && fenced >= overview.quorum() => {
                     self.add(QUORUM_FENCED, &[node], format!("node {node} is fenced"), why);
@@ -391,39 +394,41 @@ impl Rules<'_> {
             let moves = self.overview.statuses().map(|it| format!("{} at node {}", it.setup().move_aside(), it.node));
             self.advise(&format!(
                 "If a restore was interrupted, run `{kv} restore --resume FILE` with the same backup. If it was an \
-                 import, repeat its command with --resume. If you give it up, stop all nodes, and start a new cluster \
+                 import, repeat its command with --resume. If you abandon it, stop all nodes, and start a new cluster \
                  after {}.",
                 joined(moves)
             ));
         }
         if status.too_full_to_vote {
-            let why = "it casts no vote, since its disk cannot take the keys that it has missed";
+            let why = "it does not vote, because its disk has no room for the writes that it missed";
             self.add(TOO_FULL, &[node], format!("node {node} is out of space"), why);
         } else if status.full {
             self.add(
                 FULL,
                 &[node],
                 format!("node {node} is out of space"),
-                "it refuses values, and serves reads and deletes",
+                "it rejects puts, but serves reads and deletes",
             );
         }
         if status.too_full_to_vote || status.full {
             let limit = if status.setup().is_etcd() { "--quota-backend-bytes" } else { "store_max_mib" };
             self.advise(&format!(
-                "If that has space, raise `{limit}`, and restart the node. If keys can go, run `{kv} delete KEY`."
+                "If space is available, raise `{limit}`, and restart the node. If some keys are not needed, run `{kv} \
+                 delete KEY`."
             ));
         }
         let is_small =
             |it: &&Status| it.memory.outgrown && Some(it.memory.quota_bytes / 2) == status.memory.data_limit_bytes;
         if let Some(small) = self.overview.statuses().find(is_small).filter(|_| status.memory.full) {
-            let why =
-                format!("node {node} refuses values: its release goes by the smallest voter. An upgrade ends that");
+            let why = format!(
+                "node {node} rejects puts: its version limits data to what the smallest voter can hold. Upgrade it"
+            );
             self.add(NO_MEMORY, &[small.node], format!("node {} is out of memory", small.node), why);
         } else if status.memory.full {
             let mib = |bytes: Option<u64>| bytes.map_or("?".into(), |bytes| (bytes >> 20).to_string());
             let Memory { used_bytes, quota_bytes, data_bytes, data_limit_bytes, .. } = status.memory;
             let [used, quota, data, most] = [used_bytes, Some(quota_bytes), data_bytes, data_limit_bytes].map(mib);
-            let mut why = format!("it refuses values, and serves reads and deletes. It uses {used} of {quota} MiB");
+            let mut why = format!("it rejects puts, but serves reads and deletes. It uses {used} of {quota} MiB");
             if data_limit_bytes.is_some() {
                 why += &format!(", and the data takes {data} of the {most} MiB that a majority can hold");
             }
@@ -455,7 +460,12 @@ impl Rules<'_> {
             ));
         }
         if let Some(loss) = vitals.reading.retention_loss {
-            self.add(RETENTION_LOST, &[node], format!("node {node} could not keep the retention"), loss.describe());
+            self.add(
+                RETENTION_LOST,
+                &[node],
+                format!("node {node} compacted history within the retention period"),
+                loss.describe(),
+            );
             self.advise(match (loss.lacked_memory, status.setup().is_etcd()) {
                 (true, _) => "Add memory, and raise `--memory-max-mib` if that is set.",
                 (false, true) => "Raise `--quota-backend-bytes`, or free disk space.",
@@ -467,7 +477,7 @@ impl Rules<'_> {
             self.add(FILES_ASIDE, &[node], format!("node {node} was repaired"), why);
         }
         if let Some(ms) = vitals.reading.sync_ms.filter(|ms| *ms >= limit) {
-            let effect = if status.leads() { ". It leads, so every write waits for it" } else { "" };
+            let effect = if status.leads() { ". It is the leader, so every write waits for it" } else { "" };
             let detail = format!("a sync takes {ms:.0} ms, and should take less than {limit} ms{effect}");
             self.add(SLOW_DISK, &[node], format!("node {node} has a slow disk"), detail);
         }
@@ -482,11 +492,11 @@ impl Rules<'_> {
             return;
         }
         let heard =
-            member.heard_ms_ago.map_or(String::new(), |ms| format!(". A peer last heard it {} s ago", ms / 1000));
+            member.heard_ms_ago.map_or(String::new(), |ms| format!(". A peer last heard from it {} s ago", ms / 1000));
         let Some(status) = &member.status else {
             let detail = format!("at {address}: {}{heard}", member.error.as_deref().unwrap_or_default());
             return match member.in_contact || self.overview.misses_leader() {
-                true => self.add(UNREACHABLE, &[node], format!("node {node} does not tell its status"), detail),
+                true => self.add(UNREACHABLE, &[node], format!("node {node} does not report its status"), detail),
                 false => self.add(SILENT, &[node], format!("node {node} is silent"), detail),
             };
         };
@@ -502,7 +512,7 @@ impl Rules<'_> {
                 LAGGING,
                 &[node],
                 format!("node {node} lags"),
-                format!("it is {slots} slots and more than {seconds} s behind"),
+                format!("it is more than {seconds} s behind (log slots missing: {slots})"),
             );
         }
         if let Some(vitals) = &status.vitals {
@@ -595,7 +605,7 @@ impl Rules<'_> {
         for ((days, file), nodes) in ending {
             let kind = if days < CRITICAL_DAYS { LAST_DAYS } else { CERTIFICATE };
             let when = match days {
-                0 => "has expired, or does within a day".into(),
+                0 => "has expired, or expires within a day".into(),
                 1 => "expires in 1 day".into(),
                 _ => format!("expires in {days} days"),
             };
@@ -637,7 +647,7 @@ impl Rules<'_> {
         self.add_where(
             ADMITS_EVERYBODY,
             "clients need no certificate at",
-            "it has a CA for clients, but one without a certificate can read and change everything",
+            "it has a CA for clients, but a client without a certificate can read and change everything",
             |it| it.takes_part() && it.vitals.as_ref().is_some_and(is_open),
         );
         self.add_where(
@@ -651,7 +661,7 @@ impl Rules<'_> {
             self.add_where(
                 (severity, IMPLICIT_LOGIN.1, IMPLICIT_LOGIN.2),
                 "certificates log in without --client-cert-auth at",
-                "a certificate stands for the user of its common name, where etcd would demand a password",
+                "a certificate authenticates the user in its common name, where etcd would require a password",
                 |it| it.vitals.as_ref().is_some_and(|it| it.implicit_certificate_login && it.users == users),
             );
         }
@@ -676,7 +686,7 @@ impl Rules<'_> {
             self.add(REMOVED, &[*node], format!("node {node} was removed"), format!("it still runs at {address}"));
         }
         for (address, why) in overview.unknown.iter().filter(|_| !overview.answered.is_empty()) {
-            self.add(UNREACHABLE, &[], format!("the endpoint {address} does not tell its status"), why);
+            self.add(UNREACHABLE, &[], format!("the endpoint {address} does not report its status"), why);
         }
     }
 
@@ -700,7 +710,7 @@ impl Rules<'_> {
         self.add_where(
             UNCHECKED,
             "an unchecked protocol runs at",
-            "the guarantees were not shown for that build",
+            "the protocol in that build has not been model checked",
             |it| !it.protocol.checked,
         );
     }

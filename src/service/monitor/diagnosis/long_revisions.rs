@@ -14,7 +14,7 @@ pub(super) fn finding(overview: &Overview) -> Option<Finding> {
         nodes: Vec::new(),
         title: "revisions have more than 14 digits".into(),
         detail: format!(
-            "the revision is {revision}. Clients in Lua, such as APISIX, round it, so their watches miss writes and \
+            "the revision is {revision}. Lua clients, such as APISIX, round it, so their watches miss writes and \
              their compares fail"
         ),
         remedy: format!(

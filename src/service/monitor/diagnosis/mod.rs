@@ -85,7 +85,9 @@ impl Overview {
     fn of(answers: Vec<Answer>) -> Overview {
         let (mut answered, mut errors) = (Vec::new(), Vec::new());
         for Answer { node, address, status } in answers {
-            let read = |body| serde_json::from_value::<Status>(body).map_err(|_| "its answer is no status".to_owned());
+            let read = |body| {
+                serde_json::from_value::<Status>(body).map_err(|_| "its response is not a valid status".to_owned())
+            };
             match status.and_then(read) {
                 Ok(status) => {
                     // It counts only if no answer turns out to be that of the member.

@@ -12,7 +12,7 @@ pub(super) fn finding(overview: &Overview, status: &Status) -> Option<Finding> {
         _ if memory.stays_out => (Severity::Critical, "it neither votes nor serves, and its store is intact"),
         _ if !memory.outgrown => return None,
         true => (Severity::Warning, "it votes and serves for as long as the system gives it memory"),
-        false => (Severity::Warning, "it is not promoted"),
+        false => (Severity::Warning, "it cannot be promoted"),
     };
     let mut detail = format!("{effect}. Its quota is {} MiB", memory.quota_bytes >> 20);
     if let Some(bytes) = overview.statuses().filter_map(|it| it.memory.quota_needed_bytes).max() {

@@ -123,10 +123,10 @@ fn the_first_line_counts_the_voters_that_work() {
     );
     let undecided =
         diagnose(3, |all| all.iter_mut().for_each(|it| (it["role"], it["leader"]) = ("candidate".into(), Value::Null)));
-    assert!(undecided.findings[0].remedy.starts_with("Enough voters run"));
+    assert!(undecided.findings[0].remedy.starts_with("Enough voters are running"));
     let alone = diagnose(3, |all| (all[0], all[1], all[2]["leader"]) = Default::default());
     assert_eq!((&*codes(&alone), alone.survives), ("no_quorum silent silent", None));
-    assert_eq!(diagnose(3, |all| all.fill(Value::Null)).summary, "Not healthy: no node tells its status.");
+    assert_eq!(diagnose(3, |all| all.fill(Value::Null)).summary, "Not healthy: no node reports its status.");
 }
 
 #[test]
