@@ -104,7 +104,7 @@ impl EtcdData {
             format!(
                 "{} holds data of etcd, and is left untouched: {why}. Any cluster can move in by a snapshot: run \
                  `etcdctl snapshot save`, and start on the directory that `etcdutl snapshot restore` makes of it. Or \
-                 copy a running etcd with `kv import`: see docs/operate/migrate.md",
+                 copy a running etcd with `kv import`: see docs/operate/import.md",
                 path.display()
             )
         };

@@ -623,7 +623,8 @@ impl Rules<'_> {
                     setup.renew_certificates()
                 ),
                 _ => {
-                    "A new CA takes several steps, which begin with `--new-authority`: see docs/operate/tls.md.".into()
+                    "A new CA takes several steps, which begin with `--new-authority`: see docs/operate/replace-ca.md."
+                        .into()
                 }
             });
         }
