@@ -60,7 +60,7 @@ groups:
         expr: paxos_memory_full == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses values for want of memory."
+          summary: "{{ $labels.instance }} rejects puts because it is out of memory."
           description: "Delete keys, or give the voters more memory."
       - alert: PaxosMemoryNearlyFull
         expr: paxos_data_bytes / paxos_data_limit_bytes > 0.8

@@ -81,7 +81,7 @@ pub const METRICS: &[Metric] = &[
         "paxos_queue_length",
         Kind::Gauge,
         "node, queue",
-        "inputs queued for the event loop, from `peers` and of `clients`",
+        "inputs queued for the event loop, from `peers` and `clients`",
     ),
     metric(
         "paxos_store_full",

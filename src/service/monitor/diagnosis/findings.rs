@@ -49,7 +49,8 @@ type Kind = (Severity, &'static str, &'static str);
 const NO_ANSWER: Kind = (
     Critical,
     "no_answer",
-    "Start the nodes, or ask another one. Check the addresses, the CA and the token (`PAXOS_TOKEN` or `--token-file`).",
+    "Start the nodes, or ask another one. Check the addresses, the CA, the client certificate (`--cert` and \
+     `--cert-key`) and the token (`PAXOS_TOKEN` or `--token-file`).",
 );
 const ONLY_EXCLUDED: Kind = (Critical, "no_answer", "Ask another member: the cluster may be healthy.");
 const TWO_CLUSTERS: Kind =
@@ -102,6 +103,12 @@ const SILENT: Kind = (
     "silent",
     "Read the end of its log, and start it (a new member with `node join`). If it is already running, then it is hung, \
      its certificate is refused, or the network drops its packets. If the host is gone, run `kv member replace`.",
+);
+const SILENT_ETCD: Kind = (
+    Warning,
+    "silent",
+    "Read the end of its log, and start it. If it is already running, then it is hung, its certificate is refused, or \
+     the network drops its packets. If the host is gone, run `etcdctl member remove`, then `etcdctl member add`.",
 );
 const CUT_OFF: Kind = (
     Warning,
@@ -268,6 +275,9 @@ impl Rules<'_> {
                 best.node,
                 best.sketch().data()
             ));
+            if best.setup().is_etcd() {
+                self.advise("Or restart that member with --force-new-cluster: see docs/operate/force-new-cluster.md.");
+            }
         }
     }
 
@@ -495,9 +505,10 @@ impl Rules<'_> {
             member.heard_ms_ago.map_or(String::new(), |ms| format!(". A peer last heard from it {} s ago", ms / 1000));
         let Some(status) = &member.status else {
             let detail = format!("at {address}: {}{heard}", member.error.as_deref().unwrap_or_default());
+            let silent = if self.overview.statuses().any(|it| it.setup().is_etcd()) { SILENT_ETCD } else { SILENT };
             return match member.in_contact || self.overview.misses_leader() {
                 true => self.add(UNREACHABLE, &[node], format!("node {node} does not report its status"), detail),
-                false => self.add(SILENT, &[node], format!("node {node} is silent"), detail),
+                false => self.add(silent, &[node], format!("node {node} is silent"), detail),
             };
         };
         let Some(leader) = self.overview.leader.filter(|_| status.takes_part()) else { return };

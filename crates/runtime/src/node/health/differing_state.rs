@@ -14,8 +14,9 @@ const FILE: &str = "state_differs";
 /// Why a node with such a state ends.
 pub(crate) fn why(slot: Slot) -> String {
     format!(
-        "its state at slot {slot} is not that of a majority, as after a fault of its memory or disk. Replace the node as one that lost \
-         its disk"
+        "its state at slot {slot} is not that of a majority, as after a fault of its memory or disk. Replace the \
+         node as one that lost its disk, but keep its data directory: if another member was started from an old copy \
+         of its own, only this node may have some acknowledged writes"
     )
 }
 
