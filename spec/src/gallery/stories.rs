@@ -56,7 +56,7 @@ pub(super) const STORIES: &[Story] = &[
         title: "A value is chosen",
         summary: "One leader, no faults: the two phases of Paxos, from the first promise to the decision.",
         intro: "Three nodes must agree on the value of each slot of a log, and any two of them are a majority. A \
-                ballot is written round.owner, so 1.0 is round 1 of node 0. Watch for the moment when A is chosen: \
+                ballot is written round.node, so 1.0 is round 1 of node 0. Watch for the moment when A is chosen: \
                 it comes before any node knows it.",
         moral: "A value is chosen once a majority has voted for it in one ballot; all that follows only spreads \
                 the news. Node 2 took no part, and might as well have been down. The promises cover all later slots \
