@@ -139,6 +139,18 @@ impl Store {
             || Instant::now() < deadline
     }
 
+    /// The IDs of all leases, in the order in which they expire.
+    pub(crate) async fn leases_by_expiry(
+        &self,
+        context: &Context<'_>,
+        consistency: Consistency,
+    ) -> Result<AtRevision<Vec<LeaseId>>, Error> {
+        let mut found = self.leases(context, consistency).await?;
+        let state = self.node.applied_state(context.deadline, 0).await?;
+        self.lease_timers.sort_by_expiry(&mut found.value, &state.machine);
+        Ok(found)
+    }
+
     /// The IDs of all leases, in order.
     pub(crate) async fn leases(
         &self,

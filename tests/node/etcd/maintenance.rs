@@ -151,3 +151,16 @@ fn revisions_rise_within_14_digits_until_a_floor_names_more() {
         assert_eq!(diagnosis.contains("long_revisions"), is_long);
     }
 }
+
+#[test]
+fn leases_are_listed_in_the_order_in_which_they_expire() {
+    let (cluster, _) = started(1, &[]);
+    for (id, ttl) in [(2, 9000), (4, 600), (1, 600), (3, 600), (5, 100)] {
+        post(&cluster, "/v3/lease/grant", json!({"ID": id, "TTL": ttl}));
+    }
+    let listed = post(&cluster, "/v3/lease/leases", json!({}));
+    assert_eq!(
+        Vec::from_iter(listed["leases"].as_array().unwrap().iter().map(|it| number(&it["ID"]))),
+        [5, 4, 1, 3, 2]
+    );
+}

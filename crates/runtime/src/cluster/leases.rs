@@ -45,6 +45,14 @@ impl Timers {
         self.lock().remaining_ms(id, lease)
     }
 
+    /// Puts first the leases that expire first. Those that `store` lacks have ended.
+    #[doc(hidden)]
+    pub fn sort_by_expiry(&self, ids: &mut [LeaseId], store: &Mvcc) {
+        let timers = self.lock();
+        // Leases that were granted within one tick have the same deadline.
+        ids.sort_by_cached_key(|id| store.lease(*id).map(|lease| (timers.remaining_ms(*id, lease), lease.serial)));
+    }
+
     /// The TTL of a lease and the time that it has left, if the timers have seen it.
     #[doc(hidden)]
     pub fn ttl_and_remaining(&self, id: LeaseId) -> Option<(Duration, Duration)> {
