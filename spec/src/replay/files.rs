@@ -8,7 +8,7 @@ use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::room::Allowance;
 use paxos_model::trace::file::FileName;
-use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, StepLine, Taken, format_of};
+use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, Taken, format_of};
 use rustc_hash::FxHashSet;
 use serde::Deserialize;
 use stateright::actor::Id;
@@ -125,9 +125,12 @@ impl Lines {
 
     /// What the step in the line that was read last was allowed.
     pub(super) fn allowance(&self) -> Allowance {
+        // `StepLine` would copy all other fields of the step. This skips them.
         #[derive(serde::Deserialize)]
-        struct Ignored {}
-        serde_json::from_slice::<StepLine<Ignored>>(&self.text).map(|line| line.step.allowance).unwrap_or_default()
+        struct OnlyAllowance {
+            step: Allowance,
+        }
+        serde_json::from_slice::<OnlyAllowance>(&self.text).map(|line| line.step).unwrap_or_default()
     }
 }
 

@@ -4,10 +4,7 @@ use super::files::{Lines, Part};
 use super::life::Life;
 use super::machine::Traced;
 use super::timeline::Absence;
-use paxos_model::replica::Timer;
-use paxos_model::replica::message::{Message, MessageOf};
 use paxos_model::replica::room::Allowance;
-use paxos_model::trace::Input;
 use paxos_model::trace::line::Line;
 use stateright::actor::Id;
 use std::collections::VecDeque;
@@ -33,13 +30,6 @@ pub(super) struct Player<M: Traced> {
     pub(super) place: String,
 }
 
-/// Whether a step can depend on its allowance. To read that, its line is parsed a second time.
-fn uses_allowance<M: Traced>(input: &Input<MessageOf<M>, Timer>) -> bool {
-    use Message::{Accepted, Fetch, Heartbeat, Part, ReadIndex};
-    matches!(input, Input::Timeout(_) | Input::Deliver { msg: Part { .. } | Fetch { .. } | Heartbeat { .. }, .. })
-        || matches!(input, Input::Deliver { msg: Accepted { .. } | ReadIndex { .. }, .. })
-}
-
 impl<M: Traced> Player<M> {
     pub(super) fn new(node: Id, parts: Vec<Part>) -> Self {
         Player { node, parts: parts.into(), ..Player::default() }
@@ -52,8 +42,7 @@ impl<M: Traced> Player<M> {
             if let Some(lines) = &mut self.lines {
                 if let Some(line) = lines.next()? {
                     self.place = lines.place();
-                    let has_one = matches!(&line, Line::Step(taken) if uses_allowance::<M>(&taken.input));
-                    self.allowance = if has_one { lines.allowance() } else { Allowance::default() };
+                    self.allowance = lines.allowance();
                     self.next = Some(line);
                     return Ok(());
                 }
