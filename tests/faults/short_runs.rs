@@ -152,7 +152,7 @@ fn a_slow_link_has_its_latency_and_its_bandwidth() {
     use std::io::{Read, Write};
     let slow = paxos_faults::proxy::SlowLinks { round_trip_ms: 400, mbit: 8 };
     let network = Network::new(2, false, 1, Some(slow)).unwrap();
-    let (listener, began) = (std::net::TcpListener::bind(network.rpc(1)).unwrap(), std::time::Instant::now());
+    let (listener, began) = (std::net::TcpListener::bind(network.rpc(1)).unwrap(), Instant::now());
     let link = network.routes(0)[0][1];
     std::thread::spawn(move || std::net::TcpStream::connect(link).unwrap().write_all(&vec![0; 300_000]));
     assert_eq!(listener.accept().unwrap().0.read_to_end(&mut Vec::new()).unwrap(), 300_000);

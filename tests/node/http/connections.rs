@@ -30,7 +30,14 @@ fn connections_over_the_limit_are_told_so_and_the_operator_is_answered() {
     let cluster = Cluster::started(1, &[("connections_max", json!(4))]);
     let status = |path: &str| send(&cluster, 0, &format!("GET {path}"), "", "").1.status;
     until("a leader", || (status("/readyz") == 200).then_some(()));
-    let held = [(); 4].map(|()| poll(&cluster));
+    // A connection that is still closing keeps its place for a moment, and then a poll is refused.
+    let held = [(); 4].map(|()| {
+        until("a place", || {
+            let stream = poll(&cluster);
+            stream.set_read_timeout(Some(Duration::from_millis(200))).expect("a read timeout can be set");
+            stream.peek(&mut [0]).is_err().then_some(stream)
+        })
+    });
     until("a refusal", || (status("/kvstore/k") == 503).then_some(()));
     let large = json!({"val": "v".repeat(1 << 20)}).to_string();
     refused(&send(&cluster, 0, "PUT /kvstore/k", "", &large).1, 503, &["4 connections", "not carried out"]);
