@@ -148,6 +148,7 @@ fn a_network_that_was_gone_for_long_is_used_as_soon_as_it_is_back() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "it times a real connection")]
 fn a_slow_link_has_its_latency_and_its_bandwidth() {
     use std::io::{Read, Write};
     let slow = paxos_faults::proxy::SlowLinks { round_trip_ms: 400, mbit: 8 };
