@@ -105,8 +105,9 @@ def import_users(j, source):
         # The node answers without a login, since it enforces nothing yet.
         for command in ("user list", "role list", "user get root", "user get alice", "role get reader"):
             same(ours(*command.split()), theirs("--user=root:secret", *command.split()), command)
-        # Root has no password, so nobody could log in.
-        j.run(*ours.command, "auth", "enable", fails="administrator")
+        ours("auth", "enable")
+        # Root has come without its password.
+        j.run(*ours.command, "--user=root:secret", "user", "list", fails="authentication failed")
 
 
 def travel(j):
