@@ -211,6 +211,10 @@ impl<M: Hosted> DiskStore<M> {
         self.files.lmdb.env()
     }
 
+    pub(super) fn renew_descriptors(&mut self) {
+        self.files.lmdb.renew_descriptors();
+    }
+
     /// Treats the disk as tight from now on, or not.
     pub(super) fn set_tight(&mut self, is_tight: bool) {
         self.files.lmdb.budget.set_tight(is_tight);

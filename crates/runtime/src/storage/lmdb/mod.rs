@@ -55,6 +55,7 @@ use upgrade::upgrade;
 const LARGE_BYTES: u64 = 16 << 20;
 /// For so long after a large transaction, LMDB keeps its page buffers for another one.
 const BUFFER_TIME: Duration = Duration::from_secs(5);
+const CLOSED: &str = "LMDB was closed, and could not be opened again yet";
 
 /// The LMDB environment of a store, open for writing.
 struct Environment {
@@ -72,7 +73,7 @@ pub(super) struct LmdbStore<M: Hosted = Kv> {
     has_failed: bool,
     /// When the last large transaction ended, if LMDB still has its page buffers.
     large_commit: Option<Instant>,
-    /// None if it was closed after a failed commit, and could not be opened again yet.
+    /// None if it was closed, and could not be opened again yet.
     environment: Option<Environment>,
     /// The value of the last transaction; none before the first commit and before [`Self::load`].
     committed: Option<StoredOf<M>>,
@@ -147,7 +148,7 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     fn environment(&self) -> Result<&Environment, OpenError> {
-        let closed = || OpenError::NoRoom(self.path.clone(), "LMDB was closed after a failed commit".into());
+        let closed = || OpenError::NoRoom(self.path.clone(), CLOSED.into());
         self.environment.as_ref().ok_or_else(closed)
     }
 
@@ -357,7 +358,7 @@ impl<M: Hosted> LmdbStore<M> {
     /// error once on every open descriptor of the file. LMDB has a second descriptor for meta
     /// pages, on which the error is still pending. That pending error would fail the next commit
     /// even if space were free by then.
-    fn renew_descriptors(&mut self) {
+    pub(super) fn renew_descriptors(&mut self) {
         if !self.is_unusable() {
             self.environment = None;
             let env = environment(&self.path, Some(self.budget.configured_limit() as usize));
@@ -385,8 +386,9 @@ impl<M: Hosted> LmdbStore<M> {
     ) -> Result<Transaction<M>, Failure> {
         assert!(self.checkpoint.is_none(), "LMDB has one writer");
         self.measure_disk();
-        let Environment { env, tables } =
-            self.environment.as_ref().ok_or_else(|| Failure::of(&self.path, MdbError::Panic.into(), 0))?;
+        // Storage answers this error by opening the environment again; any other stops the node.
+        let closed = || Failure::Other(CommitError::Full(CLOSED.into()));
+        let Environment { env, tables } = self.environment.as_ref().ok_or_else(closed)?;
         let before = self.committed.clone().unwrap_or_default();
         let format = self.format_with(value);
         let mut limit = self.budget.limit(class, value.snapshot.machine.history_bytes());

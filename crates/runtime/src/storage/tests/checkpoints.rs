@@ -9,7 +9,7 @@ use crate::storage::disk::{DiskStore, peek_of};
 use crate::storage::journal::{self, SECTOR_BYTES};
 use crate::storage::lmdb::file_names::FILE as LMDB;
 use crate::storage::space::reserve;
-use crate::storage::{OpenError, Store};
+use crate::storage::{CommitError, OpenError, Store};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::configuration::{Configuration, Configurations};
@@ -203,6 +203,24 @@ fn a_checkpoint_that_finds_the_disk_full_loses_nothing() {
     subject.value.promised.round += 1;
     subject.store.commit(&Arc::new(subject.value.clone())).expect("the reserve has made room");
     assert!(started_from(&subject.files()).unwrap().snapshot.applied >= 3);
+}
+
+#[test]
+fn a_store_that_once_fails_to_open_lmdb_again_goes_on() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut subject = Subject::new(directory.path(), SMALL);
+    // A process cannot open an environment twice.
+    let env = subject.store.env();
+    subject.store.renew_descriptors();
+    drop(env);
+    let mut too_large_for_journal = subject.value.clone();
+    too_large_for_journal.log.insert(0, entry(Act::Apply(command(0, 1_200_000))));
+    let refused = subject.store.commit(&Arc::new(too_large_for_journal));
+    assert!(matches!(refused, Err(CommitError::Full(_))), "{refused:?}");
+    assert!(subject.store.load().unwrap().as_deref() == Some(&subject.value));
+    assert!(subject.store.has_room());
+    subject.vote(1_200_000);
+    subject.has(&subject.files(), 2);
 }
 
 #[test]
