@@ -48,7 +48,8 @@ impl Timers {
     /// Puts first the leases that expire first. Those that `store` lacks have ended.
     #[doc(hidden)]
     pub fn sort_by_expiry(&self, ids: &mut [LeaseId], store: &Mvcc) {
-        let timers = self.lock();
+        // Renewals wait for the lock, and a copy is quicker than the lookups and the sorting.
+        let timers = self.lock().clone();
         // Leases that were granted within one tick have the same deadline.
         ids.sort_by_cached_key(|id| store.lease(*id).map(|lease| (timers.remaining_ms(*id, lease), lease.serial)));
     }
