@@ -30,7 +30,8 @@ const CHUNK: usize = 64 << 10;
 const CONNECT_TIME: Duration = Duration::from_secs(2);
 /// How late a lost piece of a connection arrives, as if TCP had sent it again.
 const RESENT: Duration = Duration::from_millis(200);
-/// A slow link queues what it can send in this time. Then it drops datagrams, and blocks connections.
+/// A slow link queues what it can send in this time. Then it drops datagrams, and blocks
+/// connections.
 const QUEUE_TIME: Duration = Duration::from_millis(200);
 
 /// The latency and bandwidth that every link has for a whole run, with or without faults.

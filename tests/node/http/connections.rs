@@ -17,6 +17,15 @@ fn poll(cluster: &Cluster) -> TcpStream {
     stream
 }
 
+/// A poll that was not refused. A connection that is still closing keeps its place for a moment.
+fn admitted_poll(cluster: &Cluster) -> TcpStream {
+    until("a place", || {
+        let stream = poll(cluster);
+        stream.set_read_timeout(Some(Duration::from_millis(200))).expect("a read timeout can be set");
+        stream.peek(&mut [0]).is_err().then_some(stream)
+    })
+}
+
 /// Waits until `count` connections are open, that of the question included.
 fn open(cluster: &Cluster, count: usize) {
     let line = format!("\npaxos_http_connections {count}\n");
@@ -30,14 +39,7 @@ fn connections_over_the_limit_are_told_so_and_the_operator_is_answered() {
     let cluster = Cluster::started(1, &[("connections_max", json!(4))]);
     let status = |path: &str| send(&cluster, 0, &format!("GET {path}"), "", "").1.status;
     until("a leader", || (status("/readyz") == 200).then_some(()));
-    // A connection that is still closing keeps its place for a moment, and then a poll is refused.
-    let held = [(); 4].map(|()| {
-        until("a place", || {
-            let stream = poll(&cluster);
-            stream.set_read_timeout(Some(Duration::from_millis(200))).expect("a read timeout can be set");
-            stream.peek(&mut [0]).is_err().then_some(stream)
-        })
-    });
+    let held = [(); 4].map(|()| admitted_poll(&cluster));
     until("a refusal", || (status("/kvstore/k") == 503).then_some(()));
     let large = json!({"val": "v".repeat(1 << 20)}).to_string();
     refused(&send(&cluster, 0, "PUT /kvstore/k", "", &large).1, 503, &["4 connections", "not carried out"]);
@@ -70,13 +72,7 @@ fn a_client_that_is_gone_takes_no_place_from_others() {
     let mut idle = TcpStream::connect(&cluster.stores[0]).expect("the node listens");
     idle.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n").expect("the connection takes all bytes");
     idle.peek(&mut [0]).expect("an answer");
-    let polls = [(); 4].map(|()| {
-        until("a place", || {
-            let mut stream = poll(&cluster);
-            stream.set_read_timeout(Some(Duration::from_millis(200))).expect("a read timeout can be set");
-            stream.read(&mut [0]).is_err().then_some(stream)
-        })
-    });
+    let polls = [(); 4].map(|()| admitted_poll(&cluster));
     for stream in &mut half_closed {
         let mut told = String::new();
         stream.read_to_string(&mut told).expect("an answer");
