@@ -27,7 +27,8 @@ OPERATORS |= {"<<": ">>", ">>": "<<", "&": "|", "|": "&", "^": "|", "+=": "-=", 
 METHODS = {"min": "max", "any": "all", "is_some_and": "is_none_or", "saturating_add": "saturating_sub"}
 METHODS |= {other: one for one, other in METHODS.items()}
 TAKES_PREDICATE = re.compile(r"any|all|filter|find|position|retain|(take|skip)_while|is_\w+_(and|or)")
-RETURNS_BOOL = re.compile(r"any|all|contains(_key)?|(is|has|are|may)_\w+")
+# `may_fail` counts voters.
+RETURNS_BOOL = re.compile(r"any|all|contains(_key)?|(?!may_fail$)(is|has|are|may)_\w+")
 RESULTS = {
     r"": [""],
     r"bool": ["true", "false"],
@@ -265,7 +266,9 @@ def steps(source: bytes) -> Iterator[Wrap]:
             before = f"{{ {SWITCH}::handler::<Self>(state, out, &|state, out| {{ {copy} "
             yield Wrap(body.start_byte, body.end_byte, before, " }) }")
         is_value = not re.search("&|impl ", text(function.child_by_field_name("return_type")))
-        of_identity = owner == "Identity" and text(function).startswith("pub fn")
+        # A step is repeated, and an argument such as an iterator can be used only once.
+        is_repeatable = "impl " not in text(field(function, "parameters"))
+        of_identity = owner == "Identity" and text(function).startswith("pub fn") and is_repeatable
         if (of_identity or (owner == "Mvcc" and name in STORE_STEPS)) and receiver.endswith("self") and is_value:
             arguments = ", ".join(text(field(parameter, "pattern")) for parameter in parameters[1:])
             call = f"{SWITCH}::method(&*self, |this| this.{name}({arguments}))"
