@@ -123,8 +123,8 @@ impl Recovery {
             if stored.accepted.len() == 1 { "entry" } else { "entries" }
         ));
         print_line(format_args!(
-            "All other writes are lost, even those that were answered. If another node is left that has more, \
-             recover from that one"
+            "All other writes are lost, even those that were answered, so a removed user may be back. If another \
+             node is left that has more, recover from that one"
         ));
         print_line(format_args!(
             "The entries that it voted for are applied without the lost ones. So a write in them may take effect \

@@ -32,7 +32,7 @@ impl Legacy {
         }
         let behind = behind(versions, about.members.len() as u64, about.node);
         if !behind.is_empty() {
-            let why = format!("nodes {behind:?} must run this version first, and be connected");
+            let why = format!("nodes {behind:?} are not connected yet, or must run this version first");
             return Err(Unavailable::NotUpgraded.because(why).into());
         }
         // The next call shows whether it has worked.

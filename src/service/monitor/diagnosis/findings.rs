@@ -50,7 +50,7 @@ const NO_ANSWER: Kind = (
     Critical,
     "no_answer",
     "Start the nodes, or ask another one. Check the addresses, the CA, the client certificate (`--cert` and \
-     `--cert-key`) and the token (`PAXOS_TOKEN` or `--token-file`).",
+     `--cert-key`) and the token (`PAXOS_TOKEN` or `--token-file`). `node token` replaces a lost token.",
 );
 const ONLY_EXCLUDED: Kind = (Critical, "no_answer", "Ask another member: the cluster may be healthy.");
 const TWO_CLUSTERS: Kind =
