@@ -45,7 +45,12 @@ impl Source<'_> {
                 Err(failure) => Err(failure),
             },
             Source::Node(client) => {
-                let stream = begin(client, "consistency=local")?;
+                let stream = begin(client, "consistency=local").map_err(|failure| match failure {
+                    Failure::Refused(why) if !why.contains("--resume") => {
+                        Failure::Refused(format!("{why}. `kv backup --data DIR` reads the disk of any node"))
+                    }
+                    other => other,
+                })?;
                 output::note(&format!("warning: no quorum has confirmed this backup. {lacks}"));
                 Ok(Box::new(stream))
             }

@@ -116,7 +116,7 @@ impl Backups {
         // Its local barrier fails.
         let state = self.auth.authorized_state(context, &Required::Admin, consistency).await?;
         // An empty member has not learned the cluster's feature level, so no upgrade would help.
-        if consistency == Consistency::Local && state.applied == 0 && fits_format_1(&state.machine) {
+        if consistency == Consistency::Local && has_no_data(&state) {
             let why = "this member has no data and no quorum: take the snapshot from another member";
             return Err(Rejection::LevelTooLow.because(why));
         }
@@ -158,11 +158,16 @@ impl Backups {
         let required = Required::Read(KeyRange::all());
         let consistency = if source.is_local { Consistency::Local } else { Consistency::Linearizable };
         self.gate.authorize(context, &required, consistency).await?;
+        // A removed or fenced node never learns that a user was removed.
+        self.node.check_serving()?;
         let permit = self.permit()?;
         // Even a local barrier needs a quorum after a start.
         let slot = if source.is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
         let state = self.node.applied_state(context.deadline, slot).await?;
         self.auth.authorize_against(context, &required, &state.machine.permissions())?;
+        if source.is_local && has_no_data(&state) {
+            return Err(Unavailable::NotReady.because("this node has no data: take the backup from another one"));
+        }
         if !source.may_be_unfinished {
             state.machine.check_restored()?;
         }
@@ -182,6 +187,11 @@ impl Backups {
             Err(_) => Err(Error::read_failed("the backup did not begin in time")),
         }
     }
+}
+
+/// Whether the node knows nothing of its cluster. Imported data is there before the first slot.
+fn has_no_data(state: &Executor<Mvcc>) -> bool {
+    state.applied == 0 && fits_format_1(&state.machine)
 }
 
 /// A backup of the data directory `data`, in the newest format that its store has. Also returns the

@@ -71,7 +71,7 @@ impl Node {
     }
 
     /// Refuses every operation at a node that was removed or is fenced.
-    pub(super) fn check_serving(&self) -> Result<(), Error> {
+    pub(crate) fn check_serving(&self) -> Result<(), Error> {
         if self.is_removed() {
             return Err(Unavailable::Removed.because(self.why_removed()));
         }

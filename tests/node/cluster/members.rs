@@ -71,8 +71,10 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
     // Whoever was removed knows it, says so, and serves nobody.
     for node in 1..5 {
         until("a node to know that it was removed", || (cluster.status(node)?["removed"] == true).then_some(()));
-        let answer = cluster.get(node, "k").expect("an answer");
-        assert_eq!((answer.status, &answer.body["code"]), (503, &json!("removed")));
+        for path in ["/kvstore/k", "/backup?consistency=local"] {
+            let answer = cluster.ask(node, "GET", path, None).expect("an answer");
+            assert_eq!((answer.status, &answer.body["code"]), (503, &json!("removed")));
+        }
     }
     let (status, _, why) = kv(&cluster.stores, &["member", "remove", "0"]);
     assert!(status == 2 && why.contains("the only node that votes"), "{why}");

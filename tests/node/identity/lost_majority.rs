@@ -57,6 +57,8 @@ fn old_nodes_that_return_are_fenced_and_the_old_command_line_starts_nothing() {
     cluster.kill(1);
     cluster.start(1);
     until_fenced(&cluster, 1);
+    let (status, _, said) = kv(&cluster.stores[1..2], &["--timeout-ms=1000", "backup", "--local", "-"]);
+    assert!(status == 1 && said.contains("is fenced") && said.contains("kv backup --data"), "{said}");
     let old = cluster.node(&["config.json", "0"]);
     assert!(old.status.code() == Some(1) && text(&old.stderr).contains(&command), "{}", text(&old.stderr));
     let _recovered = start(&cluster, &command);
@@ -142,6 +144,19 @@ fn a_backup_is_taken_without_a_quorum_and_from_a_stopped_node() {
         );
         are_healthy(&target, &[0], "old");
     }
+}
+
+#[test]
+fn a_local_backup_skips_a_node_that_has_lost_its_disk() {
+    let mut cluster = stopped_after_a_write();
+    fs::remove_dir_all(cluster.data(0)).unwrap();
+    cluster.start(0);
+    let (status, _, said) = kv(&cluster.stores[..1], &["--timeout-ms=1000", "backup", "--local", "-"]);
+    assert!(status == 1 && said.contains("has no data"), "{said}");
+    cluster.start(1);
+    let file = cluster.directory.path().join("backup").display().to_string();
+    let (status, printed, said) = kv(&cluster.stores, &["backup", "--local", &file]);
+    assert!(status == 0 && printed.contains(r#""entries":1,"#), "{printed} {said}");
 }
 
 fn sessions(client: &Client<'_>, count: usize) -> Vec<Value> {
