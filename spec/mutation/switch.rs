@@ -18,6 +18,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 const HANDLER_RUNS_MAX: u32 = 20_000;
 /// The same for a method. The store is also checked with as many keys as its limits allow.
 const METHOD_RUNS_MAX: u32 = 2_000_000;
+/// A mutant may run once, and cause an endless loop elsewhere. So other code counts too, but less.
+const MUTATED_WEIGHT: u32 = 100;
 
 fn numbers(variable: &str) -> Vec<usize> {
     let text = std::env::var(variable).unwrap_or_default();
@@ -32,7 +34,7 @@ static PROBED: LazyLock<Vec<AtomicBool>> = LazyLock::new(|| {
 });
 
 thread_local! {
-    /// How often the mutated code may still run in this step; `None` outside of a step.
+    /// How much code may still run in this step; `None` outside of a step.
     static RUNS: Cell<Option<u32>> = const { Cell::new(None) };
     /// The mutant with which this step is repeated.
     static REPEATED: Cell<Option<usize>> = const { Cell::new(None) };
@@ -50,11 +52,9 @@ fn differs(number: usize) {
 #[inline(never)]
 fn is_on(number: usize, matters: bool) -> bool {
     if let Some(running) = MUTANT.or(REPEATED.get()) {
-        if running == number
-            && let Some(runs) = RUNS.get()
-        {
-            assert!(runs > 0, "the step does not end");
-            RUNS.set(Some(runs - 1));
+        if let Some(runs) = RUNS.get() {
+            let weight = if running == number { MUTATED_WEIGHT } else { 1 };
+            RUNS.set(Some(runs.checked_sub(weight).expect("the step does not end")));
         }
         return running == number;
     }
@@ -93,7 +93,7 @@ impl Drop for End {
 fn compared<R>(runs_max: u32, step: impl Fn() -> R, is_same: impl Fn(&R, &R) -> bool) -> R {
     let run = |repeated| {
         let _end = End;
-        RUNS.set(Some(runs_max));
+        RUNS.set(Some(runs_max * MUTATED_WEIGHT));
         REPEATED.set(repeated);
         step()
     };
