@@ -65,8 +65,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Records `entry` as decided in `slot`, which must be the first undecided slot, and applies
     /// it. Then answers this node's clients whose writes are in the entry or whose reads waited for
     /// this slot. The decision need not be saved, because it can be recovered from the votes that a
-    /// quorum has saved. A change of permissions is saved all the same: a node that restarts without
-    /// a quorum must not let in those whom it has already locked out.
+    /// quorum has saved. A change of permissions is saved all the same: a node that restarts
+    /// without a quorum must not let in those whom it has already locked out.
     pub(super) fn learn(&mut self, slot: Slot, entry: Entry<S::Command>) {
         assert_eq!(slot, self.state.durable.decided, "slots are decided in order");
         assert_eq!(slot, self.state.executor.applied, "whatever is decided is applied");

@@ -36,11 +36,13 @@ fn verdicts(tables: &Tables<'_>) {
     let behind = t.given(|c| _ = c.peer_at_level_0());
     behind.is("the peer is at level 0, where this cluster never was", Err(OtherCluster));
     behind.case("the cluster was at level 0", |c| c.record.begins_at_level_1 = false, Ok(()));
+    behind.case("the node is new, and has no cluster yet", |c| _ = c.blank(), Ok(()));
     behind.case("the peer has applied nothing", |c| c.told.history = History::Voted, Ok(()));
     behind.case("the peer does not say", |c| c.is_release = true, Ok(()));
     let ahead = t.given(|c| _ = c.at_level_0());
     ahead.is("the node is at level 0, where the peer's cluster never was", Err(OtherCluster));
     ahead.case("that cluster was at level 0", |c| c.told.begins_at_level_1 = false, Ok(()));
+    ahead.case("the peer has no cluster yet", |c| (c.peer.cluster, c.told.history) = (None, History::Voted), Ok(()));
     ahead.case("the node has applied nothing", |c| c.view.history = History::Voted, Ok(()));
     ahead.case("the peer does not say", |c| c.is_release = true, Ok(()));
 

@@ -84,6 +84,13 @@ fn views(tables: &Tables<'_>) {
     t.case("it has applied a slot", |c| c.at_level_0().view.applied = 1, (History::AtLevel0, History::Voted, false));
     t.case("it has voted", |c| c.blank().view.has_stored_vote = true, (History::Voted, History::Voted, true));
     t.case("it has only the founder's mark", |c| _ = c.blank(), (History::Blank, History::Blank, false));
+    let state = started(&replica(), 0, Executor::default());
+    tables.expect(
+        &"nobody says so",
+        "whether a disk is restored",
+        View::of(3, &state, &state.durable).is_restored,
+        false,
+    );
 
     let t = tables.ask("whether nodes 0 and 1 are a pair, asked at each of them", |c| {
         let change = naming(1, &configuration(&[0, 1], &[2]));

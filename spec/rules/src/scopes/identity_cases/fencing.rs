@@ -163,6 +163,7 @@ fn pauses(tables: &Tables<'_>) {
     });
     let (t, stays) = (t.given(|c| c.record.fence = second_cluster()), |fence| (fence, fence, Implicit));
     t.is("a release has fenced a cluster of three", stays(second_cluster()));
+    t.case("a cluster of three serves", |c| c.record.fence = None, stays(None));
     let alone = t.given(|c| (c.settings().next_number, c.view.file) = (1, 1));
     alone.is("a cluster of one pauses", (None, None, Explicit));
     alone.case("it serves", |c| c.record.fence = None, (None, None, Explicit));

@@ -97,6 +97,9 @@ fn peers(tables: &Tables<'_>) {
     t.case("it is new", |c| c.blank().files = &["x"], ([true, false], false, "c".into()));
     t.case("it has moved, and knows no peer", |c| c.files = &["a", "x"], ([true, false], true, "c".into()));
 
+    let t = tables.ask("whether a call ends the wait", |c| started(c, c.files).0.was_called());
+    t.case("the node has moved, and registers its address itself", |c| c.files = &["a", "x"], false);
+
     let t = tables.ask("under etcd's flags: whether time ends the wait, it lasts, a call ends it, it lasts", |c| {
         let mut calling = started(c, c.files).0;
         calling.leave_moves_to_operator(0.into(), c.clone().settings());

@@ -2,7 +2,9 @@
 
 use super::{Case, OTHER, PEER, Tables};
 use paxos_model::identity::Fence;
-use paxos_model::identity::succession::{Predecessor, Predecessors, may_accept_lost_writes, retires_survivor};
+use paxos_model::identity::succession::{
+    Predecessor, Predecessors, forces_new_cluster, may_accept_lost_writes, retires_survivor,
+};
 
 /// The fence of the node after it has dialed node 1 at `address`, and heard of `old`.
 fn fence(case: &Case, address: &str, old: Predecessor) -> Option<Fence> {
@@ -61,4 +63,11 @@ pub(super) fn cases(tables: &Tables<'_>) {
     tables
         .ask("at which levels writes may be given up", |_| [1, 2].map(may_accept_lost_writes))
         .is("1 and 2", [true, false]);
+    for (situation, had_flag, has_peers, should) in [
+        ("the flag is new", false, true, true),
+        ("the flag was forgotten, and the cluster has grown", true, true, false),
+        ("the node is alone already", false, false, false),
+    ] {
+        tables.expect(&situation, "whether it forces a new cluster", forces_new_cluster(had_flag, has_peers), should);
+    }
 }

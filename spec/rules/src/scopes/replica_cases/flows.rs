@@ -32,6 +32,10 @@ fn routes(cluster: &Cluster<'_>) -> Result<(), Broken> {
         let sends = fire(&mut node, timer, Flow { route: route.map(usize::into), ..Flow::default() });
         node.expect(&format!("what it sends with the route {route:?}"), to(&sends), should)?;
     }
+    let mut node = cluster.empty(&cluster.listed, 0, "node 0 follows nobody");
+    node.deliver(CLIENT, named_write(1));
+    let sends = fire(&mut node, Timer::Flush, Flow { route: Some(2.into()), ..Flow::default() });
+    node.expect("what it sends to a relay before the resend tick", to(&sends), vec![])?;
     for (batch_bytes, should) in [(None, 1), (Some(1), 2)] {
         let mut node = follower(cluster, &cluster.listed);
         node.deliver(CLIENT, named_write(1));

@@ -74,7 +74,7 @@ fn machine_told(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.start(0, Executor::default(), "raises to the levels 1, 1, 3 and 2 are applied");
     let raise = |(sequence, level): (u64, u32)| {
         let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };
-        let act = Act::RaiseLevel(Settings { level, ..cluster.settings.clone() }.into());
+        let act = Act::RaiseLevel(Settings { level, cluster_id: 7, ..cluster.settings.clone() }.into());
         Operation::InSession { id, by_node: true, acknowledged_below: sequence, act }
     };
     let open = Operation::Open { node: 0.into(), incarnation: 0 };
@@ -82,12 +82,16 @@ fn machine_told(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut executor = Executor::<LevelsTold>::default();
     executor.apply(0, &entry, cluster.settings.latest());
     node.expect("whether a machine that does not say needs credit", LevelsTold::adds_data(&()), false)?;
-    node.expect("the levels of which its machine is told", executor.machine.0, vec![1, 2])
+    node.expect("the levels of which its machine is told", executor.machine.levels, vec![1, 2])?;
+    node.expect("the cluster IDs with which it is seeded", executor.machine.seeds, vec![7])
 }
 
 /// A machine that only notes each raise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct LevelsTold(Vec<u32>);
+pub(super) struct LevelsTold {
+    levels: Vec<u32>,
+    seeds: Vec<u64>,
+}
 
 impl StateMachine for LevelsTold {
     type Command = ();
@@ -98,7 +102,11 @@ impl StateMachine for LevelsTold {
     type Item = ();
 
     fn raise_level(&mut self, level: u32) {
-        self.0.push(level);
+        self.levels.push(level);
+    }
+
+    fn seed(&mut self, cluster_id: u64) {
+        self.seeds.push(cluster_id);
     }
 
     fn apply(&mut self, (): &()) {}

@@ -9,7 +9,7 @@ use paxos_model::replica::message::{Act, Entry, Message, ReadId};
 use paxos_model::replica::{Replica, Timer};
 use std::time::Duration;
 
-pub(super) const CASES: &[Case] = &[leading, following, overlap];
+pub(super) const CASES: &[Case] = &[leading, exceptions, following, overlap];
 
 fn asks(origin: usize, number: u64, relayed: bool) -> Msg {
     Message::ReadIndex { read: ReadId { origin: origin.into(), incarnation: 1, number }, relayed }
@@ -38,6 +38,14 @@ fn leading(cluster: &Cluster<'_>) -> Result<(), Broken> {
         }
     }
     Ok(())
+}
+
+/// What the rows of [`leading`] leave open: each has one proposal, and allows shortcuts.
+fn exceptions(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let mut node = elected(cluster.start(0, cluster.raised(1), "nothing is proposed"));
+    node.expect_kinds("its answer to a follower without shortcuts", (1, asks(1, 1, true)), vec![])?;
+    node.allowance.takes_shortcuts = true;
+    node.expect_kinds("its answer with them", (1, asks(1, 2, true)), vec![(1, "ReadSlot")])
 }
 
 fn following(cluster: &Cluster<'_>) -> Result<(), Broken> {

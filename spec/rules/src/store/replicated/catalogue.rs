@@ -32,8 +32,10 @@ pub fn scopes() -> Vec<Level2Scope> {
         raise_amid_writes(),
         raise_amid_a_change(),
         raise_to_level_3(),
+        raise_to_level_4(),
         founding("founded-at-level-2", "Three new stores found a cluster at level 2.", [2, 2, 2], &[2]),
         founding("founded-beside-level-2", "One of three new stores is of a release of level 2.", [3, 3, 2], &[2, 3]),
+        founding("founded-beside-level-3", "One of three new stores is of a release of level 3.", [4, 4, 3], &[3, 4]),
         founding("founded-with-mixed-marks", "One of three new stores is of a release of level 1.", [3, 3, 1], &[1, 3]),
         founding("founded-beside-no-mark", "Two new stores meet one without a mark.", [3, 3, 0], &[0, 3]),
         longer("transactions-longer", "As transactions, with one more step of the first set.", transactions()),
@@ -223,6 +225,20 @@ fn raise_to_level_3() -> Level2Scope {
         moves: vec![(1, vec![at(1, Raise(3), "")]), (4, vec![Upgrade(2), Restart(1), Pass(2, "012", Paused)])],
         witnesses: vec![RAISED, REPORTED, EXPIRED],
         ..scope
+    }
+}
+
+fn raise_to_level_4() -> Level2Scope {
+    let description = "The level is raised to 4, which skips serial numbers, while a lease is renewed or runs out.";
+    Level2Scope {
+        seats: vec![Seat { supports: 4, mark: 3 }; 3],
+        moves: vec![
+            (1, vec![at(1, Raise(4), "")]),
+            (1, vec![ask(Renew, "01"), Restart(1)]),
+            (3, vec![Pass(2, "012", Paused)]),
+        ],
+        witnesses: vec![RAISED, EXPIRED],
+        ..leased("raise-to-level-4", description, &[])
     }
 }
 

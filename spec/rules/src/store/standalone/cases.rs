@@ -227,6 +227,13 @@ fn jumps() -> Check {
         store.apply(&part(Restore::Begin { revision, clock }));
         same!(store.revision(), wanted, "the revision after {revision} at level {level}, at the time {clock}");
     }
+    // Only a wrong clock needs the cluster's ID, which is 5, to keep the IDs of leases apart.
+    for (clock, wanted) in [(set, set), (0, 1 + gap + 5)] {
+        let mut recovered = Durable::<Mvcc>::default();
+        recovered.snapshot.machine.raise_level(NEWEST_LEVEL);
+        Mvcc::begin_again(&mut recovered, 5, &[], RevisionJump::default(), clock);
+        same!(recovered.snapshot.machine.last_serial(), wanted as u64, "the serial number at the time {clock}");
+    }
     Ok(())
 }
 

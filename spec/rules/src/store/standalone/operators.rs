@@ -57,6 +57,10 @@ fn alarm(member: u64, kind: AlarmKind, is_raised: bool) -> Request {
 }
 
 fn many_alarms() -> Check {
+    let mut early = Mvcc::default();
+    early.raise_level(2);
+    let refusal = error_of(&mut early, &call(alarm(1, AlarmKind::NoSpace, true)));
+    same!(refusal, Some(Error::LevelTooLow), "the refusal of an alarm at level 2");
     let mut store = raised();
     for (member, refusal) in (0..128).chain([5]).map(|it| (it, None)).chain([(128, Some(Error::RequestTooLarge))]) {
         let command = call(alarm(u64::MAX - member, AlarmKind::NoSpace, true));
