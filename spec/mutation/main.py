@@ -102,7 +102,10 @@ class Search:
                 continue
             if any(notes.result(name, scope) is None for name in alive):
                 unknown = {name for name in alive + also_probed if notes.result(name, scope) is None}
-                differs, notes.cpu_seconds[scope] = self.program.probe(scope, unknown)
+                differs, cpu_seconds = self.program.probe(scope, unknown)
+                # The scope has grown, or the mutants took that time, so it is timed again alone.
+                if cpu_seconds > 2 * self.cost(scope):
+                    del notes.cpu_seconds[scope]
                 for name in unknown:
                     notes.results.setdefault(name, {})[scope] = DIFFERS if differs[name] else SAME
                 notes.save()
