@@ -40,7 +40,7 @@ pub(crate) enum BackupFormat {
 /// Which state a backup may be taken from, if not from a whole and current one.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BackupSource {
-    /// What this node has applied, without asking a quorum.
+    /// What this node has applied, even if no quorum answers.
     pub(crate) is_local: bool,
     /// Also the part that an unfinished restore has written.
     pub(crate) may_be_unfinished: bool,
@@ -158,6 +158,10 @@ impl Backups {
         let required = Required::Read(KeyRange::all());
         let consistency = if source.is_local { Consistency::Local } else { Consistency::Linearizable };
         self.gate.authorize(context, &required, consistency).await?;
+        if source.is_local {
+            // A node that was just started first learns what it has missed, if its peers run.
+            self.node.best_consistency(context).await;
+        }
         // A removed or fenced node never learns that a user was removed.
         self.node.check_serving()?;
         let permit = self.permit()?;

@@ -8,6 +8,8 @@ use paxos_harness::{Cluster, first_line, program, text, until};
 use serde_json::{Value, json};
 use std::fs;
 use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
 
 /// A node that was started with a printed command. It is killed when this is dropped.
 struct Started(Child);
@@ -157,6 +159,36 @@ fn a_local_backup_skips_a_node_that_has_lost_its_disk() {
     let file = cluster.directory.path().join("backup").display().to_string();
     let (status, printed, said) = kv(&cluster.stores, &["backup", "--local", &file]);
     assert!(status == 0 && printed.contains(r#""entries":1,"#), "{printed} {said}");
+}
+
+#[test]
+fn a_node_that_was_down_asks_its_peers_before_it_gives_a_local_backup() {
+    for is_removed in [false, true] {
+        let mut cluster = three(&[]);
+        let admin = Client::admin(&cluster);
+        let (eve, admin) = (admin.user("eve", "read:").token, admin.token);
+        let run = |at: &[String], token: &str, words: &[&str]| {
+            let mut kv = Command::new(program("kv"));
+            kv.env("PAXOS_TOKEN", token).args(["--endpoint", &at[0]]).args(words).output().unwrap().status.success()
+        };
+        let backup = ["--timeout-ms=3000", "backup", "--local", "-"];
+        until("a backup", || run(&cluster.stores[2..], &eve, &backup).then_some(()));
+        assert!(cluster.terminate(2).success());
+        if is_removed {
+            until("the removal", || run(&cluster.stores, &admin, &["member", "remove", "2", "--wait"]).then_some(()));
+        }
+        assert!(run(&cluster.stores, &admin, &["--timeout-ms=60000", "user", "remove", "eve"]));
+        (0..2).for_each(|node| cluster.hang(node));
+        cluster.start(2);
+        let (start, at) = (Instant::now(), cluster.stores[2..].to_vec());
+        let asked = thread::spawn(move || (run(&at, &eve, &backup), start.elapsed()));
+        // The peers answer as late as on a slow link.
+        thread::sleep(Duration::from_millis(300));
+        (0..2).for_each(|node| cluster.signal(node, "CONT"));
+        let (is_given, time) = asked.join().unwrap();
+        // On a busy machine they may miss the second for which the node waits.
+        assert!(!is_given || time >= Duration::from_secs(1), "given after {time:?}");
+    }
 }
 
 fn sessions(client: &Client<'_>, count: usize) -> Vec<Value> {
