@@ -8,8 +8,7 @@ use paxos_harness::{Cluster, first_line, program, text, until};
 use serde_json::{Value, json};
 use std::fs;
 use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// A node that was started with a printed command. It is killed when this is dropped.
 struct Started(Child);
@@ -153,7 +152,7 @@ fn a_local_backup_skips_a_node_that_has_lost_its_disk() {
     let mut cluster = stopped_after_a_write();
     fs::remove_dir_all(cluster.data(0)).unwrap();
     cluster.start(0);
-    let (status, _, said) = kv(&cluster.stores[..1], &["--timeout-ms=1000", "backup", "--local", "-"]);
+    let (status, _, said) = kv(&cluster.stores[..1], &["backup", "--local", "-"]);
     assert!(status == 1 && said.contains("has no data"), "{said}");
     cluster.start(1);
     let file = cluster.directory.path().join("backup").display().to_string();
@@ -179,15 +178,13 @@ fn a_node_that_was_down_asks_its_peers_before_it_gives_a_local_backup() {
         }
         assert!(run(&cluster.stores, &admin, &["--timeout-ms=60000", "user", "remove", "eve"]));
         (0..2).for_each(|node| cluster.hang(node));
+        let start = Instant::now();
         cluster.start(2);
-        let (start, at) = (Instant::now(), cluster.stores[2..].to_vec());
-        let asked = thread::spawn(move || (run(&at, &eve, &backup), start.elapsed()));
-        // The peers answer as late as on a slow link.
-        thread::sleep(Duration::from_millis(300));
+        // On a busy machine the node's four seconds may pass before it hears from a peer.
+        let is_refused = |words: &[&str]| !run(&cluster.stores[2..], &eve, words) || start.elapsed().as_secs() >= 4;
+        assert!(is_refused(&["--timeout-ms=100", "backup", "--local", "-"]));
         (0..2).for_each(|node| cluster.signal(node, "CONT"));
-        let (is_given, time) = asked.join().unwrap();
-        // On a busy machine they may miss the second for which the node waits.
-        assert!(!is_given || time >= Duration::from_secs(1), "given after {time:?}");
+        assert!(is_refused(&backup));
     }
 }
 
