@@ -89,9 +89,11 @@ impl Read for Joined {
 pub(super) fn begin(client: &Client, parameter: &str) -> Result<impl Read + use<>, Failure> {
     let path = |path: &str| if parameter.is_empty() { path.to_owned() } else { with(path, parameter) };
     match client.stream(&path("/backup?format=2")) {
-        // The feature level is too low, or the node knows no formats. Both formats need the same
-        // permission, so a caller who lacks it is refused again.
-        Err(Failure::Usage(_)) => client.stream(&path("/backup")),
+        // These are the words of all releases. Any other refusal may be over by the next request,
+        // which would then get a backup without users and leases.
+        Err(Failure::Usage(why)) if why.contains("needs feature level") || why.contains("there is no parameter") => {
+            client.stream(&path("/backup"))
+        }
         begun => begun,
     }
 }

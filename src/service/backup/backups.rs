@@ -187,8 +187,8 @@ impl Backups {
     ) -> Result<Backup, Error> {
         let required = Required::Read(KeyRange::all());
         let consistency = if source.is_local { Consistency::Local } else { Consistency::Linearizable };
-        self.gate.authorize(context, &required, consistency).await?;
         let waited = if source.is_local { self.until_caught_up_or_alone(context.deadline).await } else { Ok(()) };
+        self.gate.authorize(context, &required, consistency).await?;
         // A removed or fenced node never learns that a user was removed.
         self.node.check_serving().and(waited)?;
         let permit = self.permit()?;
