@@ -168,7 +168,8 @@ fn a_node_that_was_down_asks_its_peers_before_it_gives_a_local_backup() {
         let (eve, admin) = (admin.user("eve", "read:").token, admin.token);
         let run = |at: &[String], token: &str, words: &[&str]| {
             let mut kv = Command::new(program("kv"));
-            kv.env("PAXOS_TOKEN", token).args(["--endpoint", &at[0]]).args(words).output().unwrap().status.success()
+            kv.env("PAXOS_TOKEN", token).arg(format!("--endpoint=http://{}", at[0]));
+            kv.args(words).output().unwrap().status.success()
         };
         let backup = ["--timeout-ms=3000", "backup", "--local", "-"];
         until("a backup", || run(&cluster.stores[2..], &eve, &backup).then_some(()));
