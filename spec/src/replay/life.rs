@@ -8,8 +8,10 @@ use super::verdicts::{AT_BORDER, Broken};
 use crate::properties::participants::Stored;
 use crate::properties::transition::{storage_goes_back, stored_or_empty};
 use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::{Message, MessageOf};
 use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::storage::equivalence::starts_alike;
+use paxos_model::trace::Input;
 use paxos_model::trace::line::{At, Begin, Digest};
 use stateright::actor::Id;
 use std::collections::{BTreeSet, VecDeque};
@@ -32,6 +34,8 @@ pub(super) struct Life<M: Traced> {
     pub(super) state: Option<State<M>>,
     /// The value that was saved last.
     pub(super) saved: Option<Stored<M>>,
+    /// The state after the last chunk that the node took with a full disk, until its next save.
+    taken_when_full: Option<Stored<M>>,
     /// The number of the next step.
     pub(super) step: u64,
     /// The timers that are set, or `None` if that is unknown because the traces begin in the middle
@@ -64,6 +68,7 @@ impl<M: Traced> Life<M> {
             replica,
             state: None,
             saved: None,
+            taken_when_full: None,
             step: 0,
             timers: Some(BTreeSet::new()),
             sent: 0,
@@ -84,6 +89,8 @@ impl<M: Traced> Life<M> {
                 life.state = Some((**state).clone());
                 life.saved.clone_from(saved);
                 life.before.clone_from(saved);
+                // The missing steps may have met a full disk.
+                life.taken_when_full = Some(state.durable.clone());
                 (life.step, life.sent, life.timers) = (*step, *sent, None);
             }
         }
@@ -156,11 +163,28 @@ impl<M: Traced> Life<M> {
         }
     }
 
+    /// What the rules are to see as stored after a step that saved nothing. They demand that each
+    /// chunk of a snapshot is stored, but [a full node](paxos_model::replica::catching_up) keeps
+    /// its chunks in memory. Only those are added: promises and votes must be on the disk.
+    pub(super) fn with_unsaved_chunks(
+        &mut self,
+        input: &Input<MessageOf<M>, Timer>,
+        after: &State<M>,
+    ) -> Option<Stored<M>> {
+        if self.replica.allowance().is_full && matches!(input, Input::Deliver { msg: Message::Part { .. }, .. }) {
+            self.taken_when_full = Some(after.durable.clone());
+        }
+        let saved = self.saved.as_ref()?;
+        let Some(taken) = &self.taken_when_full else { return Some(saved.clone()) };
+        Some(Durable { arriving: taken.arriving.clone(), ..Durable::clone(saved) }.into())
+    }
+
     /// Records the outputs of a step: the saved value and the messages.
     pub(super) fn put_out(&mut self, saved: Option<Stored<M>>, sends: impl Iterator<Item = (Id, Digest)>) {
         if let Some(value) = saved {
             self.saves.push_back((self.step, value.clone()));
             self.saved = Some(value);
+            self.taken_when_full = None;
             self.saved_by = Some(self.step);
         }
         for (dst, digest) in sends {

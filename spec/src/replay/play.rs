@@ -314,7 +314,8 @@ impl<M: Traced> Play<M> {
         let (sends, saved) = sorted(step.outputs);
         let saves = saved.is_some();
         let stored_after = saved.clone().or_else(|| stored.clone());
-        self.judge(life, &taken.input, (before.as_ref().unwrap_or(&after), &stored), (&after, &stored_after), &sends);
+        let judged = saved.clone().or_else(|| life.with_unsaved_chunks(&taken.input, &after));
+        self.judge(life, &taken.input, (before.as_ref().unwrap_or(&after), &stored), (&after, &judged), &sends);
         if let Input::Deliver { msg, .. } = &taken.input {
             self.history.ask(msg);
         }

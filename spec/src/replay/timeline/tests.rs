@@ -28,6 +28,7 @@ struct Node {
     files: Vec<String>,
     steps: u64,
     sent: u64,
+    has_flush: bool,
 }
 
 #[derive(Default)]
@@ -35,6 +36,7 @@ struct Cluster {
     nodes: [Node; 3],
     us: u64,
     allowance: Allowance,
+    loses_later_chunks: bool,
 }
 
 fn options() -> Options {
@@ -61,11 +63,12 @@ impl Cluster {
         replica.allow(self.allowance);
         let mut inputs = VecDeque::from([(number, input)]);
         while let Some((number, input)) = inputs.pop_front() {
-            let node = &mut self.nodes[number];
+            let Some(node) = self.nodes.get_mut(number) else { continue };
             if node.state.is_none() && input != Input::Start {
                 continue;
             }
             self.us += 10;
+            node.has_flush &= input != Input::Timeout(Timer::Flush);
             let step = Kv::step(&replica, number.into(), node.state.as_ref(), &node.stored, &input);
             let (n, us, out) = (node.steps, self.us, Outputs::of(&step.outputs, node.stored.as_deref()));
             node.state = step.state.or(node.state.take());
@@ -82,9 +85,11 @@ impl Cluster {
             for output in step.outputs {
                 match output {
                     Command::Save(stored) => node.stored = Some(stored),
+                    Command::Send(_, Message::Part { after: Some(_), .. }) if self.loses_later_chunks => {}
                     Command::Send(dst, msg) => {
                         inputs.push_back((dst.into(), Input::Deliver { src: number.into(), msg }))
                     }
+                    Command::SetTimer(Timer::Flush, _) => node.has_flush = true,
                     _ => {}
                 }
             }
@@ -142,6 +147,43 @@ fn steps_are_replayed_with_their_flow_and_window() {
     cluster.give(2, Input::Deliver { src: 1.into(), msg: Message::Heartbeat { ballot, decided: 0, round: 0 } });
     assert_eq!(cluster.nodes.each_ref().map(|node| node.state.as_ref().unwrap().durable.decided), [0, 1, 1]);
     cluster.replayed(false);
+}
+
+#[test]
+fn a_full_node_may_keep_the_chunks_of_a_snapshot_in_memory() {
+    for stays_full in [false, true] {
+        let mut cluster = after_a_kill(1);
+        let write = |cluster: &mut Cluster, number| {
+            let request = Request::Write { session: None, act: Act::OpenSession };
+            let msg = Message::Request { number, timeout_ms: 1000, request };
+            cluster.give(1, Input::Deliver { src: 9.into(), msg });
+            while cluster.nodes[1].has_flush {
+                cluster.give(1, Input::Timeout(Timer::Flush));
+            }
+        };
+        let tick = |cluster: &mut Cluster, is_full| {
+            let window = Some(Window { chunks: 1, chunk_bytes: 1, ..Window::default() });
+            cluster.allowance = Allowance { is_full, window, ..Allowance::default() };
+            (0..2).for_each(|node| cluster.give(node, Input::Timeout(Timer::Resend)));
+        };
+        write(&mut cluster, 0);
+        cluster.allowance = Allowance { takes_snapshot: true, tail: Some(0), ..Allowance::default() };
+        cluster.give(1, Input::Timeout(Timer::Resend));
+        cluster.start(0);
+        cluster.loses_later_chunks = true;
+        tick(&mut cluster, true);
+        // A node tells only some of its steps that it is full.
+        tick(&mut cluster, false);
+        let Node { state: Some(state), stored: Some(stored), .. } = &cluster.nodes[0] else { panic!("it runs") };
+        assert!(state.durable.arriving.is_some() && stored.arriving.is_none());
+        cluster.loses_later_chunks = false;
+        (0..4).for_each(|_| tick(&mut cluster, stays_full));
+        assert_eq!(cluster.nodes[0].stored.as_ref().unwrap().snapshot.applied == 0, stays_full);
+        tick(&mut cluster, false);
+        write(&mut cluster, 1);
+        assert!(cluster.nodes[0].stored.as_ref().unwrap().snapshot.applied > 0);
+        cluster.replayed(false);
+    }
 }
 
 /// The roles of the nodes in each moment of the page's data.
