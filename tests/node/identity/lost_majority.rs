@@ -161,6 +161,7 @@ fn a_local_backup_skips_a_node_that_has_lost_its_disk() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "the node waits by the clock")]
 fn a_node_that_was_down_asks_its_peers_before_it_gives_a_local_backup() {
     for is_removed in [false, true] {
         let mut cluster = three(&[]);
