@@ -108,4 +108,5 @@ fn the_examples_of_later_releases_compile() {
     for release in ["d5599a87", "620f5095"] {
         examples_compile(release, &["benches/endurance.rs", "benches/scale.rs", "benches/traced.rs"]);
     }
+    examples_compile("e40e13b5", &[]);
 }

@@ -34,6 +34,8 @@ FORMAT = 57
 PROGRAMS = ["examples", "model/examples"]
 # The verification tools keep the items that 0.3.0 released, and promise no others.
 TOOLS = {"mutant_patch", "paxos_digest", "paxos_engine", "paxos_original", "paxos_rules", "paxos_spec"}
+# All items of this crate are hidden, so there is nothing to import.
+HIDDEN = {"source_snapshot"}
 # The items of these crates are promised only under the paths that other crates give them.
 BEHIND_MODEL = {"paxos_consensus", "paxos_storage", "paxos_store"}
 # Rustdoc names a foreign item by where it is defined, which is often a private module.
@@ -93,7 +95,7 @@ class Api:
         self.paths: dict[Item, list[str]] = {}
         self.imports: dict[str, str] = {}
         # Breadth first, so an item's first path is its shortest.
-        roots = sorted(crates.keys() - BEHIND_MODEL - TOOLS)
+        roots = sorted(crates.keys() - BEHIND_MODEL - TOOLS - HIDDEN)
         queue = deque((name, self.item(name, crates[name]["root"]), True) for name in roots)
         seen = {module for _, module, _ in queue}
         while queue:

@@ -4734,3 +4734,13 @@ fn is538<M: SpecifiedSpecified + Clone + Debug + PartialEq + Eq + Hash>(a: Parti
     + Eq + Hash + PartialEq + Send + Sync + Unpin where <M as StateMachine>::Query: Unpin, <M as StateMachine>::Command:
     Unpin, M::Command: Clone + Debug + PartialEq + Eq + Hash, M::Query: Clone + Debug + PartialEq + Eq + Hash { a }
 fn is539(a: WitnessWitness) -> impl Clone + Copy + Debug + Eq + PartialEq + Send + Sync + Unpin { a }
+fn call1278<M: Hosted>(a: &Node<M>, b: M::Command) -> impl Future<Output = ResultResult<M::Reply, Error>> + Send {
+    Node::<M>::write(a, b) }
+fn is540<M: Hosted + Unpin>(a: Core<M>) -> impl Send + Sync + Unpin where <M as StateMachine>::Place: Unpin, <M as
+    StateMachine>::Query: Unpin, <M as StateMachine>::Answer: Unpin, <M as StateMachine>::Command: Unpin, <M as
+    StateMachine>::Reply: Unpin, <M as StateMachine>::Item: Unpin { a }
+fn is541(a: Kv) -> impl Clone + Debug + Default + Eq + Hash + Hosted + PartialEq + Send + StateMachine<Command =
+    KvCommand, Reply = Reply, Query = Query, Answer = Answer, Place = Place, Item = Versioned> + Sync + Unpin { a }
+fn is542(a: Mvcc) -> impl Clone + Debug + Default + Eq + From<Kv> + Hash + Hosted + PartialEq + Send +
+    StateMachine<Command = MvccCommand, Reply = MvccReply, Query = MvccQuery, Answer = MvccAnswer, Place = ItemKey, Item
+    = Item> + Sync + Unpin { a }

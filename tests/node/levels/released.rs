@@ -151,6 +151,11 @@ fn a_cluster_at_level_3_also_keeps_its_roles_passwords_and_owners_of_leases() {
     opens_whole("620f5095", 14_220);
 }
 
+#[test]
+fn a_cluster_at_level_4_keeps_the_same() {
+    opens_whole("e40e13b5", 14_230);
+}
+
 /// Each password in `expected` must sign its user in, and another must not.
 fn knows_passwords(cluster: &Cluster, node: usize, expected: &Value) {
     for (name, password) in expected["passwords"].as_object().into_iter().flatten() {
@@ -280,8 +285,10 @@ fn a_backup_of_format_2_is_restored_with_its_revisions_leases_and_users() {
 
 #[test]
 fn a_backup_of_format_3_is_restored_with_its_roles_and_passwords() {
-    let [before, now] = restored_with_users("620f5095", 3);
-    assert_eq!(before, now);
+    for release in ["620f5095", "e40e13b5"] {
+        let [before, now] = restored_with_users(release, 3);
+        assert_eq!(before, now, "{release}");
+    }
 }
 
 #[test]
@@ -349,8 +356,8 @@ fn messages_between_nodes_are_read_and_written_alike() {
 }
 
 #[test]
-fn traces_of_formats_2_and_3_are_replayed() {
-    ["d5599a87", "620f5095"].into_iter().map(samples_of).for_each(replays_traces);
+fn traces_of_formats_2_to_4_are_replayed() {
+    ["d5599a87", "620f5095", "e40e13b5"].into_iter().map(samples_of).for_each(replays_traces);
 }
 
 fn replays_traces(samples: TempDir) {
