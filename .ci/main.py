@@ -29,6 +29,7 @@ class Suite:
     about: str
     run: Sequence[str]
     setup: Sequence[str] = ()
+    timed: bool = False
 
     def is_in(self, name: str) -> bool:
         return name in (self.name, self.tier) or (name == "release" and self.tier != "author")
@@ -48,7 +49,7 @@ def commit() -> str:
     return (git("rev-parse", "--short=10", "HEAD") or "unknown") + ("-dirty" if git("status", "--porcelain") else "")
 
 
-def passes(command: str, environment: dict[str, str]) -> bool:
+def passes(command: str, environment: dict[str, str], times: list[str]) -> bool:
     print(f"\n== {command}")
     began = time.monotonic()
     shell = ["bash", "-euo", "pipefail", "-c", command]
@@ -57,12 +58,14 @@ def passes(command: str, environment: dict[str, str]) -> bool:
             status = process.wait()
         finally:
             process.terminate()
-    print(f"== status {status} after {time.monotonic() - began:.0f} s")
+    seconds = round(time.monotonic() - began)
+    print(f"== status {status} after {seconds} s")
+    times.append(f"{seconds // 60:2}:{seconds % 60:02} for `{command}`")
     return status == 0
 
 
-def failed_commands(suite: Suite, seed: int, dev: bool) -> list[str]:
-    """Runs the suite."""
+def failed_commands(suite: Suite, seed: int, dev: bool, times: list[str]) -> list[str]:
+    """Runs the suite, and adds a line for each command of `run` to `times`."""
     target, profile = os.environ.get("CARGO_TARGET_DIR") or "target", "dev" if dev else "release"
     binaries = f"{target}/{'debug' if dev else 'release'}"
     values = {
@@ -76,20 +79,21 @@ def failed_commands(suite: Suite, seed: int, dev: bool) -> list[str]:
     # This tells the Python scripts where the binaries are.
     environment = {"ETCD_USERS_PROGRAMS": os.path.abspath(binaries)} if suite.uses("PROFILE", "BUILD") else {}
     for command in setup:
-        if not passes(command, environment):
+        if not passes(command, environment, []):
             return [command]
-    return [command for command in run if not passes(command, environment)]
+    return [command for command in run if not passes(command, environment, times)]
 
 
 def run_all(suites: list[Suite], seed: int, dev: bool) -> bool:
     """Runs each suite and saves its result. Returns whether all have passed."""
     rows, failures = [], []
+    times: list[str] = []
     for suite in suites:
         is_seeded, is_dev = suite.uses("SEED"), dev and suite.uses("PROFILE", "BUILD")
         again = f".ci/run {suite.name}" + (f" --seed {seed}" if is_seeded else "") + (" --dev" if is_dev else "")
         print(f"\n==== {again}")
         began, tested = time.monotonic(), commit()
-        failed = failed_commands(suite, seed, dev)
+        failed = failed_commands(suite, seed, dev, times if suite.timed else [])
         failures += [f"FAILED in `{again}`: {command}" for command in failed]
         result = ("FAILED" if failed else "passed") + (" (dev build)" if is_dev else "")
         seconds = round(time.monotonic() - began)
@@ -97,7 +101,7 @@ def run_all(suites: list[Suite], seed: int, dev: bool) -> bool:
         RESULTS.mkdir(parents=True, exist_ok=True)
         with (RESULTS / suite.name).open("a") as file:
             print(rows[-1], file=file)
-    print("", HEAD, *rows, "", *failures, sep="\n")
+    print("", HEAD, *rows, "", *times, *failures, sep="\n")
     return not failures
 
 

@@ -12,7 +12,7 @@ from arguments import changed_mutants
 
 MAIN = Path(__file__).resolve().with_name("main.py")
 SUITES = """
-quick = { tier = "landing", about = "", run = ["echo ran quick ${ETCD_USERS_PROGRAMS:-default}"] }
+quick = { tier = "landing", about = "", timed = true, run = ["echo ran quick ${ETCD_USERS_PROGRAMS:-default}"] }
 unbuilt = { tier = "nightly", about = "", setup = ["false"], run = ["echo ran unbuilt"] }
 broken = { tier = "nightly", about = "", run = ["false | cat", "echo ran broken"] }
 built = { tier = "nightly", about = "", run = ["echo ran $PROFILE $BIN ${ETCD_USERS_PROGRAMS##*/}"] }
@@ -44,6 +44,10 @@ class Runner(unittest.TestCase):
 
     def test_the_default_is_landing(self):
         self.assertEqual(self.ci(""), (0, ["quick default"]))
+
+    def test_the_times_of_a_timed_suite_come_last(self):
+        self.ci("quick built")
+        self.assertRegex(self.output, r"\|\n\n 0:\d\d for `echo ran quick .*`\n$")
 
     def test_wrong_arguments_run_nothing(self):
         for arguments in "quick unknown", "--seed -1":

@@ -292,19 +292,17 @@ def follow(text: str) -> None:
                 file = place(True)[0] / step.file
                 file.write_text(step.applied_to(file.read_text() if step.before else ""))
                 continue
-            # `cargo first` would replace the check that other suites run by an unoptimised one.
-            in_copy = edits_files or step.line.startswith("cargo first")
-            if not in_copy and step.line in why_not_run():
+            if not edits_files and step.line in why_not_run():
                 print(f"-- not run here: {step.line}: {why_not_run()[step.line]}")
                 continue
             print(f"$ {step.line}", flush=True)
             if SERVES_UNTIL_CTRL_C.search(step.line):
-                with contextlib.closing(Terminal(*place(in_copy))) as own:
+                with contextlib.closing(Terminal(*place(edits_files))) as own:
                     own.serve(step.line)
                 continue
-            if in_copy not in terminals:
-                terminals[in_copy] = stack.enter_context(contextlib.closing(Terminal(*place(in_copy))))
-            check(step, *terminals[in_copy].run(step.line))
+            if edits_files not in terminals:
+                terminals[edits_files] = stack.enter_context(contextlib.closing(Terminal(*place(edits_files))))
+            check(step, *terminals[edits_files].run(step.line))
         # The page must have stopped the nodes that it started.
         for terminal in terminals.values():
             terminal.run("wait")

@@ -84,8 +84,6 @@ class Program:
         variables = {"RUSTC_WORKSPACE_WRAPPER": "/usr/bin/env", "CARGO_BUILD_BUILD_DIR": shared}
         variables["CARGO_INCREMENTAL"] = "1"
         command = ["cargo", "build", "--locked", "--bin", "check", "--target-dir", str(DIRECTORY / "build")]
-        # With one codegen unit, a new case would compile all of the check again.
-        command += ["--config", "profile.dev.package.paxos-rules.codegen-units=256"]
         if subprocess.run(command, cwd=copy, env=os.environ | variables).returncode != 0:
             raise Failed("the mutants do not build; if one of them is to blame, list it as `unviable`")
         return hashlib.sha256(self._check.read_bytes()).hexdigest()

@@ -38,7 +38,7 @@ use clap::{Parser, error::ErrorKind};
 use console::Console;
 use std::{ffi::OsString, io::IsTerminal, path::Path, process::ExitCode};
 
-/// The scopes of `check`. As a static they are compiled here, not in the optimised binary.
+/// The scopes of `check`.
 #[doc(hidden)]
 pub static SCOPES: &(dyn Catalogue + Sync) = &crate::scopes::run::Scopes;
 

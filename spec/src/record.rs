@@ -32,8 +32,9 @@ use std::{
 /// The path of the record, below the workspace.
 pub const FILE: &str = "spec/record.json";
 
-const CHECK: [Package; 2] = [("paxos-engine", "spec/engine"), ("paxos-rules", "spec/rules")];
-const PACKAGES: [Package; 4] = [MODEL[0], MODEL[1], CHECK[0], CHECK[1]];
+const CHECK: [Package; 3] =
+    [("paxos-agreement", "spec/agreement"), ("paxos-engine", "spec/engine"), ("paxos-rules", "spec/rules")];
+const PACKAGES: [Package; 5] = [MODEL[0], MODEL[1], CHECK[0], CHECK[1], CHECK[2]];
 
 /// Identifies the sources of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -339,7 +339,8 @@ fn every_command_in_the_documentation_exists() {
             let command = line.split('#').next().unwrap_or_default();
             let words: Vec<&str> = command.split_whitespace().skip_while(|word| word.contains('=')).collect();
             match words.as_slice() {
-                ["cargo", "run", "--bin", "check"] => {}
+                ["cargo", "run", "--bin", "check" | "agreement"]
+                | ["cargo", "run", "--bin", "agreement", "explore"] => {}
                 ["cargo", "run", "--bin", "check", "--", rest @ ..] | ["cargo", "run", "--bin", "check", rest @ ..] => {
                     check_takes(rest, &names, line);
                 }
@@ -366,7 +367,7 @@ fn every_command_in_the_documentation_exists() {
                 }
                 ["cargo", "run", "--release", "--example", name, ..] | ["cargo", "run", "--example", name] => {
                     let declared = format!("[[example]]\nname = \"{name}\"\n");
-                    assert!(read("Cargo.toml").contains(&declared), "{file}: {line}");
+                    assert!(read("tests/Cargo.toml").contains(&declared), "{file}: {line}");
                 }
                 ["cargo", "bench", "-p", "paxos-spec", "--bench", name] => {
                     assert!(root().join(format!("spec/benches/{name}.rs")).exists(), "{file}: {line}");

@@ -116,7 +116,6 @@ fn with_moved_modules(directives: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::path::Path;
 
     #[test]
     fn a_filter_may_name_modules_as_a_release_does() {
@@ -130,7 +129,7 @@ mod tests {
         let moved = MOVED.iter().map(|(_, new)| format!("paxos_runtime::{new}"));
         for name in RENAMED.iter().flat_map(|(_, names)| *names).map(ToString::to_string).chain(moved) {
             let path = name.replace("paxos_runtime::", "crates/runtime/src/").replace("paxos::", "src/");
-            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path.replace("::", "/"));
+            let path = paxos_harness::programs::workspace().join(path.replace("::", "/"));
             assert!(path.exists() || path.with_extension("rs").exists(), "there is no {name}");
         }
     }

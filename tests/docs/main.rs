@@ -220,6 +220,7 @@ fn every_identifier_that_a_page_names_is_in_the_sources() {
         "model",
         "spec/src",
         "spec/rules",
+        "spec/agreement",
         "spec/engine",
         "spec/mutation",
         "spec/proof",

@@ -4,13 +4,13 @@
 //! processors. Cargo runs test programs one at a time, so no other test can disturb this one.
 
 use paxos_faults::moving;
-use paxos_harness::programs;
+use paxos_harness::programs::{self, program};
 use std::time::Duration;
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_cluster_moves_to_other_nodes_under_load_and_kills() {
-    let node = env!("CARGO_BIN_EXE_node").into();
+    let node = program("node");
     let check = Some(programs::check());
     let settings = moving::Settings { seed: 1, times: 2, accidents: None, clients: 4, node, check, tell: false };
     let report = moving::run(&settings).expect("the program runs");

@@ -6,8 +6,8 @@ use paxos_faults::network::Network;
 use paxos_faults::nodes::Nodes;
 use paxos_faults::request::{Attempt, Sender};
 use paxos_harness::background::until_idle;
+use paxos_harness::programs::program;
 use paxos_harness::{programs, until};
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The timeout of a write that must reach the disk, also on a loaded machine.
@@ -20,7 +20,7 @@ const TIMEOUT_MS: u64 = 10_000;
 fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
     let directory = tempfile::tempdir().unwrap();
     let network = Network::new(1, false, 1, None).unwrap();
-    let node = Path::new(env!("CARGO_BIN_EXE_node"));
+    let node = &program("node");
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap();
     let (sender, store) = (Sender::default(), network.stores()[0]);
     let put = |val: String| {
@@ -55,7 +55,7 @@ fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
     const NO_SPACE: u32 = 28;
     let directory = tempfile::tempdir().unwrap();
     let network = Network::new(1, false, 1, None).unwrap();
-    let node = Path::new(env!("CARGO_BIN_EXE_node"));
+    let node = &program("node");
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
     let (sender, store) = (Sender::default(), network.stores()[0]);
     let put =
@@ -82,7 +82,7 @@ fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can()
     let (error, words, at_start) = (5, "Input/output error", "cannot use the data directory");
     let directory = tempfile::tempdir().unwrap();
     let network = Network::new(1, false, 1, None).unwrap();
-    let node = Path::new(env!("CARGO_BIN_EXE_node"));
+    let node = &program("node");
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
     let (sender, store) = (Sender::default(), network.stores()[0]);
     let put =
@@ -129,7 +129,7 @@ fn a_network_that_was_gone_for_long_is_used_as_soon_as_it_is_back() {
         return;
     };
     let network = network.as_ref().expect("the network was made");
-    let node = Path::new(env!("CARGO_BIN_EXE_node"));
+    let node = &program("node");
     let mut nodes = Nodes::new(directory.path(), node, network, &[], &["tcp"; 3], None).unwrap();
     let (sender, store) = (Sender::default(), network.stores()[0]);
     let write =
@@ -166,8 +166,8 @@ fn settings(seconds: u64, members: bool) -> Settings {
         seconds,
         nodes: 3,
         clients: 6,
-        node: env!("CARGO_BIN_EXE_node").into(),
-        logcat: env!("CARGO_BIN_EXE_logcat").into(),
+        node: program("node"),
+        logcat: program("logcat"),
         check: Some(programs::check()),
         namespaces: false,
         slow: None,

@@ -5,14 +5,14 @@
 //! `cargo must-fail --by round-trip` writes new counterexamples below `target/faults/`, and
 //! shows that nodes built from the mutants do reproduce the last step.
 
+use paxos_harness::programs::workspace;
 use paxos_harness::replay::file::{Counterexample, Input, Saved, Seen, Step, read};
 use paxos_harness::replay::{Verdict, repeat, repeat_from};
 use paxos_model::replica::Timer;
 use paxos_model::replica::message::Message;
-use std::path::Path;
 
 fn example(name: &str) -> Counterexample {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/counterexamples").join(name);
+    let path = workspace().join("tests/data/counterexamples").join(name);
     let text = std::fs::read_to_string(&path).unwrap();
     read(&text).unwrap_or_else(|why| panic!("{name}: {why}"))
 }

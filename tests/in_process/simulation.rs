@@ -26,9 +26,10 @@ fn short_lives_with_faults_keep_every_promise() {
     let raised = (1..=LIVES_AT_LEVEL_2).map(|number| number * REVISIONS);
     let seeds: Vec<u64> = below.chain(raised).chain(RARE).chain(FAILED_ONCE.map(|(seed, _)| seed)).collect();
     let lives: Vec<_> = std::thread::scope(|scope| {
-        let shares = seeds.chunks(seeds.len().div_ceil(THREADS));
+        // The last seeds take longest, so each thread gets some of them.
+        let shares = (0..THREADS).map(|thread| seeds.iter().skip(thread).step_by(THREADS));
         let threads: Vec<_> =
-            shares.map(|share| scope.spawn(|| share.iter().copied().map(live).collect::<Vec<_>>())).collect();
+            shares.map(|share| scope.spawn(|| share.copied().map(live).collect::<Vec<_>>())).collect();
         threads.into_iter().flat_map(|thread| thread.join().expect("no life panics")).collect()
     });
     for lived in lives {

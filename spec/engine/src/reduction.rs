@@ -205,13 +205,14 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// The result does not depend on the order in which messages are examined, because the network
     /// is changed only after all of them have been examined.
     #[inline]
-    pub(crate) fn prune(&self, state: &mut State, live: impl Iterator<Item = u32>) -> u32 {
-        let mut live = live.peekable();
+    pub(crate) fn prune(&self, state: &mut State, mut live: impl Iterator<Item = u32>) -> u32 {
+        let mut next_live = live.next();
         let mut broken = 0;
         let mut closure = Numbers::new();
         let mut kept: SmallVec<[u32; 24]> = SmallVec::new();
         for message in &state.network {
-            if live.next_if_eq(message).is_some() {
+            if next_live == Some(*message) {
+                next_live = live.next();
                 kept.push(*message);
                 continue;
             }

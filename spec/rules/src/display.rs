@@ -82,7 +82,12 @@ pub const NOTHING: &str = "nothing";
 
 /// The items with commas between them, or [`NOTHING`].
 pub fn listed<T>(items: impl IntoIterator<Item = T>, show: impl Fn(T) -> String) -> String {
-    let all: Vec<String> = items.into_iter().map(show).collect();
+    let mut items = items.into_iter();
+    join(&mut || Some(show(items.next()?)))
+}
+
+fn join(next: &mut dyn FnMut() -> Option<String>) -> String {
+    let all: Vec<String> = std::iter::from_fn(next).collect();
     if all.is_empty() { NOTHING.into() } else { all.join(", ") }
 }
 
@@ -90,8 +95,11 @@ pub fn listed<T>(items: impl IntoIterator<Item = T>, show: impl Fn(T) -> String)
 /// of its full form in which the two first differ.
 #[doc(hidden)]
 pub fn contrast<T: Debug>(values: [&T; 2], brief: impl Fn(&T) -> String) -> [String; 2] {
+    tell_apart([values[0], values[1]], brief(values[0]), brief(values[1]))
+}
+
+fn tell_apart(values: [&dyn Debug; 2], one: String, other: String) -> [String; 2] {
     const CONTEXT: usize = 40;
-    let [one, other] = values.map(brief);
     if one != other {
         return [one, other];
     }

@@ -1,7 +1,7 @@
 //! The rules that the replica must keep, the scopes in which they are checked, and the verdict.
 //!
-//! Together with the model and the engine, this crate is everything that decides whether a check
-//! passes, and `spec/record.json` covers all of it. It knows nothing of the command line, reports,
+//! Together with the model, the engine and `paxos-agreement`, this crate decides whether a check
+//! passes, and `spec/record.json` covers all four. It knows nothing of the command line, reports,
 //! the Explorer, trace replay or mutants: those are `paxos-spec`.
 //!
 //! The folder `store` has the scopes and properties of the store that nodes run, and `storage`
@@ -18,9 +18,9 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
-pub mod actor_model;
 pub mod bounds;
+#[doc(hidden)]
+pub mod collections;
 pub mod display;
 mod messages;
 pub mod properties;
@@ -33,6 +33,8 @@ mod storage;
 pub mod store;
 pub mod verdict;
 
+#[doc(hidden)]
+pub use paxos_agreement::actor_model;
 use paxos_engine as engine;
 
 /// Whether an overflow panics in this crate, which compiles the model's generic code for the check.

@@ -18,11 +18,6 @@ const CHECK_SECONDS: u64 = 1800;
 const GRACE_SECONDS: u64 = 60;
 /// The time for shortening a counterexample. The matrix shows only its length.
 const SHORTENING_SECONDS: u64 = 2;
-/// The check of a mutant links these packages, and does not run them.
-const UNOPTIMISED: [&str; 2] = [
-    "--config=profile.dev.package.mutant-patch.opt-level=0",
-    "--config=profile.dev.package.paxos-original.opt-level=0",
-];
 
 pub(super) struct Workshop {
     root: PathBuf,
@@ -79,8 +74,7 @@ impl Workshop {
 
     /// Builds the check in the copy, and keeps it under `number`.
     fn build(&self, number: usize) -> Result<Program, String> {
-        let built =
-            self.sources.build(&["check"], &UNOPTIMISED).map_err(|why| format!("the check does not build: {why}"))?;
+        let built = self.sources.build(&["check"], &[]).map_err(|why| format!("the check does not build: {why}"))?;
         let suffix = std::env::consts::EXE_SUFFIX;
         let path = self.checks.join(format!("check-{number}{suffix}"));
         fs::copy(built.join(format!("check{suffix}")), &path)

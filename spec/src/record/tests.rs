@@ -11,6 +11,7 @@ fn workspace() -> tempfile::TempDir {
     put(root.path(), "model/consensus/src/replica/acceptor.rs", "/// Votes.\nfn acceptor() {} // comment");
     put(root.path(), "model/consensus/src/replica/notes.txt", "// notes");
     put(root.path(), "crates/step/src/lib.rs", "fn step() {}");
+    put(root.path(), "spec/agreement/src/lib.rs", "fn agreement() {}");
     put(root.path(), "spec/engine/src/lib.rs", "fn engine() {}");
     put(root.path(), "spec/rules/src/scopes/mod.rs", "const SCOPES: &str = \"// scopes\";");
     put(root.path(), "spec/src/report/table.rs", "fn table() {}");
@@ -27,6 +28,7 @@ fn only_the_code_of_the_model_and_of_its_check_changes_the_digests() {
         ("model/new/src/lib.rs", "", true, true),
         ("model/src/lib.rs", "", true, true),
         ("crates/step/src/lib.rs", "", true, true),
+        ("spec/agreement/src/lib.rs", "", true, false),
         ("spec/engine/src/lib.rs", "", true, false),
         ("spec/rules/src/scopes/mod.rs", "const SCOPES: &str = \"// other\";", true, false),
         ("model/consensus/src/replica/acceptor.rs", "/// Casts a vote.\nfn acceptor() {}", false, false),

@@ -1,6 +1,7 @@
 //! The tests of `paxos-rules`.
 
 mod anywhere;
+mod collections;
 mod explanation;
 mod history;
 mod invariant;

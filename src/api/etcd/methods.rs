@@ -68,7 +68,8 @@ macro_rules! handler {
     };
 }
 
-pub(super) const METHODS: &[Method] = methods! {
+/// As a `const`, its handlers would be compiled again for each module that reads it.
+pub(super) static METHODS: &[Method] = methods! {
     "/etcdserverpb.KV/Range" ["kv/range"] Unary kv::range;
     "/etcdserverpb.KV/Put" ["kv/put"] Unary kv::put;
     "/etcdserverpb.KV/Txn" ["kv/txn"] Unary kv::txn;

@@ -21,11 +21,15 @@ pub fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate lies in tests/harness")
 }
 
-/// The path of a built program.
+/// The path of a binary of the package `paxos`.
 ///
-/// Cargo builds the programs of package `paxos` before it runs that package's tests. For the
-/// program of another package, see [`check`].
+/// For a command such as `cargo test --test node`, cargo builds no binary of another package. So in
+/// a test this function does, lest the test run an outdated node.
 pub fn program(name: &str) -> PathBuf {
+    static BUILT: Once = Once::new();
+    if std::env::current_exe().is_ok_and(|this| this.parent().is_some_and(|parent| parent.ends_with("deps"))) {
+        BUILT.call_once(|| build(&["node", "paxos-etcd", "kv", "logcat"]).expect("the binaries can be built"));
+    }
     directory().join(name)
 }
 

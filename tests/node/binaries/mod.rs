@@ -4,6 +4,7 @@
 pub(crate) mod printed_commands;
 pub(crate) mod typed_input;
 
+use paxos_harness::programs::program;
 use paxos_harness::{Cluster, request, send_signal, until, wait};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
@@ -131,7 +132,7 @@ fn replacing_is_refused_where_it_would_do_nothing() {
 fn logs_are_text_or_json_at_the_wanted_level() {
     let cluster = Cluster::new(3, &[]);
     let log = |arguments: &[&str], rust_log: Option<&str>| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_node"));
+        let mut command = Command::new(program("node"));
         command.current_dir(cluster.directory.path()).args(arguments).args(["config.json", "0"]);
         command.env_remove("RUST_LOG").stdout(Stdio::piped()).stderr(Stdio::piped());
         if let Some(directives) = rust_log {
@@ -164,7 +165,7 @@ fn logcat_prints_a_line_a_slot() {
         cluster.put(0, "k", &format!("value{number}"), None).expect("an answer");
     }
     let logcat = |directory: &std::path::Path| {
-        Command::new(env!("CARGO_BIN_EXE_logcat")).arg(directory).output().expect("the program runs")
+        Command::new(program("logcat")).arg(directory).output().expect("the program runs")
     };
     let running = logcat(&cluster.data(0));
     assert!(running.status.success(), "{running:?}");
@@ -180,7 +181,7 @@ fn logcat_prints_a_line_a_slot() {
     // The node's own registration may share the slot.
     let mut operations = printed.lines().filter_map(|line| line.splitn(3, ": ").nth(2)).flat_map(|all| all.split("; "));
     assert!(operations.any(|operation| operation.starts_with('s') && operation.ends_with(write)), "{printed}");
-    let words = Command::new(env!("CARGO_BIN_EXE_logcat")).arg("--words").arg(cluster.data(0)).output();
+    let words = Command::new(program("logcat")).arg("--words").arg(cluster.data(0)).output();
     let words = text(&words.expect("the program runs").stdout);
     assert!(
         words.contains("put \"k\"=\"value0\" as s") && words.contains("value1") && !words.contains("Apply("),
@@ -191,14 +192,14 @@ fn logcat_prints_a_line_a_slot() {
         let said = text(&output.stderr);
         assert!(output.status.code() == Some(1) && said.lines().count() == 1 && said.contains(why), "{said}");
     }
-    let help = Command::new(env!("CARGO_BIN_EXE_logcat")).arg("--help").output().expect("the program runs");
+    let help = Command::new(program("logcat")).arg("--help").output().expect("the program runs");
     assert!(text(&help.stdout).contains("Exit status: 0 printed; 1 could not be read; 2 wrong usage"), "{help:?}");
-    let usage = Command::new(env!("CARGO_BIN_EXE_logcat")).output().expect("the program runs");
+    let usage = Command::new(program("logcat")).output().expect("the program runs");
     assert_eq!(usage.status.code(), Some(2));
 }
 
 fn dev(arguments: &[&str]) -> (Child, Vec<String>) {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_node"))
+    let mut child = Command::new(program("node"))
         .args(["--log-level=error", "dev"])
         .args(arguments)
         .stdout(Stdio::piped())
@@ -236,14 +237,14 @@ fn a_whole_cluster_runs_in_one_process() {
         send_signal(&child, "TERM");
         assert!(wait(child).success());
     }
-    let four = Command::new(env!("CARGO_BIN_EXE_node")).args(["dev", "--nodes=4"]).output().expect("the program runs");
+    let four = Command::new(program("node")).args(["dev", "--nodes=4"]).output().expect("the program runs");
     assert!(four.status.code() == Some(2) && text(&four.stderr).contains("1, 2, 3, 5 or 7"), "{four:?}");
 }
 
 #[test]
 fn a_cluster_in_one_process_suggests_its_console_and_a_command_that_works() {
     let log = tempfile::NamedTempFile::new().expect("a temporary file");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_node"));
+    let mut command = Command::new(program("node"));
     command.args(["--log-level=error", "dev", "--nodes=1"]).stdout(Stdio::piped());
     let child = command.stderr(log.reopen().expect("the file opens")).spawn().expect("the program runs");
     let [console, write] = ["Open the console:", "Write a first key:"].map(|label| {
@@ -279,7 +280,7 @@ fn a_cluster_in_one_process_keeps_the_feature_level_of_its_first_start() {
             assert!(wait(child).success());
         }
     }
-    let mut unknown = Command::new(env!("CARGO_BIN_EXE_node"));
+    let mut unknown = Command::new(program("node"));
     let unknown = unknown.args(["dev", "--initial-feature-level=5"]).output().expect("the program runs");
     assert_eq!(unknown.status.code(), Some(2), "{unknown:?}");
 }
@@ -302,11 +303,7 @@ fn the_members_cannot_be_changed_by_editing_the_configuration() {
 #[test]
 fn a_mistyped_level_is_refused_and_a_log_that_cannot_be_written_ends_nothing() {
     let run = |arguments: &[&str]| {
-        Command::new(env!("CARGO_BIN_EXE_node"))
-            .args(arguments)
-            .env_remove("RUST_LOG")
-            .output()
-            .expect("the program runs")
+        Command::new(program("node")).args(arguments).env_remove("RUST_LOG").output().expect("the program runs")
     };
     let mistyped = run(&["dev", "--log-level=wran"]);
     assert!(mistyped.status.code() == Some(1) && text(&mistyped.stderr).contains("\"wran\""), "{mistyped:?}");
@@ -314,7 +311,7 @@ fn a_mistyped_level_is_refused_and_a_log_that_cannot_be_written_ends_nothing() {
     let mut cluster = Cluster::started(1, &[]);
     cluster.kill(0);
     let full = || std::fs::OpenOptions::new().write(true).open("/dev/full").expect("the system has /dev/full");
-    let mut node = Command::new(env!("CARGO_BIN_EXE_node"));
+    let mut node = Command::new(program("node"));
     node.current_dir(cluster.directory.path()).arg(&cluster.config).arg("0").stdout(full()).stderr(full());
     let child = node.spawn().expect("the program starts");
     until("a write", || cluster.put(0, "k", "a", None).filter(|answer| answer.status == 200));

@@ -13,6 +13,7 @@ mod sessions;
 use crate::kv::proxy::{Way, is_write, way};
 use crate::levels::until_ready;
 use paxos::config::Config;
+use paxos_harness::programs::workspace;
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -32,7 +33,7 @@ fn finished(output: &Output) -> String {
 
 fn python() -> Command {
     let mut command = Command::new("python3");
-    let clients = Path::new(env!("CARGO_MANIFEST_DIR")).join("clients");
+    let clients = workspace().join("clients");
     command.env("PYTHONPATH", clients).env("PYTHONDONTWRITEBYTECODE", "1");
     command
 }
@@ -74,7 +75,7 @@ fn the_curl_lines_of_the_original_do_what_they_say() {
 fn the_dictionary_of_the_original_works() {
     let cluster = Cluster::of_original(ORIGINAL);
     (0..3).for_each(|node| until_ready(&cluster, node));
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/original.py");
+    let script = workspace().join("tests/original.py");
     let output = python().arg(script).args(&cluster.stores).output().expect("there is python3");
     assert_eq!(finished(&output), "done\n");
 }

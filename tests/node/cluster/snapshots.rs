@@ -5,7 +5,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "how long it takes is a part of what is promised")]
 
-use paxos_harness::programs::kv;
+use paxos_harness::programs::{kv, program};
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -123,7 +123,7 @@ fn agree(cluster: &Cluster, node: usize, last: &Last) {
 
 /// The line that `logcat` prints about a snapshot that `node` has received in part.
 fn arriving(cluster: &Cluster, node: usize) -> Option<String> {
-    let output = Command::new(env!("CARGO_BIN_EXE_logcat")).arg(cluster.data(node)).output().expect("the program runs");
+    let output = Command::new(program("logcat")).arg(cluster.data(node)).output().expect("the program runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let printed = String::from_utf8_lossy(&output.stdout);
     printed.lines().find(|line| line.starts_with("# arriving")).map(str::to_owned)

@@ -3,6 +3,7 @@
 
 use paxos::private_files::is_unfinished;
 use paxos::storage::disk::DiskStore;
+use paxos_harness::programs::program;
 use paxos_harness::{Cluster, until};
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -12,7 +13,7 @@ use std::process::{Command, Output};
 /// Runs `logcat` and the node on the store of node 0. Both must refuse it. Returns what the node
 /// says.
 fn refused(cluster: &Cluster) -> String {
-    let log = Command::new(env!("CARGO_BIN_EXE_logcat")).arg(cluster.data(0)).output().expect("the program is built");
+    let log = Command::new(program("logcat")).arg(cluster.data(0)).output().expect("the program is built");
     let node = cluster.command(0).output().expect("the program is built");
     for output in [&log, &node] {
         assert_eq!(output.status.signal(), None, "{output:?}");
@@ -165,7 +166,7 @@ fn a_second_process_is_refused_and_the_log_of_a_running_node_can_be_looked_at() 
             }
         });
         while !writer.is_finished() {
-            let log = Command::new(env!("CARGO_BIN_EXE_logcat")).arg(&data).output().expect("the program is built");
+            let log = Command::new(program("logcat")).arg(&data).output().expect("the program is built");
             assert!(log.status.success(), "{log:?}");
         }
     });

@@ -7,6 +7,7 @@ pub(crate) mod proxy;
 mod requests;
 
 use paxos_harness::background::until_idle;
+use paxos_harness::programs::program;
 use paxos_harness::{Cluster, kv, text, until, wait};
 use proxy::{Way, is_write, lossy, way};
 use serde_json::{Value, json};
@@ -30,7 +31,7 @@ fn kv_ends_on_a_signal_as_process_1() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = format!("http://{}", silent.local_addr().expect("an address"));
         let mut command = unshare();
-        command.args(["env", "--default-signal", env!("CARGO_BIN_EXE_kv"), "--endpoint", &address, "get", "key"]);
+        command.args(["env", "--default-signal"]).arg(program("kv")).args(["--endpoint", &address, "get", "key"]);
         let parent = command.spawn().expect("the program runs");
         let _request = silent.accept().expect("a connection");
         let child = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", parent.id())).expect("a child");
@@ -96,7 +97,7 @@ fn kv_tells_the_outcome_by_its_exit_status() {
     assert!(status == 1 && !err.is_empty(), "{status}: {err}");
     let (status, _, err) = kv(&all[2..], &["--timeout-ms=400", "get", "a key"]);
     assert!(status == 1 && !err.is_empty(), "{status}: {err}");
-    let help = Command::new(env!("CARGO_BIN_EXE_kv")).arg("--help").output().expect("the program runs");
+    let help = Command::new(program("kv")).arg("--help").output().expect("the program runs");
     let help = text(&help.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(help.contains("Exit status: 0 done; 1 refused"), "{help}");
     assert!(help.contains("2 wrong usage or a malformed request; 3"), "{help}");
@@ -107,7 +108,7 @@ fn kv_watches_a_key() {
     let cluster = Cluster::started(3, &[]);
     cluster.put(0, "k", "1", Some(1)).expect("an answer");
     let endpoint = format!("--endpoint=http://{}", cluster.stores[1]);
-    let mut child = Command::new(env!("CARGO_BIN_EXE_kv"))
+    let mut child = Command::new(program("kv"))
         .args([endpoint.as_str(), "--timeout-ms=500", "watch", "k"])
         .stdout(Stdio::piped())
         .spawn()

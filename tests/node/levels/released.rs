@@ -7,14 +7,14 @@
 use paxos::Machine;
 use paxos::model::trace::line::{Line, kind};
 use paxos::transport::codec::{self, HEADER, Hello, Seal};
-use paxos_harness::{Answer, Cluster, kv, program, programs, raw, text, until};
+use paxos_harness::programs::{program, workspace};
+use paxos_harness::{Answer, Cluster, kv, programs, raw, text, until};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
 use std::mem::discriminant;
 use std::net::TcpListener;
-use std::path::Path;
 use std::process::Command;
 use tempfile::TempDir;
 
@@ -25,7 +25,7 @@ fn samples() -> TempDir {
 
 fn samples_of(release: &str) -> TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/released/{release}.tar.xz"));
+    let archive = workspace().join(format!("tests/data/released/{release}.tar.xz"));
     let unpacked = Command::new("python3").args(["-m", "tarfile", "-e"]).arg(archive).arg(directory.path()).output();
     let unpacked = unpacked.expect("there is python3");
     assert!(unpacked.status.success(), "{}", text(&unpacked.stderr));

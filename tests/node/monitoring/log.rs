@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "real nodes take real time")]
 
+use paxos_harness::programs::program;
 use paxos_harness::{Cluster, request, send_signal, text, until};
 use serde_json::{Value, json};
 use std::fs::File;
@@ -26,7 +27,7 @@ impl Logged {
     fn start(cluster: &Cluster, node: usize, variables: &[(&str, &str)]) -> Logged {
         let log = cluster.log(node);
         let file = File::options().create(true).append(true).open(&log).expect("a log file");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_node"));
+        let mut command = Command::new(program("node"));
         command.args(["--log-json", "config.json", &node.to_string()]).current_dir(cluster.directory.path());
         command.env_remove("RUST_LOG").envs(variables.iter().copied()).stdout(Stdio::null()).stderr(file);
         Logged { child: command.spawn().expect("the program runs"), log }
@@ -67,7 +68,7 @@ fn full_pipe() -> (PipeReader, PipeWriter) {
 fn a_node_serves_and_ends_while_nobody_reads_what_it_writes() {
     let cluster = Cluster::new(1, &[]);
     let ((_reader, log), (_other_reader, printed)) = (full_pipe(), full_pipe());
-    let mut command = Command::new(env!("CARGO_BIN_EXE_node"));
+    let mut command = Command::new(program("node"));
     command.args(["--log-level=debug", "config.json", "0"]).current_dir(cluster.directory.path());
     let child = command.env_remove("RUST_LOG").stdout(printed).stderr(log).spawn().expect("the program runs");
     let mut node = Logged { child, log: PathBuf::new() };
@@ -79,7 +80,7 @@ fn a_node_serves_and_ends_while_nobody_reads_what_it_writes() {
 #[test]
 fn a_node_that_cannot_start_says_why_in_one_line_to_a_late_reader() {
     let (mut reader, writer) = full_pipe();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_node"));
+    let mut command = Command::new(program("node"));
     command.args(["--log-level=error", "no\nfile", "0"]).env_remove("RUST_LOG").stderr(writer);
     let mut child = command.spawn().expect("the program runs");
     drop(command);

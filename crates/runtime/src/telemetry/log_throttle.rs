@@ -193,12 +193,13 @@ mod tests {
     /// The reasons that stand at a call. Those of rejected introductions are names of their own.
     #[test]
     fn the_table_has_the_reason_of_each_call() {
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/src");
-        let folders = ["node", "transport"].map(|folder| std::fs::read_dir(format!("{source}/{folder}")));
-        for file in folders.into_iter().flat_map(|folder| folder.expect("the sources are there")) {
-            let path = file.expect("a file").path();
-            // A directory has only tests.
-            let text = if path.is_dir() { String::new() } else { std::fs::read_to_string(path).expect("text") };
+        let mut paths = ["node", "transport"].map(|folder| crate::util::source_directory().join(folder)).to_vec();
+        while let Some(path) = paths.pop() {
+            if path.is_dir() {
+                paths.extend(path.read_dir().expect("a directory").map(|file| file.expect("a file").path()));
+                continue;
+            }
+            let text = std::fs::read_to_string(path).expect("text");
             for call in text.split("dropped(").skip(1) {
                 let Some(reason) = call.trim_start().strip_prefix('"') else { continue };
                 let reason = reason.split('"').next().expect("a string ends");

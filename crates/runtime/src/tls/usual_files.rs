@@ -7,11 +7,11 @@ use rcgen::CertificateParams;
 use std::fs;
 use std::io::Write;
 use std::os::fd::AsRawFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use tempfile::TempDir;
 
 fn sample(name: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tls/test_data").join(name)).unwrap()
+    fs::read_to_string(crate::util::source_directory().join("tls/test_data").join(name)).unwrap()
 }
 
 /// The certificates of some samples, without their keys.

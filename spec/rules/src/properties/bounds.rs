@@ -14,6 +14,7 @@ use super::judged::Judged;
 use super::record::RecordOf;
 use super::seen::Seen;
 use super::specified::Specified;
+use crate::collections::{VecMap, collect};
 use crate::display;
 use crate::messages::{Load, row};
 use paxos_model::replica::ballot::Slot;
@@ -27,7 +28,7 @@ use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, Snapsho
 use paxos_model::replica::{Options, Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::Id;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Describes the first limit that the replica exceeds, either in its state after the step or in the
 /// messages that it sends. Returns `None` if it keeps all limits.
@@ -104,7 +105,7 @@ fn outlived<S: Judged>(state: &State<S>) -> Option<String> {
         return Some(format!("still keeps its proposal in slot {slot}, which is decided"));
     }
     let proposed = leader.proposals.values().flat_map(|proposal| proposal.entry.operations());
-    let proposed: BTreeSet<OperationKey> = proposed.map(Operation::key).collect();
+    let proposed: BTreeSet<OperationKey> = collect(proposed.map(Operation::key));
     let is_queued = |key: &&OperationKey| leader.queue.iter().any(|operation| operation.key() == **key);
     if let Some(key) = leader.known.difference(&proposed).find(|key| !is_queued(key)) {
         return Some(format!("counts {} as queued or proposed, but it is neither", display::operation_key(key)));
@@ -167,7 +168,7 @@ fn too_much_again<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<
     }
     // A candidate that becomes the leader in this step sends its proposals for the first time.
     let led = matches!(seen.before.role, Role::Leading(_));
-    let mut again: BTreeMap<Id, (usize, usize)> = BTreeMap::new();
+    let mut again: VecMap<Id, (usize, usize)> = VecMap::new();
     let named = flow.map_or([None; 2], |flow| [flow.route, flow.proposals.map(|proposals| proposals.voter)]);
     for (dst, message) in seen.sends.iter().filter(|(dst, _)| !named.contains(&Some(*dst))) {
         let operations: &[_] = match row(message).load {
@@ -175,7 +176,7 @@ fn too_much_again<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<
             Load::Forwarded(operations) => operations,
             Load::Nothing | Load::Proposed(_) | Load::Votes(_) | Load::Decisions(_) | Load::Chunk(_) => continue,
         };
-        let (count, taken) = again.entry(*dst).or_default();
+        let (count, taken) = again.get_or_insert_with(*dst, Default::default);
         *count += 1;
         *taken += operations.iter().map(bytes::<S>).sum::<usize>();
     }

@@ -9,6 +9,7 @@ use super::participants::{MsgOf, Stored};
 use super::seen::Seen;
 use super::specified::Specified;
 use super::transition::stored_or_empty;
+use crate::collections::collect;
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::executor::Executor;
@@ -94,7 +95,7 @@ impl<M: Specified> Effect<M> {
                 .collect(),
             counts: if applies { after.executor.machine.counts.clone() } else { BTreeMap::new() },
             settings: after.executor.settings.clone().filter(|_| proposes),
-            proposed: proposed.collect(),
+            proposed: collect(proposed),
             asked,
             answering: answers.then(|| Box::new(Answering::new(seen))),
         }

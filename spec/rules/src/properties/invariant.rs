@@ -36,6 +36,7 @@ pub use crate::released_names::invariant::Told;
 pub use facts::{ClauseFacts, Facts, Topic, forgotten};
 
 use super::refines;
+use crate::collections::{VecSet, collect};
 use crate::refinement::invariant::{DECIDED_IS_CHOSEN, clauses};
 use crate::refinement::protocol::{Domain, majorities};
 use facts::Value;
@@ -111,7 +112,7 @@ fn first_broken(
     };
     known.log.values_mut().for_each(|log| (0..).zip(log).for_each(|(slot, value)| *value = value_in(slot, *value)));
     let reported = std::mem::take(&mut known.decided);
-    let mut decided: BTreeSet<_> = reported.into_iter().map(|(slot, value)| (slot, value_in(slot, value))).collect();
+    let mut decided: BTreeSet<_> = collect(reported.into_iter().map(|(slot, value)| (slot, value_in(slot, value))));
     if decided.iter().any(|(slot, value)| !is_chosen(*slot, *value)) {
         return Some(DECIDED_IS_CHOSEN);
     }
@@ -122,10 +123,10 @@ fn first_broken(
     // below `b`. If the clause holds for `b.before()`, it also holds for each lower ballot in which
     // no node voted.
     let voted = known.votes.iter().map(|(ballot, ..)| *ballot);
-    let ballots: BTreeSet<Ballot> = known.proposals.iter().map(|(ballot, ..)| ballot.before()).chain(voted).collect();
+    let ballots: VecSet<Ballot> = known.proposals.iter().map(|(ballot, ..)| ballot.before()).chain(voted).collect();
     let quorums = match all.ruling.as_slice() {
         [] => refines::quorums_always(configuration),
-        ruling => ruling.iter().map(|(from, voters)| (*from, majorities(voters))).collect(),
+        ruling => collect(ruling.iter().map(|(from, voters)| (*from, majorities(voters)))),
     };
     let domain = Domain::of_quorums(quorums, ballots.into_iter().collect(), 0..end);
     // If votes are forgotten, a quorum for a chosen value was counted when it voted.

@@ -6,6 +6,7 @@
 //! `settings-as-specified` compare the applied settings with it. The reference states each limit
 //! itself, so that a wrong limit in the replica cannot hide itself.
 
+use crate::collections::{VecMap, collect};
 use paxos_model::machine::Value;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Role};
@@ -32,11 +33,11 @@ pub struct LoggedSettings {
     members: Vec<(Slot, Members)>,
     /// Every lower number was given to some member.
     next_number: usize,
-    registered: BTreeMap<Id, Registration>,
+    registered: VecMap<Id, Registration>,
 }
 
 fn members_of(configuration: &Configuration) -> Members {
-    configuration.members.iter().map(|(node, role)| (*node, *role)).collect()
+    collect(configuration.members.iter().map(|(node, role)| (*node, *role)))
 }
 
 impl LoggedSettings {
@@ -109,7 +110,7 @@ impl LoggedSettings {
     /// The settings after an operation in `slot` has named members, if it may do so.
     pub fn renamed(&self, slot: Slot, based_on: Slot, named: &[(Id, Role)]) -> Option<Self> {
         let (_, present) = self.latest();
-        let members: Members = named.iter().copied().collect();
+        let members: Members = collect(named.iter().copied());
         let begins = |node: &Id, role: &Role| *role == Role::Learner && usize::from(*node) >= self.next_number;
         let is_allowed = based_on == self.since
             && self.complete_at() <= slot
@@ -173,7 +174,7 @@ impl LoggedSettings {
 
     /// The configuration of a slot.
     pub fn at(&self, slot: Slot) -> Configuration {
-        let members = self.members_at(slot).iter().map(|(node, role)| (*node, *role)).collect();
+        let members = collect(self.members_at(slot).iter().map(|(node, role)| (*node, *role)));
         Configuration { members, ..self.limits.clone() }
     }
 
@@ -203,7 +204,7 @@ impl LoggedSettings {
         if settings.values() != values {
             return Some(format!("shows {:?}, but the log implies {values:?}", settings.values()));
         }
-        if !settings.registered.iter().map(|(node, registration)| (node, registration)).eq(&self.registered) {
+        if !settings.registered.iter().eq(&self.registered) {
             return Some("has other registrations than the log implies".into());
         }
         let last = self.next_number.saturating_sub(1);

@@ -15,6 +15,7 @@ use super::audit::{AuditOf, EntryOf, Tagged};
 use super::founding;
 use super::participants::{MsgOf, Stored};
 use super::specified::Specified;
+use crate::collections::VecMap;
 use crate::engine::panic_text;
 use crate::scopes::cluster::{self, Network};
 use paxos_model::coverage;
@@ -28,7 +29,6 @@ use paxos_model::replica::{Replica, Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Id, Out};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -112,14 +112,14 @@ fn keeps<M: Specified>(
 struct Cluster<M: Specified> {
     replica: Replica<AuditOf<M>>,
     survivor: Id,
-    nodes: BTreeMap<Id, State<AuditOf<M>>>,
+    nodes: VecMap<Id, State<AuditOf<M>>>,
     network: Network<MsgOf<M>>,
     /// The answers to the client's requests, in order.
     answers: Vec<OutcomeOf<AuditOf<M>>>,
     /// The first proposal in each slot.
-    proposed: BTreeMap<Slot, EntryOf<M>>,
+    proposed: VecMap<Slot, EntryOf<M>>,
     /// The first state that a node had with each number of applied slots.
-    applied: BTreeMap<Slot, Executor<AuditOf<M>>>,
+    applied: VecMap<Slot, Executor<AuditOf<M>>>,
 }
 
 impl<M: Specified> Cluster<M> {
@@ -127,11 +127,11 @@ impl<M: Specified> Cluster<M> {
         let mut cluster = Cluster {
             replica: Replica::new(Configuration::of_voters(0), old.options.clone()),
             survivor,
-            nodes: BTreeMap::new(),
+            nodes: VecMap::new(),
             network: Network::default(),
             answers: Vec::new(),
-            proposed: BTreeMap::new(),
-            applied: BTreeMap::new(),
+            proposed: VecMap::new(),
+            applied: VecMap::new(),
         };
         cluster.start(survivor, Some(recovered));
         cluster
@@ -189,13 +189,12 @@ impl<M: Specified> Cluster<M> {
         let Some(state) = self.nodes.remove(&node.into()) else { return Ok(()) };
         let mut stepped = cluster::step(&self.replica, node.into(), Cow::Owned(state), input);
         let executor = &stepped.state.executor;
-        if executor.applied > 0 && self.applied.entry(executor.applied).or_insert_with(|| executor.clone()) != executor
-        {
+        if executor.applied > 0 && self.applied.get_or_insert_with(executor.applied, || executor.clone()) != executor {
             return Err(format!("two nodes have different states after {} slots", executor.applied));
         }
         for (_, message) in &stepped.sends {
             let Message::Accept { slot, entry, .. } = message else { continue };
-            self.proposed.entry(*slot).or_insert_with(|| entry.clone());
+            self.proposed.get_or_insert_with(*slot, || entry.clone());
         }
         self.answers.extend(self.network.send(node, &mut stepped, |it| it).into_iter().map(|(_, outcome)| outcome));
         self.nodes.insert(node.into(), stepped.state.into_owned());

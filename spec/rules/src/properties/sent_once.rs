@@ -6,11 +6,11 @@
 
 use super::judged::Judged;
 use super::seen::Seen;
+use crate::collections::VecSet;
 use crate::display;
 use paxos_model::replica::Replica;
 use paxos_model::trace::step;
 use stateright::actor::Command;
-use std::collections::BTreeSet;
 
 /// The message that a step sends twice to one receiver, if there is one.
 pub fn sent_twice<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Option<String> {
@@ -18,7 +18,7 @@ pub fn sent_twice<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Option
         return None;
     }
     let again = step(replica, seen.node, Some(seen.before), seen.stored_before, seen.input);
-    let mut sent = BTreeSet::new();
+    let mut sent = VecSet::new();
     again.outputs.iter().find_map(|output| {
         let Command::Send(dst, message) = output else { return None };
         let is_new = sent.insert((*dst, message));

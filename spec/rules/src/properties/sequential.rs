@@ -5,12 +5,12 @@
 //! simple as possible. Any other state machine serves as its own specification, through the wrapper
 //! [`Itself`].
 
+use crate::collections::VecMap;
 use crate::display::Words;
 use paxos_model::kv::{Answer, Command, Entry, FLOOR_MAX, Kv, Query, Reply, VERSION_MAX, Written};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::message::SessionId;
 use stateright::semantics::SequentialSpec;
-use std::collections::BTreeMap;
 
 /// An operation of a client of the key-value store.
 pub type Op = OpOf<Kv>;
@@ -74,7 +74,7 @@ impl<M: StateMachine> SequentialSpec for Itself<M> {
 /// The keys with their values and versions, and the floor: the version of every key that is absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Store {
-    entries: BTreeMap<String, (String, u64)>,
+    entries: VecMap<String, (String, u64)>,
     floor: u64,
 }
 

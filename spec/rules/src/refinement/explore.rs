@@ -6,6 +6,7 @@ pub use crate::released_names::explore::Bounds;
 
 use super::invariant::clauses;
 use super::protocol::{Action, Domain, Protocol, majorities};
+use crate::collections::{VecSet, collect};
 use crate::scopes::sequences::Commands;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use stateright::actor::Id;
@@ -94,18 +95,18 @@ impl Instance {
     /// `state`, because decided values can change the membership.
     pub fn domain(&self, state: &Protocol<u8>) -> Domain {
         let ballots = (1..=self.ballots).map(|round| Ballot { round, node: Id::from(0) }).collect();
-        let quorums = |members: &BTreeSet<&BTreeSet<Id>>| {
+        let quorums = |members: &VecSet<&BTreeSet<Id>>| {
             members.iter().flat_map(|members| majorities(&members.iter().copied().collect::<Vec<_>>())).collect()
         };
-        let quorums = (0..).zip(self.members_at(&state.decided).iter().map(quorums)).collect();
+        let quorums = collect((0..).zip(self.members_at(&state.decided).iter().map(quorums)));
         Domain::of_quorums(quorums, ballots, 0..self.slots)
     }
 
     /// Computes the members of each slot from the decided values, like `MembersAt` in the TLA+
     /// module. The result is indexed by slot. Each element is a set of memberships: it holds the
     /// slot's one membership, or is empty while that membership is unknown.
-    fn members_at(&self, decided: &BTreeSet<(Slot, u8)>) -> Vec<BTreeSet<&BTreeSet<Id>>> {
-        let mut all = vec![BTreeSet::from([&self.first])];
+    fn members_at(&self, decided: &BTreeSet<(Slot, u8)>) -> Vec<VecSet<&BTreeSet<Id>>> {
+        let mut all = vec![VecSet::from_iter([&self.first])];
         for slot in 1..self.slots {
             let before = all.last().cloned().unwrap_or_default();
             let ruling = match slot.checked_sub(self.window + 1) {
@@ -113,7 +114,7 @@ impl Instance {
                 Some(named_in) => {
                     let values = decided.iter().filter(|(at, _)| *at == named_in).map(|(_, value)| value);
                     let named = |value: &u8| self.members.get(usize::from(value.checked_sub(self.plain)?));
-                    values.flat_map(|value| named(value).map_or_else(|| before.clone(), |it| [it].into())).collect()
+                    values.flat_map(|value| named(value).map_or_else(|| before.clone(), |it| collect([it]))).collect()
                 }
             };
             all.push(ruling);

@@ -1,5 +1,6 @@
 //! The state and the actions of `MultiPaxos.tla`, with the guards of each action.
 
+use crate::collections::collect;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
@@ -150,14 +151,14 @@ impl<V: Ord> Protocol<V> {
         let vote = |(ballot, value): Vote<V>| (ballot, of(value));
         Protocol {
             promised: self.promised,
-            accepted: self.accepted.into_iter().map(|(place, accepted)| (place, vote(accepted))).collect(),
+            accepted: collect(self.accepted.into_iter().map(|(place, accepted)| (place, vote(accepted)))),
             first: self.first,
-            log: self.log.into_iter().map(|(node, log)| (node, log.into_iter().map(&of).collect())).collect(),
-            reports: self.reports.into_iter().map(|(place, reported)| (place, reported.map(vote))).collect(),
-            proposals: self.proposals.into_iter().map(|(ballot, slot, value)| (ballot, slot, of(value))).collect(),
-            votes: self.votes.into_iter().map(|(ballot, slot, value, node)| (ballot, slot, of(value), node)).collect(),
+            log: collect(self.log.into_iter().map(|(node, log)| (node, log.into_iter().map(&of).collect()))),
+            reports: collect(self.reports.into_iter().map(|(place, reported)| (place, reported.map(vote)))),
+            proposals: collect(self.proposals.into_iter().map(|(ballot, slot, value)| (ballot, slot, of(value)))),
+            votes: collect(self.votes.into_iter().map(|(ballot, slot, value, node)| (ballot, slot, of(value), node))),
             marks: self.marks,
-            decided: self.decided.into_iter().map(|(slot, value)| (slot, of(value))).collect(),
+            decided: collect(self.decided.into_iter().map(|(slot, value)| (slot, of(value)))),
         }
     }
 }

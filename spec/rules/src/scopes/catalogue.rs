@@ -148,7 +148,7 @@ pub(crate) fn elect() -> Play {
     Play::Fire(0, Timer::Election)
 }
 
-/// The scopes that take the longest. The default run must end within a minute on two cores, so
+/// The scopes that take the longest. The default run should answer within minutes, so
 /// these are visited with `--full` only. So are those for which `short.rs` has a smaller version.
 const LONG: &[&str] = &[
     "batches",

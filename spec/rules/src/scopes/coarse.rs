@@ -4,6 +4,7 @@ use super::identity::Findings;
 use super::run::RunOptions;
 use super::space::{Check, Next, Outcome, Space, SpaceModel, salted};
 use super::standalone::Found;
+use crate::collections::collect;
 use crate::engine::{NO_PANIC, now, panic_text};
 use crate::verdict::{Counterexample, PropertyReport, ScopeReport, ScopeRun, StepKind, StoryStep, Verdict};
 use std::any::Any;
@@ -185,7 +186,7 @@ pub(crate) fn explore<W: Coarse + Send + Sync>(
 #[doc(hidden)]
 pub fn caught(run: impl FnOnce() -> Findings) -> Findings {
     let mut findings = catch_unwind(AssertUnwindSafe(run))
-        .unwrap_or_else(|said| Findings { violated: [(NO_PANIC, panic_text(&*said))].into(), ..Findings::default() });
+        .unwrap_or_else(|said| Findings { violated: collect([(NO_PANIC, panic_text(&*said))]), ..Findings::default() });
     findings.seen.insert(NO_PANIC);
     findings
 }

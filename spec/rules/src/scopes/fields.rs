@@ -46,11 +46,16 @@ pub fn record(run: impl FnOnce()) -> Vec<(&'static str, Value)> {
 
 /// Does nothing outside of [`record`].
 pub fn note<T: Serialize>(name: &'static str, value: impl FnOnce() -> T) {
-    RECORDER.with_borrow(|recorder| {
-        let Some(Ok(mut recording)) = recorder.0.as_deref().map(Mutex::lock) else { return };
-        let text = serde_json::to_string(&value()).expect("what is sent or stored has a form in JSON");
-        if recording.known.insert(digest(&(name, &text))) {
-            recording.values.push((name, serde_json::from_str(&text).expect("it is JSON")));
-        }
-    });
+    if let Recorder(Some(recording)) = Recorder::current() {
+        add(&recording, name, serde_json::to_string(&value()));
+    }
+}
+
+fn add(recording: &Mutex<Recording>, name: &'static str, json: serde_json::Result<String>) {
+    let text = json.expect("what is sent or stored has a form in JSON");
+    if let Ok(mut recording) = recording.lock()
+        && recording.known.insert(digest(&(name, &text)))
+    {
+        recording.values.push((name, serde_json::from_str(&text).expect("it is JSON")));
+    }
 }

@@ -13,12 +13,12 @@
 use super::fields;
 use super::sequences::Commands;
 use super::standalone::scope::{Alone, Found};
+use crate::collections::{VecMap, VecSet};
 use crate::display::{self, Words, contrast, listed};
 use crate::properties::sequential::{Op, Ret, Store};
 use paxos_model::kv::{Command, FLOOR_MAX, Kv, Put, Query, StoreKey, VERSION_MAX, Versioned};
 use paxos_model::machine::StateMachine;
 use stateright::semantics::SequentialSpec;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The scope.
 pub const SCOPE: Alone = Alone {
@@ -142,8 +142,8 @@ fn item_in_words(key: &StoreKey, item: Option<&Versioned>) -> String {
 /// Checks that the changes which the machine reports from `before` to `after` are exactly the items
 /// that differ, and describes any mismatch.
 fn changes_otherwise(before: &Kv, after: &Kv) -> Option<String> {
-    let (old, new): (BTreeMap<_, _>, BTreeMap<_, _>) = (before.items(None).collect(), after.items(None).collect());
-    let places: BTreeSet<&StoreKey> = old.keys().chain(new.keys()).collect();
+    let (old, new): (VecMap<_, _>, VecMap<_, _>) = (before.items(None).collect(), after.items(None).collect());
+    let places: VecSet<&StoreKey> = old.keys().chain(new.keys()).collect();
     let differ = places.into_iter().filter(|place| old.get(place) != new.get(place));
     let wanted: Vec<_> = differ.map(|place| (place.clone(), new.get(place).cloned())).collect();
     let changes: Vec<_> = after.changes(before).collect();

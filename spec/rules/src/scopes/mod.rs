@@ -54,6 +54,7 @@ pub use crate::store::standalone as store;
 pub use catalogue::any_machine::scopes as for_machine;
 pub use network::{Losses, arrives_once};
 
+use crate::collections::collect;
 use crate::engine::{Settings, System};
 use crate::messages::row;
 use crate::properties::audit::{AuditOf, Tagged};
@@ -260,9 +261,9 @@ impl<M: Specified> ScopeOf<M> {
             configuration: self.configuration(),
             everybody: self.everybody(),
             names_members: false,
-            differing: differing.map(|node| (Id::from(*node), nodes[*node].clone())).collect(),
+            differing: collect(differing.map(|node| (Id::from(*node), nodes[*node].clone()))),
             options: self.options.clone(),
-            levels: (0..).map(Id::from).zip(nodes.iter().map(|node| node.level)).collect(),
+            levels: collect((0..).map(Id::from).zip(nodes.iter().map(|node| node.level))),
             reads_locally: self.items().any(reads_locally),
             scripts: Default::default(),
             operations: Vec::new(),

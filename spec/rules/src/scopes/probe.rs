@@ -165,12 +165,13 @@ impl<'a> Probe<'a> {
 
     /// Fails unless `what` is as it should be.
     pub(super) fn expect<T: PartialEq + Debug>(&self, what: &str, is: T, should: T) -> Result<(), Broken> {
-        if is == should {
-            return Ok(());
-        }
+        if is == should { Ok(()) } else { Err(self.mismatch(what, &is, &should)) }
+    }
+
+    fn mismatch(&self, what: &str, is: &dyn Debug, should: &dyn Debug) -> Broken {
         let node = self.node;
         let path = [self.situation.to_owned()].into_iter().chain(self.inputs.iter().map(|it| tell(node, it))).collect();
-        Err((path, format!("node {node}: {what}: {is:?}, but it should be {should:?}")))
+        (path, format!("node {node}: {what}: {is:?}, but it should be {should:?}"))
     }
 }
 

@@ -4,6 +4,7 @@
 use super::ScopeOf;
 use super::prefix::{BEGINNING, Beginning, Played};
 use super::witness::{self, WitnessRule};
+use crate::collections::collect;
 use crate::engine::{
     self, Cost, Depends, Ghost, Local, Observed, Part, Predicate, StepRecord, StepView, TopicFacts, View,
 };
@@ -255,7 +256,7 @@ impl<M: Specified> Referee<M> {
             let state = local.state.replica()?.clone();
             Some((local.node.into(), Frozen::new(&self.schedules, state, local.timers.clone())))
         };
-        view.locals().filter_map(frozen).collect()
+        collect(view.locals().filter_map(frozen))
     }
 }
 

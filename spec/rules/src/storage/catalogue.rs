@@ -107,7 +107,7 @@ macro_rules! scope {
     };
 }
 
-pub(crate) const SCOPES: &[Alone] = &[
+pub(crate) static SCOPES: &[Alone] = &[
     scope!("storage-power-cuts", true, "Power fails at every action, also during recovery, and keeps any unsynced sectors.",
         RING, sectors 6 to 6, steps 3, crashes 3, faults 0, damages 0),
     scope!("storage-failed-syncs", true, "Any write, sync or transaction finds no space, or fails.",

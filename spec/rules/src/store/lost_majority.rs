@@ -4,6 +4,7 @@
 //! the only survivor. The other two may have gone on without it, and may come back. A lock's
 //! fencing token is the revision of a write, so the revisions stand for both.
 
+use crate::collections::{VecMap, VecSet};
 use crate::scopes::cluster;
 use crate::scopes::coarse::{self, Coarse};
 use crate::scopes::identity::Findings;
@@ -23,7 +24,6 @@ use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Id, Out};
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -122,7 +122,7 @@ impl fmt::Display for Step {
 
 /// Replicas that reach each other, by their numbers. Each has its state and what it has saved.
 #[derive(Clone, Debug, Default, Hash)]
-struct Replicas(BTreeMap<usize, (State<Mvcc>, Arc<Durable<Mvcc>>)>);
+struct Replicas(VecMap<usize, (State<Mvcc>, Arc<Durable<Mvcc>>)>);
 
 fn replica(nodes: usize) -> Replica<Mvcc> {
     Replica::new(Configuration::of_voters(nodes), Options { pre_vote: false, ..Options::default() })
@@ -181,7 +181,7 @@ struct Successor {
 struct World {
     old: Replicas,
     /// The identity of each old node that runs.
-    identities: BTreeMap<usize, Identity>,
+    identities: VecMap<usize, Identity>,
     /// The record of node 0 while it is stopped, and whether its disk is retired.
     survivor: (Record, bool),
     new: Option<Successor>,
@@ -189,7 +189,7 @@ struct World {
     /// The judge's own: the highest revision that a client was told.
     highest: Revision,
     /// The judge's own: the lease IDs that clients were told.
-    leases: BTreeSet<LeaseId>,
+    leases: VecSet<LeaseId>,
     /// The judge's own: the old nodes that a successor has answered, or whose address it has taken.
     replaced: Vec<usize>,
     /// The judge's own: whether the old cluster has answered a write that node 0 lacks.
@@ -219,7 +219,9 @@ impl World {
         found.seen.extend(self.new.as_ref().filter(|new| new.address == ELSEWHERE).map(|_| DRILL));
         for node in group {
             let view = self.view(node);
-            self.identities.entry(node).and_modify(|identity| identity.observe(&view));
+            if let Some(identity) = self.identities.get_mut(&node) {
+                identity.observe(&view);
+            }
         }
     }
 
@@ -350,7 +352,7 @@ impl Coarse for World {
             new: None,
             clock: CLOCK,
             highest: 0,
-            leases: BTreeSet::new(),
+            leases: VecSet::new(),
             replaced,
             has_lost: false,
         }

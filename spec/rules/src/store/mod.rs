@@ -10,13 +10,12 @@
 
 mod lost_majority;
 pub mod messages;
+mod recorded;
 pub mod replicated;
 pub mod standalone;
 mod words;
 
 pub(crate) use lost_majority::SCOPES as LOST_MAJORITY;
-
-crate::recorded::recorded!(paxos_model::mvcc::Mvcc);
 
 /// The names of all scopes that run the store, or storage. No other scope depends on either.
 pub fn scope_names() -> Vec<&'static str> {

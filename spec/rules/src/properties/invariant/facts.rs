@@ -2,6 +2,7 @@
 //! recorded history of a state. The facts are grouped by *topic*: a part of the abstract protocol's
 //! state that some clauses of the invariant read.
 
+use crate::collections::{VecSet, collect};
 use crate::messages::row;
 use crate::properties::audit::AuditOf;
 use crate::properties::effect::digest;
@@ -169,13 +170,13 @@ impl Facts {
         }
         let chosen = record.chosen.iter();
         let chosen: BTreeSet<(Slot, u64)> =
-            chosen.flat_map(|(slot, values)| values.iter().map(|value| (*slot, digest(value)))).collect();
+            collect(chosen.flat_map(|(slot, values)| values.iter().map(|value| (*slot, digest(value)))));
         let facts = |known| Facts { known, chosen: chosen.clone(), ruling: ruling.to_vec(), ..Facts::default() };
         let voters = known.votes.iter().map(|(.., node)| *node);
-        let nodes: BTreeSet<Id> = configuration.members.keys().copied().chain(voters).collect();
+        let nodes: VecSet<Id> = configuration.members.keys().copied().chain(voters).collect();
         let mut all = Vec::new();
         for node in nodes {
-            let votes = known.votes.iter().filter(|(.., voter)| *voter == node).cloned().collect();
+            let votes = collect(known.votes.iter().filter(|(.., voter)| *voter == node).cloned());
             all.push(given(Topic::Node(node), facts(Protocol { votes, ..Protocol::default() })));
         }
         // Collects the facts for checking that each proposal is safe.
@@ -190,12 +191,12 @@ impl Facts {
         for proposal in known.proposals.iter().filter(|(_, slot, _)| is_open(slot)) {
             let (ballot, slot, value) = proposal;
             let against = known.votes.iter().filter(|(b, s, v, _)| s == slot && b < ballot && v != value);
-            let votes = against.cloned().collect();
-            let known = Protocol { proposals: [*proposal].into(), votes, ..Protocol::default() };
+            let votes = collect(against.cloned());
+            let known = Protocol { proposals: collect([*proposal]), votes, ..Protocol::default() };
             all.push(asked(Topic::Safety, Facts { known, ..Facts::default() }));
         }
-        let proposals = known.proposals.iter().filter(|(_, slot, _)| !is_open(slot)).cloned().collect();
-        let votes = known.votes.iter().filter(|(_, slot, ..)| !is_open(slot)).cloned().collect();
+        let proposals = collect(known.proposals.iter().filter(|(_, slot, _)| !is_open(slot)).cloned());
+        let votes = collect(known.votes.iter().filter(|(_, slot, ..)| !is_open(slot)).cloned());
         all.push(given(Topic::Safety, facts(Protocol { proposals, votes, ..Protocol::default() })));
         let proposals = Protocol { proposals: known.proposals.clone(), ..Protocol::default() };
         all.push(given(Topic::Decisions, facts(proposals)));
@@ -266,14 +267,14 @@ impl Facts {
 /// The facts that follow from the votes that a node has stored or reported.
 fn votes(known: &Protocol<Value>) -> Vec<ClauseFacts> {
     let accepted = known.accepted.iter().map(|(place, vote)| {
-        (Protocol { accepted: [(*place, *vote)].into(), ..Protocol::default() }, (vote.0, place.1, vote.1))
+        (Protocol { accepted: collect([(*place, *vote)]), ..Protocol::default() }, (vote.0, place.1, vote.1))
     });
     let reported = known.reports.iter().filter_map(|(place, vote)| {
         let (ballot, value) = (*vote)?;
-        Some((Protocol { reports: [(*place, *vote)].into(), ..Protocol::default() }, (ballot, place.2, value)))
+        Some((Protocol { reports: collect([(*place, *vote)]), ..Protocol::default() }, (ballot, place.2, value)))
     });
     let shows = |(known, proposal): (Protocol<Value>, Proposal)| {
-        let vote = given(Topic::Safety, Facts { known, claimed: [proposal].into(), ..Facts::default() });
+        let vote = given(Topic::Safety, Facts { known, claimed: collect([proposal]), ..Facts::default() });
         claims(proposal).into_iter().chain([ClauseFacts { of: value_of(proposal), ..vote }])
     };
     accepted.chain(reported).flat_map(shows).collect()
@@ -281,7 +282,7 @@ fn votes(known: &Protocol<Value>) -> Vec<ClauseFacts> {
 
 /// The facts that follow if a node or a message refers to a proposal.
 fn claims(proposal: Proposal) -> [ClauseFacts; 2] {
-    let facts = Facts { claimed: [proposal].into(), ..Facts::default() };
+    let facts = Facts { claimed: collect([proposal]), ..Facts::default() };
     let claims = [asked(Topic::Safety, facts.clone()), given(Topic::Ballots, facts)];
     claims.map(|claim| ClauseFacts { of: value_of(proposal), ..claim })
 }
@@ -293,6 +294,6 @@ fn value_of((_, slot, value): Proposal) -> Option<u64> {
 /// The facts that follow if the leader of `ballot` says that the slots below `mark` are decided.
 /// Returns `None` if `mark` is 0, because the leader then claims nothing.
 fn marks(ballot: Ballot, mark: Slot) -> Option<ClauseFacts> {
-    let known = Protocol { marks: [(ballot, mark)].into(), ..Protocol::default() };
+    let known = Protocol { marks: collect([(ballot, mark)]), ..Protocol::default() };
     (mark > 0).then(|| given(Topic::Decisions, Facts { known, ..Facts::default() }))
 }

@@ -40,6 +40,7 @@ pub use memo::Memo;
 pub use schedule::Frozen;
 
 use super::audit::AuditOf;
+use crate::collections::VecMap;
 use crate::display;
 use crate::properties::specified::Specified;
 use paxos_model::coverage;
@@ -86,7 +87,7 @@ fn tell_with<M: Specified>(
 ) -> Option<String> {
     let mut run = Schedule::new(memo, frozen, links, timeouts);
     let mut told: Vec<(u64, String)> = Vec::new();
-    let mut known: BTreeMap<Id, String> = BTreeMap::new();
+    let mut known: VecMap<Id, String> = VecMap::new();
     let mut last = 0;
     let why = run.guarded(|run| {
         // A run with a single probe goes back to the round before the probes.

@@ -16,6 +16,7 @@
 use super::links::Links;
 use super::memo::{Memo, Output, Situation};
 use super::slow::SlowLinks;
+use crate::collections::{VecMap, VecSet};
 use crate::display;
 use crate::properties::audit::{AuditOf, Tagged};
 use crate::properties::participants::MsgOf;
@@ -25,7 +26,7 @@ use paxos_model::replica::message::{Act, Message, Outcome, Request};
 use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::trace::{Input, OutputOf};
 use stateright::actor::{Command, Id};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The shortest election timeout, in rounds.
 pub const ELECTION_ROUNDS: u64 = 4;
@@ -60,8 +61,8 @@ pub struct Schedule<'a, M: Specified> {
     pub(super) memo: &'a Memo<M>,
     pub(super) links: &'a Links,
     /// The number of each node's state.
-    pub nodes: BTreeMap<Id, u32>,
-    pub due: BTreeMap<(Id, Timer), u64>,
+    pub nodes: VecMap<Id, u32>,
+    pub due: VecMap<(Id, Timer), u64>,
     pub round: u64,
     pub(super) timeouts: Timeouts,
     /// The messages under way: the destination, and the number of the delivery as an input.
@@ -69,9 +70,9 @@ pub struct Schedule<'a, M: Specified> {
     pub(super) slow: Option<Box<SlowLinks>>,
     /// The unanswered requests that were already pending when faults ended. Each is given as the
     /// node, the client, and the client's number for the request.
-    pub(super) earlier: BTreeSet<(Id, Id, u64)>,
-    pub(super) unanswered: BTreeSet<(Id, u64)>,
-    pub(super) unsent: BTreeSet<(Id, u64)>,
+    pub(super) earlier: VecSet<(Id, Id, u64)>,
+    pub(super) unanswered: VecSet<(Id, u64)>,
+    pub(super) unsent: VecSet<(Id, u64)>,
     /// Whether the nodes have been given the probes.
     pub(super) probed: bool,
     /// Whether a single probe was given, which only has to be answered.
@@ -145,14 +146,14 @@ impl<'a, M: Specified> Schedule<'a, M> {
             memo,
             links,
             nodes: frozen().map(|(id, node)| (*id, node.state)).collect(),
-            due: BTreeMap::new(),
+            due: VecMap::new(),
             round: 0,
             timeouts,
             network: Network::default(),
             slow: links.is_slow.then(Box::default),
-            earlier: BTreeSet::new(),
-            unanswered: BTreeSet::new(),
-            unsent: BTreeSet::new(),
+            earlier: VecSet::new(),
+            unanswered: VecSet::new(),
+            unsent: VecSet::new(),
             probed: false,
             lone: false,
             taken: None,

@@ -2,13 +2,14 @@
 
 use super::schedule::{PROBES, Schedule};
 use super::slow::DELAY;
+use crate::collections::{VecMap, VecSet, collect};
 use crate::properties::audit::AuditOf;
 use crate::properties::specified::Specified;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::{Role, State, Timer};
 use stateright::actor::Id;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The number of rounds for which a leader must stay in office after it has answered every request.
@@ -30,9 +31,9 @@ struct Stable {
     since: u64,
     leader: Id,
     ballot: Ballot,
-    nodes: BTreeMap<Id, u32>,
+    nodes: VecMap<Id, u32>,
     timers: Vec<(Id, Timer, u64)>,
-    unsent: BTreeSet<(Id, u64)>,
+    unsent: VecSet<(Id, u64)>,
 }
 
 impl<M: Specified> Schedule<'_, M> {
@@ -66,7 +67,7 @@ impl<M: Specified> Schedule<'_, M> {
         self.settle(watch)?;
         for probe in unprobed.lone_probes() {
             let mut run =
-                Schedule { lone: true, unsent: [probe].into(), unanswered: [probe].into(), ..unprobed.clone() };
+                Schedule { lone: true, unsent: collect([probe]), unanswered: collect([probe]), ..unprobed.clone() };
             watch(&run);
             if let Err(why) = run.settle(watch) {
                 *self = run;
@@ -81,7 +82,8 @@ impl<M: Specified> Schedule<'_, M> {
     /// The probes that are also tried alone, each with its node. Every node has the shortest
     /// timeout in some schedule, so every node gets a write alone and a read alone.
     fn lone_probes(&self) -> Vec<(Id, u64)> {
-        let in_turn = self.nodes.range(Id::from(self.timeouts.first)..).chain(&self.nodes).map(|(id, _)| *id);
+        let from_first = self.nodes.keys().filter(|id| usize::from(**id) >= self.timeouts.first);
+        let in_turn = from_first.chain(self.nodes.keys()).copied();
         in_turn.zip(PROBES).filter(|(id, _)| self.timeouts.others_are_equal && !self.is_out(*id)).collect()
     }
 

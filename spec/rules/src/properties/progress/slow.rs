@@ -2,12 +2,12 @@
 //! [`Backoff`] of each node, which it drives as the runtime does.
 
 use super::schedule::ELECTION_ROUNDS;
+use crate::collections::VecMap;
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::backoff::Backoff;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The rounds that a message takes to another node. A round trip is two of the shortest timeouts.
@@ -23,7 +23,7 @@ const QUIET_ROUNDS: u64 = 10 * ELECTION_ROUNDS;
 pub(super) struct SlowLinks {
     /// The deliveries that were sent in each of the last rounds, the present round first.
     in_flight: [Vec<(Id, u32)>; DELAY as usize],
-    timers: BTreeMap<Id, ElectionTimer>,
+    timers: VecMap<Id, ElectionTimer>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
@@ -45,7 +45,7 @@ impl SlowLinks {
     }
 
     pub(super) fn timer(&mut self, id: Id) -> &mut ElectionTimer {
-        self.timers.entry(id).or_default()
+        self.timers.get_or_insert_with(id, Default::default)
     }
 }
 

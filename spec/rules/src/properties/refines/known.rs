@@ -1,6 +1,7 @@
 //! The known part of the abstract state, while a step is judged.
 
 use super::super::seen::Seen;
+use crate::collections::collect;
 use crate::display;
 use crate::properties::judged::Judged;
 use crate::refinement::protocol::{Protocol, Quorums, majorities};
@@ -11,7 +12,7 @@ use paxos_model::replica::leader::Leader;
 use paxos_model::replica::message::Entry;
 use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The value of a slot; `None` if the replica has truncated it and no longer knows the value.
 pub type Value<S> = Option<Entry<<S as StateMachine>::Command>>;
@@ -58,14 +59,14 @@ fn quorums(configuration: &Configuration) -> Vec<BTreeSet<Id>> {
 
 /// The same quorums in every slot.
 pub fn quorums_always(configuration: &Configuration) -> Quorums {
-    BTreeMap::from([(0, quorums(configuration))])
+    collect([(0, quorums(configuration))])
 }
 
 /// The minimal quorums of each slot, according to the membership that this replica knows. The rule
 /// `members` checks separately that this membership is right.
 pub(super) fn quorums_of<S: StateMachine>(configuration: &Configuration, state: &State<S>) -> Quorums {
     match &state.executor.settings {
-        Some(settings) => settings.configurations.iter().map(|(from, of)| (from, quorums(of))).collect(),
+        Some(settings) => collect(settings.configurations.iter().map(|(from, of)| (from, quorums(of)))),
         None => quorums_always(configuration),
     }
 }

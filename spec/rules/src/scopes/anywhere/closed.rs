@@ -10,6 +10,7 @@
 
 use super::messages::messages;
 use super::states::{Bounds, Local};
+use crate::collections::collect;
 use crate::messages::{Load, Stance, row};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
@@ -85,7 +86,7 @@ impl Closed {
                 *leader = Leader {
                     ballot: leader.ballot,
                     next: leader.next,
-                    proposals: proposals.collect(),
+                    proposals: collect(proposals),
                     queue: VecDeque::new(),
                     known: BTreeSet::new(),
                     contacts: if hears {

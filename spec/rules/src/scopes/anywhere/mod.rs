@@ -30,6 +30,7 @@ mod work;
 
 use super::standalone::scope::{Alone, Found};
 use super::{cluster, display};
+use crate::collections::VecMap;
 use crate::properties::audit::Audit;
 use crate::properties::participants::{Msg, Stored};
 use crate::properties::refines::{self, Known};
@@ -48,7 +49,6 @@ use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::{self, Input};
 use stateright::actor::Id;
 use states::{Ballots, Bounds, NODES, locals};
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use work::at_work;
@@ -172,9 +172,9 @@ fn allows(domain: &Domain, known: &mut Known<Audit>, seen: &Seen<'_>) -> bool {
     known.proposals.extend(reported.map(|(slot, (ballot, value))| (ballot, slot, value)));
     let holds = clauses().iter().filter(|(name, _)| LOCAL.contains(name)).all(|(_, holds)| holds(known, domain));
     (known.votes, known.proposals) = premises;
-    let mut values = BTreeMap::new();
+    let mut values = VecMap::new();
     let agree = known.decided.iter().filter(|(_, value)| value.is_some());
-    holds && agree.into_iter().all(|(slot, value)| *values.entry(slot).or_insert(value) == value)
+    holds && agree.into_iter().all(|(slot, value)| *values.get_or_insert_with(slot, || value) == value)
 }
 
 /// A bug tends to show in many states of a few parts, so a sample of all parts comes first.

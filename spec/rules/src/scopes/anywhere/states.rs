@@ -1,5 +1,6 @@
 //! Lists the states of a replica.
 
+use crate::collections::{VecSet, collect};
 use crate::properties::audit::{Audit, Tagged};
 use imbl::OrdMap;
 use paxos_model::kv::{Command, Put};
@@ -158,7 +159,7 @@ fn candidacies(bounds: &Bounds, node: Id, stored: &Durable<Audit>) -> Vec<Propos
                     all.push(Proposer {
                         ballot: stored.promised,
                         promised: promised.clone(),
-                        votes: votes.collect(),
+                        votes: collect(votes),
                         first,
                         source: source.unwrap_or(node),
                     });
@@ -191,7 +192,7 @@ pub fn leaderships(bounds: &Bounds, node: Id, stored: &Durable<Audit>, decided: 
         |entry: &Entry<Tagged>, votes| Proposal { entry: entry.clone(), bytes: entry_bytes::<Audit>(entry), votes };
     let proposes = |proposals: BTreeMap<Slot, Proposal<Tagged>>| {
         let operations = proposals.values().flat_map(|proposal| proposal.entry.operations());
-        let known = operations.map(Operation::key).collect();
+        let known = collect(operations.map(Operation::key));
         Leader { next: decided + proposals.len() as Slot, proposals, known, ..empty.clone() }
     };
     // A leader counts its own vote for a proposal only if it has stored that vote. The enumerated
@@ -207,10 +208,10 @@ pub fn leaderships(bounds: &Bounds, node: Id, stored: &Durable<Audit>, decided: 
             continue;
         }
         let first = proposal(entry, votes);
-        all.push(proposes(BTreeMap::from([(decided, first.clone())])));
+        all.push(proposes(collect([(decided, first.clone())])));
         for (next, votes) in values.iter().flat_map(|next| sets().map(move |votes| (next, votes))) {
             if !is_own(&votes) {
-                two.push(proposes(BTreeMap::from([(decided, first.clone()), (decided + 1, proposal(next, votes))])));
+                two.push(proposes(collect([(decided, first.clone()), (decided + 1, proposal(next, votes))])));
             }
         }
     }
@@ -246,7 +247,7 @@ pub fn locals(replica: &Replica<Audit>, bounds: &Bounds, node: Id) -> Vec<Local>
         // A replica asks for pre-votes for a ballot one round above its promised ballot. If a
         // higher ballot has outbid the replica, it goes one round above that ballot instead.
         let above = ballots.iter().filter(|ballot| **ballot > stored.promised);
-        let polled: BTreeSet<Ballot> = [stored.promised].iter().chain(above).map(|ballot| ballot.next(node)).collect();
+        let polled: VecSet<Ballot> = [stored.promised].iter().chain(above).map(|ballot| ballot.next(node)).collect();
         for (ballot, granted) in polled.iter().flat_map(|ballot| sets().map(move |granted| (*ballot, granted))) {
             if granted.contains(&node) {
                 all.push((State { role: Role::Polling { ballot, granted }, ..started.clone() }, stored.clone()));

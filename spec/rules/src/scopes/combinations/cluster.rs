@@ -2,6 +2,7 @@
 
 use super::features::NODES;
 use super::{INSTALLED, RESTARTED_AT_LEVEL_0};
+use crate::collections::VecMap;
 use crate::engine::{Random, Settings, System};
 use crate::properties::audit::Audit;
 use crate::properties::effect::Effect;
@@ -17,7 +18,7 @@ use paxos_model::replica::message::Message;
 use paxos_model::replica::{State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::Id;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A message with its sender and its receiver.
 pub(super) type Envelope = (Id, Id, Msg);
@@ -40,7 +41,7 @@ pub(super) struct Cluster {
     /// The time, in resend intervals.
     pub(super) round: u64,
     /// The round in which each timer runs out.
-    due: BTreeMap<(usize, Timer), u64>,
+    due: VecMap<(usize, Timer), u64>,
     pub(super) random: Random,
     /// Events that are no steps, each with the index of the step after it.
     pub(super) notes: Vec<(usize, String)>,
@@ -58,7 +59,7 @@ impl Cluster {
             judge,
             up: (0..NODES).filter(|node| !scope.joining.contains(node)).collect(),
             round: 0,
-            due: BTreeMap::new(),
+            due: VecMap::new(),
             random,
             notes: Vec::new(),
             witnessed: BTreeSet::new(),

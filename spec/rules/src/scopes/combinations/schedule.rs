@@ -9,6 +9,7 @@ use super::cluster::{Cluster, Envelope, Verdict};
 use super::features::{Features, NODES};
 use super::operator::Operator;
 use super::{Draw, LOST, PROGRESS, RETURNED, WIPED};
+use crate::collections::VecSet;
 use crate::engine::Random;
 use crate::properties::participants::{Msg, Stored};
 use crate::scopes::prefix::Broken;
@@ -34,7 +35,7 @@ pub(super) struct Schedule<'a> {
     clients: Clients,
     operator: Operator,
     /// The links that carry nothing, from one node to another.
-    cut: BTreeSet<(usize, usize)>,
+    cut: VecSet<(usize, usize)>,
     /// A kind of message that does not reach these nodes.
     filtered: Option<(Discriminant<Msg>, BTreeSet<usize>)>,
     late: Vec<Envelope>,
@@ -44,7 +45,7 @@ impl<'a> Schedule<'a> {
     pub(super) fn new(features: &'a Features, random: Random) -> Result<Self, Box<Broken>> {
         let cluster = Cluster::new(&features.scope, random)?;
         let (clients, operator) = (Clients::new(), Operator::new(&cluster));
-        Ok(Schedule { features, cluster, clients, operator, cut: BTreeSet::new(), filtered: None, late: Vec::new() })
+        Ok(Schedule { features, cluster, clients, operator, cut: VecSet::new(), filtered: None, late: Vec::new() })
     }
 
     pub(super) fn run(&mut self) -> Verdict {

@@ -58,8 +58,8 @@ pub struct Findings {
 impl Findings {
     pub(crate) fn require(&mut self, property: &'static str, holds: bool, why: impl FnOnce() -> String) {
         self.seen.insert(property);
-        if !holds {
-            self.violated.entry(property).or_insert_with(why);
+        if !holds && !self.violated.contains_key(property) {
+            self.violated.insert(property, why());
         }
     }
 }
@@ -217,7 +217,7 @@ impl World {
             self.past_mut(host).has_voted = true;
         }
         let (node, store) = (self.node(host), self.past(host).store);
-        let is_first_voter = *self.site_mut(host).first_voters.entry(node).or_insert(store) == store;
+        let is_first_voter = *self.site_mut(host).first_voters.get_or_insert_with(node, || store) == store;
         let past = self.past(host);
         // A learner that is lost before its first promise has forgotten nothing.
         let is_new_member = past.founding.is_none() && is_first_voter;
@@ -330,7 +330,7 @@ impl World {
             return;
         }
         let (state, site) = (self.hosts[host].state(), self.seats[host].0.site);
-        let site = self.judge.sites.entry(site).or_default();
+        let site = self.judge.sites.get_or_insert_with(site, Default::default);
         for (slot, entry) in state.durable.log.range(first..state.durable.decided) {
             match site.log.get(*slot as usize) {
                 Some(known) => self.findings.require(NO_WRITE_LOST, known == entry, || {
@@ -343,7 +343,7 @@ impl World {
         if let Some(settings) = state.executor.settings.as_ref().filter(is_later) {
             for node in (0..settings.next_number).map(Id::from) {
                 if !settings.latest().members.contains_key(&node) {
-                    site.removed.entry(node).or_insert(settings.complete_at());
+                    site.removed.get_or_insert_with(node, || settings.complete_at());
                 }
                 let has_voted = site.settings.as_ref().is_some_and(|old| old.latest().is_voter(node));
                 let store = registered_store(settings, node);

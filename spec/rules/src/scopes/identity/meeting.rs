@@ -4,6 +4,7 @@
 
 use super::seen::Event;
 use super::world::{ActOf, Host, Process, World};
+use crate::collections::VecSet;
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::{Msg, Stored};
 use crate::scopes::cluster::{self, Network, Stepped};
@@ -16,7 +17,6 @@ use paxos_model::replica::{Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::Id;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 /// The address of the clients.
 pub(super) const CLIENT: usize = 1 << 10;
@@ -65,9 +65,9 @@ pub(super) struct Meeting<'a> {
     /// The caller's end and the callee's end of each open connection.
     links: Vec<[End; 2]>,
     /// Each host with a peer that it has admitted. It knows the address of that peer.
-    admitted: BTreeSet<(usize, usize)>,
+    admitted: VecSet<(usize, usize)>,
     /// Each host with the number and the store of a peer that it has not admitted yet.
-    pub(super) waiting: BTreeSet<(usize, Id, StoreNumber)>,
+    pub(super) waiting: VecSet<(usize, Id, StoreNumber)>,
     network: Network<Msg>,
     answer: Option<OutcomeOf<Audit>>,
     /// Whether the connections break with the answer.

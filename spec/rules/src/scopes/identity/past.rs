@@ -6,13 +6,14 @@
 use super::action::Founding;
 use super::judge::{FOREIGN_MET, ONE_CLUSTER_SERVES, UNDETECTABLE};
 use super::world::World;
+use crate::collections::VecMap;
 use crate::properties::audit::EntryOf;
 use paxos_model::identity::{Refusal, StoreNumber};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::settings::Settings;
 use stateright::actor::Id;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Stands for the random number that a node draws. Results differ, use all bits, and are in no order.
@@ -89,11 +90,11 @@ pub(super) struct Past {
     pub(super) lineage: Option<Lineage>,
     pub(super) runs: Vec<u64>,
     /// The store and the run that it last admitted for each member.
-    pub(super) met: BTreeMap<Id, (u64, Option<u64>)>,
+    pub(super) met: VecMap<Id, (u64, Option<u64>)>,
     /// The numbers whose successor the operator has told it to await, and whether at once.
-    pub(super) told: BTreeMap<Id, bool>,
+    pub(super) told: VecMap<Id, bool>,
     /// The latest store of each number when the operator last told it of a loss.
-    pub(super) told_after: BTreeMap<Id, Option<u64>>,
+    pub(super) told_after: VecMap<Id, Option<u64>>,
 }
 
 impl Past {
@@ -111,20 +112,20 @@ pub(super) struct Site {
     /// The tags of the answered writes.
     pub(super) answered: BTreeSet<u8>,
     /// For each removed number, the slot at which its removal is complete.
-    pub(super) removed: BTreeMap<Id, Slot>,
+    pub(super) removed: VecMap<Id, Slot>,
     /// For each number that was demoted, its registered store then, and the slot from which the
     /// demotion rules.
-    pub(super) demoted: BTreeMap<Id, (u64, Slot)>,
+    pub(super) demoted: VecMap<Id, (u64, Slot)>,
     /// The latest store of each number.
-    pub(super) stores: BTreeMap<Id, u64>,
+    pub(super) stores: VecMap<Id, u64>,
     /// For each number that has had several stores, the runs that have gone on since the latest was
     /// made.
-    pub(super) running_at_loss: BTreeMap<Id, BTreeSet<u64>>,
+    pub(super) running_at_loss: VecMap<Id, BTreeSet<u64>>,
     /// The first store of each number that has promised or voted.
-    pub(super) first_voters: BTreeMap<Id, u64>,
+    pub(super) first_voters: VecMap<Id, u64>,
     /// The stores that the log has registered in the place of a later one, with the slot. A node
     /// that has not applied it may take the store's word for it.
-    pub(super) taken_back: BTreeMap<u64, Slot>,
+    pub(super) taken_back: VecMap<u64, Slot>,
     /// The numbers whose removal the operator has asked for.
     pub(super) dismissed: BTreeSet<Id>,
     /// The stores whose copy a member has admitted, and could not tell from a move of the original.
@@ -147,7 +148,7 @@ impl Site {
 /// What the judge remembers beside the disks.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Judge {
-    pub(super) sites: BTreeMap<usize, Site>,
+    pub(super) sites: VecMap<usize, Site>,
     /// For each store, its latest run on a disk that is no old copy.
     pub(super) latest_runs: Vec<Option<u64>>,
 }
@@ -173,13 +174,13 @@ impl World {
     }
 
     pub(super) fn site_mut(&mut self, host: usize) -> &mut Site {
-        self.judge.sites.entry(self.seat(host).site).or_default()
+        self.judge.sites.get_or_insert_with(self.seat(host).site, Default::default)
     }
 
     /// An assumption is broken in the cluster of `host`.
     pub(super) fn give_up(&mut self, host: usize) {
         if let Some(Lineage::Site(site)) = self.past(host).lineage.filter(|_| !self.past(host).is_old_copy) {
-            self.judge.sites.entry(site).or_default().is_given_up = true;
+            self.judge.sites.get_or_insert_with(site, Default::default).is_given_up = true;
         }
         self.findings.seen.insert(UNDETECTABLE);
     }
@@ -230,9 +231,9 @@ impl World {
             is_lone_copy: false,
             lineage: None,
             runs: Vec::new(),
-            met: BTreeMap::new(),
-            told: BTreeMap::new(),
-            told_after: BTreeMap::new(),
+            met: VecMap::new(),
+            told: VecMap::new(),
+            told_after: VecMap::new(),
         }
     }
 

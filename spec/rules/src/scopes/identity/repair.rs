@@ -7,12 +7,12 @@ use super::action::Founding;
 use super::meeting::Meeting;
 use super::past::registered_store;
 use super::world::{Disk, Process, World};
+use crate::collections::VecMap;
 use paxos_model::identity::repair::{Damage, Request};
 use paxos_model::identity::{Greeting, Identity, Record};
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::durable::Durable;
 use stateright::actor::{Actor, Id, Out};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(super) const REPAIR_IS_ALLOWED: &str = "repair-is-allowed";
@@ -26,7 +26,7 @@ pub(super) struct Repairs {
     pub(super) successor: Option<u64>,
     pub(super) granted: Option<Record>,
     /// The last request of each peer, with the judge's objection to it.
-    requests: BTreeMap<Id, (Request, Option<&'static str>)>,
+    requests: VecMap<Id, (Request, Option<&'static str>)>,
 }
 
 impl World {

@@ -5,6 +5,7 @@ use super::judge::Findings;
 use super::meeting::{Handled, Held, Meeting};
 use super::past::{Judge, Past, disk_id, scrambled};
 use super::repair::Repairs;
+use crate::collections::{VecMap, collect};
 use crate::properties::audit::{Audit, Tagged};
 use crate::scopes::space::salted;
 use paxos_model::identity::{
@@ -18,7 +19,6 @@ use paxos_model::replica::registration::{Promotion, Registration};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Replica, State};
 use stateright::actor::{Actor, Id, Out};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// What is fixed about a host: its command line and its configuration file. The index of a host is
@@ -79,7 +79,7 @@ pub(super) struct Process {
     pub(super) identity: Identity,
     pub(super) calling: Calling,
     /// For each new store that waits here, the slot of a read that began after it came.
-    pub(super) barriers: BTreeMap<StoreNumber, Slot>,
+    pub(super) barriers: VecMap<StoreNumber, Slot>,
     pub(super) repairs: Repairs,
 }
 
@@ -289,7 +289,7 @@ impl World {
             state: Some(state),
             identity,
             calling,
-            barriers: BTreeMap::new(),
+            barriers: VecMap::new(),
             repairs: Repairs::default(),
         });
         self.judge_restart(host, true);
@@ -300,7 +300,7 @@ impl World {
     fn start_calling(&mut self, host: usize, state: &State<Audit>) -> Calling {
         let (seat, disk) = (&self.seats[host].0, self.hosts[host].disk_mut());
         let listed = seat.addresses.iter().copied().enumerate().take(seat.file).chain([(seat.node, host)]);
-        let file = listed.map(|(node, address)| (node as u64, address.to_string())).collect();
+        let file = collect(listed.map(|(node, address)| (node as u64, address.to_string())));
         let view = View::of(seat.file, state, &disk.durable);
         let saved = (&mut disk.addresses, &mut disk.abandoned);
         Calling::start((seat.node as u64, file), saved, (view.history, view.settings.as_deref())).0

@@ -4,6 +4,7 @@
 //! campaign, lead, hand over and follow, and compares what it does with the two plain lists of
 //! members.
 
+use crate::collections::VecSet;
 use crate::display;
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
@@ -16,7 +17,7 @@ use paxos_model::replica::message::Message;
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Replica, Timer};
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 pub(super) const SCOPE: Alone = Alone {
     name: "member-roles",
@@ -212,7 +213,7 @@ impl Situation<'_> {
 }
 
 /// The slot and the receiver of each `Accept`.
-fn accepts(sends: &Sends) -> BTreeSet<(Slot, usize)> {
+fn accepts(sends: &Sends) -> VecSet<(Slot, usize)> {
     let accept = |(dst, message): &(usize, Msg)| match message {
         Message::Accept { slot, .. } => Some((*slot, *dst)),
         _ => None,

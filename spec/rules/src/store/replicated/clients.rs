@@ -7,6 +7,7 @@ use super::judge::{
 use super::leases::{LEASE, TTL_MS};
 use super::serial::Shown;
 use super::world::{CLIENT, World};
+use crate::collections::VecMap;
 use paxos_model::kv;
 use paxos_model::mvcc::{
     self, Answer, Call, Caller, Command, Compare, Delete, FirstToken, KeyRange, Maintenance, Mvcc, Operation,
@@ -16,7 +17,6 @@ use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::message::{Act, Done, Message, OperationId, Outcome, OutcomeOf, Request, SessionId};
 use paxos_model::replica::settings::Settings;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The name of the user, and the hash of the user's token.
@@ -71,11 +71,11 @@ pub(super) struct Clients {
     requests: u64,
     /// The highest number of a request that was answered.
     answered: u64,
-    pending: BTreeMap<u64, Pending>,
+    pending: VecMap<u64, Pending>,
     /// The highest revision of any answer.
     revision: Revision,
     /// The highest revision that a range has shown at each host.
-    revisions: BTreeMap<usize, Revision>,
+    revisions: VecMap<usize, Revision>,
 }
 
 impl Clients {
@@ -305,7 +305,7 @@ impl World {
         }
         self.judge_revision(pending, shown);
         if let Shown::Result { revision, .. } = shown {
-            let highest = self.clients.revisions.entry(host).or_default();
+            let highest = self.clients.revisions.get_or_insert_with(host, Default::default);
             *highest = (*highest).max(*revision);
         }
         self.findings.answers.push(format!("host {host} answers a range: {shown}"));

@@ -3,12 +3,12 @@
 use super::leases::LEASE;
 use super::serial::{Row, Serial, Shown, row, told};
 use super::world::{VOTERS, World};
+use crate::collections::{VecMap, VecSet};
 use paxos_model::mvcc::{Command, KeyRange, Maintenance, Request, Revision};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::message::{Act, Entry, Operation};
 use stateright::actor::Id;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(super) const SERIALIZABLE: &str = "strictly-serializable";
@@ -78,14 +78,14 @@ pub(super) struct Judge {
     /// The naive store and the members before each slot, and after the last decided one.
     history: Vec<Arc<(Serial, Members)>>,
     /// For each undecided slot, the proposal of the highest ballot. No other can be decided.
-    proposed: BTreeMap<Slot, (Ballot, Entry<Command>)>,
+    proposed: VecMap<Slot, (Ballot, Entry<Command>)>,
     /// Until slot 0 is decided: the promises that have arrived, and the entries proposed for it.
-    promises: BTreeSet<(Ballot, usize)>,
-    first_entries: BTreeSet<Entry<Command>>,
+    promises: VecSet<(Ballot, usize)>,
+    first_entries: VecSet<Entry<Command>>,
     /// The result of each command that was done, by its sequence number.
-    pub(super) done: BTreeMap<u64, Shown>,
+    pub(super) done: VecMap<u64, Shown>,
     /// The last slot in which a command was outdated, by its sequence number.
-    pub(super) outdated: BTreeMap<u64, Slot>,
+    pub(super) outdated: VecMap<u64, Slot>,
     /// The milliseconds that have passed outside of outages.
     pub(super) now: u64,
     /// The slot of the last grant or renewal, and the latest time at which a done one was sent.
@@ -215,7 +215,7 @@ impl World {
             let (level, asked) = (self.settings(host).0, level_asked(&entry));
             self.findings.require(FOUNDED, level == asked, || format!("founding at level {asked} gives level {level}"));
             self.witness(FOUNDED_AT[asked as usize], true);
-            (serial.level, self.judge.promises, self.judge.first_entries) = (asked, BTreeSet::new(), BTreeSet::new());
+            (serial.level, self.judge.promises, self.judge.first_entries) = (asked, VecSet::new(), VecSet::new());
         } else if let Some((sequence, act)) = acts(&entry).next() {
             match act {
                 Act::Apply(command) if !self.judge.done.contains_key(&sequence) => {

@@ -1,12 +1,12 @@
 //! A naive store on one machine, for the commands that the scopes send. It shares no code with
 //! [`paxos_model::mvcc`].
 
+use crate::collections::VecMap;
 use crate::display::listed;
 use paxos_model::mvcc::{
     Bytes, Command, Error, LeaseId, Maintenance, Operation, OperationResponse, Record, Reply, Request, Response,
     Returned, Revision, Txn, UserChange,
 };
-use std::collections::BTreeMap;
 use std::fmt;
 
 /// A key, its value, and the revision that wrote it. A deletion has the empty value.
@@ -87,7 +87,7 @@ pub(super) struct Serial {
     pub(super) has_lease: bool,
     /// Whether the user may read and write.
     pub(super) is_allowed: bool,
-    keys: BTreeMap<Bytes, (Row, LeaseId)>,
+    keys: VecMap<Bytes, (Row, LeaseId)>,
     /// Every change from feature level 2 on, in order.
     pub(super) events: Vec<Row>,
 }

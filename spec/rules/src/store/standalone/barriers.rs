@@ -1,8 +1,8 @@
 //! Reads share barriers at a node that lags, while writes are answered elsewhere.
 
 use super::{Check, Commands, Found, Step};
+use crate::collections::VecMap;
 use paxos_model::mvcc::Barriers;
-use std::collections::BTreeMap;
 
 const READS: u8 = 4;
 const WRITES: u8 = 2;
@@ -35,7 +35,7 @@ struct Node {
     writes: u8,
     reads: u8,
     /// For each read that waits, and for each barrier: the writes that were answered before it.
-    waiting: BTreeMap<u8, u8>,
+    waiting: VecMap<u8, u8>,
     under_way: Vec<(u64, u8)>,
     /// Whether a read has arrived since the last barrier began.
     is_due: bool,

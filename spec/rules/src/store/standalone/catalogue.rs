@@ -31,7 +31,7 @@ const OWNERS: &str = "no replicas; 4 users, 4 keys, 1 named lease and those of w
 const LOCKS: &str = "no replicas; 1 lock, 3 calls with 1 to 3 leases; their transactions in every order";
 
 /// The scopes.
-pub(crate) const SCOPES: &[Alone] = &[
+pub(crate) static SCOPES: &[Alone] = &[
     scope(
         "store-ranges",
         "Ranges filter, sort, limit and count as those of a naive store do.",

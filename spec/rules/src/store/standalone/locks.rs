@@ -6,13 +6,13 @@
 
 use super::requests::{call, put, txn};
 use super::{Check, Commands, Found, Step, raised};
+use crate::collections::VecSet;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::lock::{self, Turn};
 use paxos_model::mvcc::{
     Bytes, Caller, KeyRange, LeaseId, Maintenance, Mvcc, Read, Record, Reply, Request, Response, Revision, Txn,
     TxnResponse,
 };
-use std::collections::BTreeSet;
 
 const NAME: &[u8] = b"l";
 
@@ -55,7 +55,7 @@ struct World {
     store: Mvcc,
     calls: [(LeaseId, Stage); 3],
     /// The lease and the token of each client that holds the lock.
-    holders: BTreeSet<(LeaseId, Revision)>,
+    holders: VecSet<(LeaseId, Revision)>,
     /// The token of each grant of the lock, in order.
     tokens: Vec<Revision>,
 }
@@ -157,7 +157,7 @@ fn explore(property: fn(&World) -> Check) -> Found {
         store.apply(&txn([put("l", ""), put("l0", ""), put("ll/1", "")]));
         leases.into_iter().for_each(|id| drop(store.apply(&call(Request::Grant { id, ttl: 5 }))));
         let calls = leases.map(|lease| (lease, Stage::New));
-        let world = World { store, calls, holders: BTreeSet::new(), tokens: Vec::new() };
+        let world = World { store, calls, holders: VecSet::new(), tokens: Vec::new() };
         (vec![format!("three calls have the leases {leases:?}")], Ok(world))
     };
     let by_each = |actions: &[Action]| actions.iter().flat_map(|it| [0, 1, 2].map(|number| (number, *it))).collect();

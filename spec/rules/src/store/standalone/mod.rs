@@ -67,7 +67,12 @@ use std::fmt::Arguments;
 
 /// A value as JSON without quotes, and without the fields that have their defaults.
 pub(super) fn brief(value: &impl Serialize) -> String {
-    brief_json(&serde_json::to_value(value).unwrap_or_default())
+    brief_json(&parse(serde_json::to_string(value)))
+}
+
+/// Values take the way through text, since `to_value` would compile a second serializer for each.
+fn parse(json: serde_json::Result<String>) -> Value {
+    json.and_then(|json| serde_json::from_str(&json)).unwrap_or_default()
 }
 
 fn brief_json(value: &Value) -> String {
@@ -87,7 +92,11 @@ fn brief_json(value: &Value) -> String {
 
 #[cold]
 fn differs(what: Arguments<'_>, found: &impl Serialize, wanted: &impl Serialize) -> String {
-    let [found, wanted] = [serde_json::to_value(found), serde_json::to_value(wanted)].map(Result::unwrap_or_default);
+    json_differs(what, [serde_json::to_string(found), serde_json::to_string(wanted)])
+}
+
+fn json_differs(what: Arguments<'_>, values: [serde_json::Result<String>; 2]) -> String {
+    let [found, wanted] = values.map(parse);
     let [found, wanted] = crate::display::contrast([&found, &wanted], brief_json);
     format!("{what}: the machine has `{found}` instead of `{wanted}`")
 }

@@ -5,10 +5,10 @@ use super::generator::{Choices, Generator, kinds};
 use super::requests::{call, credentials, end_of_restore, put, txn};
 use super::search::populate;
 use super::{Check, Found, Pair, Questions, Step, snapshot, time_is_up};
+use crate::collections::VecSet;
 use paxos_model::kv::{self, Kv};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Call, Command, KeyRange, Maintenance, Reply, Request, Restore};
-use std::collections::BTreeSet;
 
 const STEPS: usize = 300;
 /// In a wide run, the machine is loaded from its snapshot after so many commands.
@@ -16,7 +16,7 @@ const RESTART_EVERY: usize = 16;
 const CALLERS: &[&str] = &["root", "root", "root", "root", "u", "v", "alice", "bob"];
 
 /// One run. Adds its commands to `commands`, and the kinds of their results to `seen`.
-fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, seen: &mut BTreeSet<String>) -> Check {
+fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, seen: &mut VecSet<String>) -> Check {
     // With many keys, the machine's trees have several nodes.
     let keys = if seed.is_multiple_of(8) { 200 } else { 4 };
     let (mut choose, mut base) = (Choices::seeded(seed), Kv::default());
@@ -81,7 +81,7 @@ pub(super) fn wide_runs(seeds: std::ops::Range<u64>) -> Found {
 }
 
 fn runs(seeds: std::ops::Range<u64>, is_wide: bool) -> Found {
-    let (mut found, mut seen) = (Found { depth: STEPS, ..Found::default() }, BTreeSet::new());
+    let (mut found, mut seen) = (Found { depth: STEPS, ..Found::default() }, VecSet::new());
     for seed in seeds {
         if time_is_up() {
             return found;
@@ -101,6 +101,6 @@ fn runs(seeds: std::ops::Range<u64>, is_wide: bool) -> Found {
     }
     let wanted = "Written Conflict ConditionFailed Txn Granted Renewed User Restored repeated Denied Compacted \
                   FutureRevision DuplicateKey KeyNotFound LeaseNotFound IdempotencyKeyReused InvalidBackup";
-    let missing = wanted.split(' ').find(|kind| !seen.contains(*kind));
+    let missing = wanted.split(' ').find(|kind| !seen.iter().any(|it| it == kind));
     Found { broken: missing.map(|kind| (vec!["all runs end".into()], format!("no run has seen `{kind}`"))), ..found }
 }

@@ -1,13 +1,13 @@
 //! Checks that a store survives snapshots and that its values survive messages.
 
 use super::{Check, brief};
+use crate::collections::{VecMap, VecSet};
 use crate::scopes::fields;
 use crate::scopes::space::salted;
 use paxos_model::machine::{StateMachine, Value};
 use paxos_model::mvcc::{Caller, Item, ItemKey, KeyRange, Maintenance, Mvcc, Record};
 use rustc_hash::FxHashSet;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 
 thread_local! {
     /// The hashes of the values that have come back. Most of them occur in many states.
@@ -70,8 +70,8 @@ pub(super) fn check(before: &Mvcc, machine: &Mvcc) -> Check {
         same!(all_events(&copy), all_events(machine), "the events of the machine that is restored from its items");
         ensure!(swept(copy) == without_history, "a sweep frees other records after a restart from `{}`", brief(&items));
     }
-    let (old, new): (BTreeMap<_, _>, BTreeMap<_, _>) = (before.items(None).collect(), items.iter().cloned().collect());
-    let places: BTreeSet<&ItemKey> = old.keys().chain(new.keys()).collect();
+    let (old, new): (VecMap<_, _>, VecMap<_, _>) = (before.items(None).collect(), items.iter().cloned().collect());
+    let places: VecSet<&ItemKey> = old.keys().chain(new.keys()).collect();
     let mut changes = Vec::new();
     for place in places {
         let rest = items.iter().filter(|(later, _)| later > place).cloned();

@@ -2,10 +2,10 @@
 
 use super::requests::call;
 use super::{Check, Commands, Found, Step, raised};
+use crate::collections::VecMap;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Contact, Expiry, Lease, LeaseId, LeaseTimers, Mvcc, Request};
 use paxos_model::replica::executor::Executor;
-use std::collections::BTreeMap;
 
 /// What the log has. A node may show its timers the store after any number of these.
 fn log() -> [Request; 7] {
@@ -41,7 +41,7 @@ struct Node {
     /// The highest serial number that the node has seen.
     newest: u64,
     /// The milliseconds that have counted since each renewal was first seen.
-    ages: BTreeMap<(LeaseId, Lease), u64>,
+    ages: VecMap<(LeaseId, Lease), u64>,
 }
 
 impl Node {

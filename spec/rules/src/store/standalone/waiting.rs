@@ -3,9 +3,9 @@
 use super::reference::has;
 use super::requests::{call, keys, put, txn, write};
 use super::{Check, Commands, Found, Step, raised};
+use crate::collections::VecMap;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Bytes, Cursor, KeyRange, Mvcc, Request, Revision, Waiting, Write};
-use std::collections::BTreeMap;
 
 /// The key that each revision from 2 on writes. The last one is followed by a compaction.
 const WRITTEN: [&str; 4] = ["a", "c", "b", "d"];
@@ -34,7 +34,7 @@ struct Node {
     waiting: Waiting,
     revision: Revision,
     /// Each is at the first revision that may have an event for it.
-    cursors: BTreeMap<u64, (KeyRange, Revision)>,
+    cursors: VecMap<u64, (KeyRange, Revision)>,
 }
 
 impl Node {

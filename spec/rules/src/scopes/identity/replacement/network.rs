@@ -3,13 +3,13 @@
 //! Two kinds of losses keep the states few. A message is lost when the next one of its kind is sent
 //! on its link, and when it is outdated: see [`is_outdated`].
 
+use crate::collections::VecMap;
 use crate::messages::{Stance, row};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use crate::scopes::space::salted;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::{Role, State};
-use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ impl Hash for Sent {
     }
 }
 
-pub(super) type Network = BTreeMap<Key, Sent>;
+pub(super) type Network = VecMap<Key, Sent>;
 
 /// Whether `message` is one that a candidate or a leader counts: a promise, a vote, or the
 /// confirmation of a read.

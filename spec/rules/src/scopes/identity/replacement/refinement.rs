@@ -10,6 +10,7 @@
 //! The judge sees which host has sent each message, and reads the members from the decided log. It
 //! asks no identity.
 
+use crate::collections::VecMap;
 use crate::properties::audit::Audit;
 use crate::properties::seen::{Extent, Seen};
 use crate::properties::{ballots, refines};
@@ -21,7 +22,6 @@ use paxos_model::replica::message::Message;
 use paxos_model::replica::{Role, State};
 use paxos_model::trace::Input;
 use stateright::actor::Id;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const REFINES_SPEC: &str = "refines-spec";
@@ -40,17 +40,17 @@ pub(super) const READ_CONFIRMED: &str = "sometimes the successor confirms a read
 pub(super) const SNAPSHOT_AT_CANDIDATE: &str = "sometimes a candidate installs a snapshot";
 
 /// The host of each voter.
-type Voters = BTreeMap<Id, usize>;
+type Voters = VecMap<Id, usize>;
 
 /// What the judge remembers. It notes promises and ballots only of a number with several hosts.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Account {
     /// The voters after each change, by their first slot.
-    voters: Arc<BTreeMap<Slot, Voters>>,
+    voters: Arc<VecMap<Slot, Voters>>,
     /// For each candidate or leader and number, the host whose promise it holds.
-    promises: BTreeMap<(usize, Id), usize>,
+    promises: VecMap<(usize, Id), usize>,
     /// The host that has led in each ballot.
-    leaders: BTreeMap<Ballot, usize>,
+    leaders: VecMap<Ballot, usize>,
 }
 
 impl Account {
@@ -91,7 +91,7 @@ impl Account {
                 }
             }
             if world.shares_number(*host) {
-                let first = *self.leaders.entry(leader.ballot).or_insert(*host);
+                let first = *self.leaders.get_or_insert_with(leader.ballot, || *host);
                 findings.require(COUNTED_BY_STORE, first == *host, || {
                     format!("host {host} leads in ballot {}, in which host {first} has led", leader.ballot)
                 });
@@ -116,7 +116,7 @@ impl Account {
     }
 
     fn voter(&self, slot: Slot, node: Id) -> Option<usize> {
-        self.voters.range(..=slot).next_back()?.1.get(&node).copied()
+        self.voters.iter().rfind(|(from, _)| **from <= slot)?.1.get(&node).copied()
     }
 
     fn note_promises(&mut self, world: &World, step: &Handled, findings: &mut Findings) {

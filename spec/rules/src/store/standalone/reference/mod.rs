@@ -18,6 +18,7 @@ mod users;
 pub(super) use keys::has;
 
 use super::Check;
+use crate::collections::{VecMap, VecSet};
 use paxos_model::kv::{FLOOR_MAX, Kv, StoreKey, VERSION_MAX};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MAX, TTL_MIN};
@@ -57,16 +58,16 @@ struct Done {
 pub(crate) struct Reference {
     pub(super) keys: Keys,
     /// The `ver` of deleted keys.
-    pub(super) deleted: BTreeMap<Bytes, u64>,
+    pub(super) deleted: VecMap<Bytes, u64>,
     pub(super) floor: u64,
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
     pub(super) history_bytes_max: u64,
-    pub(super) leases: BTreeMap<LeaseId, Lease>,
+    pub(super) leases: VecMap<LeaseId, Lease>,
     /// For the leases that a user was granted at level 3: that user, and whether it has lent them.
-    owners: BTreeMap<LeaseId, (usize, bool)>,
+    owners: VecMap<LeaseId, (usize, bool)>,
     /// The leases that writes have made at level 3, and nobody has renewed.
-    implicit: BTreeSet<LeaseId>,
+    implicit: VecSet<LeaseId>,
     pub(super) level: u32,
     pub(super) users: Arc<users::Table>,
     compacted_by_client: Revision,
@@ -79,9 +80,9 @@ pub(crate) struct Reference {
     /// The last revision at level 3 that has added more than half of the limit to the history.
     spared: Option<Revision>,
     pub(super) request_limits: RequestLimits,
-    pub(super) declared: BTreeMap<u64, Declaration>,
+    pub(super) declared: VecMap<u64, Declaration>,
     pub(super) alarms: Vec<Alarm>,
-    pub(super) labels: BTreeMap<(u64, LabelKind), Arc<str>>,
+    pub(super) labels: VecMap<(u64, LabelKind), Arc<str>>,
 }
 
 /// What a record counts towards the size of the history.

@@ -47,7 +47,9 @@ impl Reference {
         let response = self.perform(caller, request)?;
         for (id, key) in borrowed {
             let is_added = self.keys_of(id).contains(&key);
-            self.owners.entry(id).and_modify(|(_, is_lent)| *is_lent |= is_added);
+            if let Some((_, is_lent)) = self.owners.get_mut(&id) {
+                *is_lent |= is_added;
+            }
         }
         let granted = match (request, &response) {
             (Request::Write(Write { lease: WithLease::New(_), .. }), Response::Written(record)) => record.lease,

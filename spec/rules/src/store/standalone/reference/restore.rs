@@ -1,10 +1,10 @@
 //! The parts of a restore.
 
 use super::{Reference, keys, refuse_if, unknown, users};
+use crate::collections::VecMap;
 use paxos_model::kv::{FLOOR_MAX, VERSION_MAX};
 use paxos_model::mvcc::limits::{JUMP_MAX, LEASE_BATCH_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX};
 use paxos_model::mvcc::{Bytes, Call, Caller, Error, Record, Request, Response, Restore};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How many revisions the lost cluster may have made after its backup.
@@ -61,7 +61,9 @@ impl Reference {
     pub(super) fn begin_lease_again(&mut self, id: i64) {
         self.implicit.remove(&id);
         self.last_serial += 1;
-        self.leases.entry(id).and_modify(|lease| lease.serial = self.last_serial);
+        if let Some(lease) = self.leases.get_mut(&id) {
+            lease.serial = self.last_serial;
+        }
     }
 
     /// Whether the store has what a backup has of a key, whose `ver` is not above the store's.
@@ -80,7 +82,7 @@ impl Reference {
                 self.last_serial = self.last_serial.max(to.unsigned_abs());
             }
             Restore::Leases(leases) => {
-                for (id, ttl) in BTreeMap::from_iter(leases.iter().copied()) {
+                for (id, ttl) in VecMap::from_iter(leases.iter().copied()) {
                     if !self.leases.contains_key(&id) {
                         self.grant(id, ttl)?;
                     }
@@ -93,7 +95,7 @@ impl Reference {
             Restore::Records(records) => return self.restore_records(records),
             Restore::Entries(entries) => {
                 // Of several entries of a key, only the last makes an event.
-                let (mut trial, mut last, mut written) = (self.clone(), BTreeMap::new(), 0);
+                let (mut trial, mut last, mut written) = (self.clone(), VecMap::new(), 0);
                 for entry in entries {
                     let key = Bytes::from(&*entry.key);
                     let value = (!entry.val.is_empty()).then(|| Bytes::from(&*entry.val));

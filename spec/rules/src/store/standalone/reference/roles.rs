@@ -3,8 +3,8 @@
 use super::super::Check;
 use super::users::Table;
 use super::{has, refuse_if};
+use crate::collections::VecMap;
 use paxos_model::mvcc::{Access, Account, Bytes, Error, Grant, Holder, KeyRange, Role, RoleChange, RoleError, Roles};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 fn unless(condition: bool, error: RoleError) -> Result<(), Error> {
@@ -27,10 +27,10 @@ impl Table {
 
     fn holder(&mut self, name: &Arc<str>) -> Result<&mut Holder, Error> {
         refuse_if(!self.accounts.contains_key(name), Error::NoSuchUser)?;
-        Ok(self.holders.entry(name.clone()).or_insert_with(|| Holder { name: name.clone(), ..Holder::default() }))
+        Ok(self.holders.get_or_insert_with(name.clone(), || Holder { name: name.clone(), ..Holder::default() }))
     }
 
-    fn role(&mut self, name: &str) -> Result<&mut BTreeMap<KeyRange, Access>, Error> {
+    fn role(&mut self, name: &str) -> Result<&mut VecMap<KeyRange, Access>, Error> {
         self.roles.get_mut(name).ok_or(Error::Roles(RoleError::NoSuchRole))
     }
 
@@ -71,7 +71,7 @@ impl Table {
             }
             RoleChange::AddRole(name) => {
                 unless(!name.is_empty(), RoleError::EmptyRole)?;
-                unless(self.roles.insert(name.clone(), BTreeMap::new()).is_none(), RoleError::RoleExists)?;
+                unless(self.roles.insert(name.clone(), VecMap::new()).is_none(), RoleError::RoleExists)?;
             }
             RoleChange::RemoveRole(name) => {
                 unless(is_dispensable(name), RoleError::Invalid)?;

@@ -2,17 +2,17 @@
 
 use super::super::Check;
 use super::{Reference, keys, refuse_if, unknown};
+use crate::collections::{VecMap, VecSet};
 use paxos_model::mvcc::limits::PERMISSIONS_MAX;
 use paxos_model::mvcc::{
     Access, Account, Caller, Error, FirstToken, Holder, KeyRange, Operation, Permission, Read, Request, Required,
     Response, Restore, TokenChange, Txn, UserChange, Users, WithLease,
 };
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Users by name, each with its index in [`Table::owners`].
-type Accounts = BTreeMap<Arc<str>, (Account, usize)>;
+type Accounts = VecMap<Arc<str>, (Account, usize)>;
 
 /// All users.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -22,14 +22,14 @@ pub(in super::super) struct Table {
     /// The owner of each user that there ever was, once the machine has chosen it.
     owners: Vec<Option<Arc<str>>>,
     /// The index of the user that has had each serial number.
-    pub(super) serials: BTreeMap<u64, usize>,
+    pub(super) serials: VecMap<u64, usize>,
     pub(super) enforced: bool,
     secret: Arc<str>,
-    first_tokens: BTreeMap<u64, Arc<str>>,
-    pub(super) roles: BTreeMap<Arc<str>, BTreeMap<KeyRange, Access>>,
-    pub(super) holders: BTreeMap<Arc<str>, Holder>,
+    first_tokens: VecMap<u64, Arc<str>>,
+    pub(super) roles: VecMap<Arc<str>, VecMap<KeyRange, Access>>,
+    pub(super) holders: VecMap<Arc<str>, Holder>,
     /// Each serial number that a password has ever had, with its user.
-    pub(super) logins: BTreeSet<(Arc<str>, u64)>,
+    pub(super) logins: VecSet<(Arc<str>, u64)>,
 }
 
 fn find<'a>(accounts: &'a Accounts, caller: &Caller) -> Option<&'a (Account, usize)> {
@@ -229,10 +229,10 @@ impl Table {
             let owner = users.former_user_of(&Caller::Certificate(name.clone())).map(|user| user.owner.clone());
             same!(owner, self.owners[*number], "the owner of the former user {name}");
         }
-        for (name, (_, number)) in self.accounts.iter().chain(&self.former) {
+        for (name, (_, number)) in self.accounts.iter().chain(self.former.iter()) {
             let caller = Caller::Certificate(name.clone());
             let serial = users.user_of(&caller).or(users.former_user_of(&caller)).map_or(0, |user| user.serial);
-            self.serials.entry(serial).or_insert(*number);
+            self.serials.get_or_insert_with(serial, || *number);
             let is_own = self.serials.iter().all(|(other, of)| (*other == serial) == (of == number));
             ensure!(serial > 0 && is_own, "{name} has the serial number {serial}, which is not its own");
         }

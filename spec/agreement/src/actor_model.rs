@@ -1,21 +1,24 @@
 //! The core result: **at most one value is chosen in a slot.**
 //!
 //! This file puts the replica that nodes run into stateright's own [`ActorModel`]. It uses nothing
-//! else of `spec/`, so it can be audited alone. `check actor-model` runs
-//! `model(bounds).checker().spawn_bfs()`, and `check explore actor-model` opens stateright's UI.
+//! else of `spec/`, so it can be audited alone. `cargo run --bin agreement` runs
+//! `model(bounds).checker().spawn_bfs()`, and `agreement explore` opens stateright's UI.
 //!
 //! The network reorders messages, and does not duplicate them. A message that is never delivered is
 //! as good as lost, so the search covers every loss. A node has one value for each slot.
 
-use paxos_model::kv::{Command, Kv, Put};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, OperationId, SessionId};
-use paxos_model::replica::{Options, Replica, Role, State, Timer};
+use paxos_consensus::kv::{Command, Kv, Put};
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::{Act, Entry, Message, MessageOf, Operation, OperationId, SessionId};
+use paxos_consensus::replica::{Options, Replica, Role, State, Timer};
 use stateright::Expectation::{Always, Sometimes};
 use stateright::actor::{Actor, ActorModel, Command as Output, Envelope, Id, Network, Out, model_timeout};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+
+/// The name of the property.
+pub const AGREEMENT: &str = "agreement";
 
 /// What makes the model finite.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +46,7 @@ pub fn model(bounds: Bounds) -> ActorModel<Bounded, Bounds, History> {
             let begun = |node| state.history.ballots.iter().filter(|ballot| ballot.node == Id::from(node)).count();
             bounds.elections.iter().enumerate().all(|(node, most)| begun(node) <= *most)
         })
-        .property(Always, "agreement", |model, state| {
+        .property(Always, AGREEMENT, |model, state| {
             let chosen = state.history.chosen(model.actors.len());
             chosen.iter().all(|one| chosen.iter().all(|other| one.slot != other.slot || one.value == other.value))
         })
@@ -75,9 +78,9 @@ pub struct History {
 }
 
 impl History {
-    fn after(&self, sent: Envelope<&MessageOf<Kv>>) -> Option<History> {
+    fn after(&self, sent: Envelope<&Msg>) -> Option<History> {
         let mut next = self.clone();
-        match sent.msg.clone() {
+        match sent.msg.0.clone() {
             Message::Prepare { ballot } => next.ballots.insert(ballot),
             Message::Accept { ballot, slot, entry } => next.proposals.insert(Proposal { slot, ballot, value: entry }),
             Message::Accepted { ballot, slot } => next.votes.insert((slot, ballot, sent.src)),
@@ -93,6 +96,10 @@ impl History {
     }
 }
 
+/// A message of the replica. It prints briefly, as in `accept(1.0, slot 0, A)`.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Msg(pub MessageOf<Kv>);
+
 /// The replica without resends and heartbeats, and with a client that always has a value.
 pub struct Bounded {
     replica: Replica<Kv>,
@@ -100,7 +107,7 @@ pub struct Bounded {
 }
 
 impl Actor for Bounded {
-    type Msg = MessageOf<Kv>;
+    type Msg = Msg;
     type Timer = Timer;
     type State = State<Kv>;
     type Storage = <Replica<Kv> as Actor>::Storage;
@@ -110,7 +117,7 @@ impl Actor for Bounded {
         filtered(out, |out| self.replica.on_start(id, saved, out))
     }
 
-    fn on_msg(&self, id: Id, state: &mut Cow<'_, State<Kv>>, src: Id, message: Self::Msg, out: &mut Out<Self>) {
+    fn on_msg(&self, id: Id, state: &mut Cow<'_, State<Kv>>, src: Id, Msg(message): Msg, out: &mut Out<Self>) {
         if self.bounds.decides || !matches!(message, Message::Accepted { .. }) {
             filtered(out, |out| self.replica.on_msg(id, state, src, message, out));
             self.offer_values(id, state, out);
@@ -154,7 +161,7 @@ fn filtered<T>(out: &mut Out<Bounded>, handler: impl FnOnce(&mut Out<Replica<Kv>
     for output in all {
         match output {
             Output::Send(_, Message::Heartbeat { .. }) => {}
-            Output::Send(dst, message) => out.send(dst, message),
+            Output::Send(dst, message) => out.send(dst, Msg(message)),
             Output::Save(durable) => out.save(durable),
             Output::SetTimer(Timer::Election, time) => out.set_timer(Timer::Election, time),
             _ => {}

@@ -1,0 +1,58 @@
+//! Messages and steps in words, for counterexamples and for stateright's UI.
+
+use crate::actor_model::{Msg, Proposal};
+use paxos_consensus::kv::Command;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::message::{Act, Entry, Message, Operation, Vote};
+use stateright::actor::{ActorModelAction, Id};
+use std::fmt::{self, Debug, Formatter};
+
+/// Stateright labels the arrows of its diagram with this, and clips a long label.
+impl Debug for Msg {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Message::Prepare { ballot } => write!(f, "prepare({ballot})"),
+            Message::Promise { ballot, first, votes } => {
+                let from = if *first == 0 { String::new() } else { format!(", from slot {first}") };
+                let vote = |it: &Vote<Command>| format!("{} in slot {} at {}", value(&it.entry), it.slot, it.ballot);
+                let votes = if votes.is_empty() { "no votes".into() } else { format!("voted {}", list(votes, vote)) };
+                write!(f, "promise({ballot}{from}, {votes})")
+            }
+            Message::Accept { ballot, slot, entry } => write!(f, "accept({ballot}, slot {slot}, {})", value(entry)),
+            Message::Accepted { ballot, slot } => write!(f, "accepted({ballot}, slot {slot})"),
+            Message::Fetch { from, .. } => write!(f, "fetch(from slot {from})"),
+            Message::Decided { from, entries } => write!(f, "decided(from slot {from}: {})", list(entries, value)),
+            other => other.fmt(f),
+        }
+    }
+}
+
+pub(crate) fn step(action: &ActorModelAction<Msg, Timer, ()>) -> String {
+    let node = |id: &Id| format!("node {}", usize::from(*id));
+    match action {
+        ActorModelAction::Deliver { src, dst, msg } => format!("{} receives {msg:?} from {}", node(dst), node(src)),
+        ActorModelAction::Timeout(id, _) => format!("the election timer of {} runs out", node(id)),
+        ActorModelAction::Crash(id) => format!("{} crashes", node(id)),
+        ActorModelAction::Recover(id) => format!("{} starts again", node(id)),
+        other => format!("{other:?}"),
+    }
+}
+
+pub(crate) fn chosen(proposals: &[&Proposal]) -> String {
+    list(proposals, |it| format!("in slot {} `{}` was chosen at ballot {}", it.slot, value(&it.value), it.ballot))
+}
+
+/// Each value of the model writes a letter of its own.
+fn value(entry: &Entry<Command>) -> String {
+    let Entry::Batch(operations) = entry else { return "no-op".into() };
+    list(operations, |operation| match operation {
+        Operation::InSession { act: Act::Apply(Command::Write { puts, .. }), .. } => {
+            list(puts, |it| it.val.to_string())
+        }
+        other => format!("{other:?}"),
+    })
+}
+
+fn list<T>(items: &[T], show: fn(&T) -> String) -> String {
+    items.iter().map(show).collect::<Vec<_>>().join(", ")
+}

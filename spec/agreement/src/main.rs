@@ -1,0 +1,113 @@
+//! `agreement`: prints the core result of the model check, or opens its model in stateright's UI.
+
+use paxos_agreement::scopes::{SCOPES, Scope};
+use paxos_agreement::search::{Options, Verdict, search, serve};
+use std::io::{self, Write};
+use std::net::{Ipv4Addr, TcpListener};
+use std::process::ExitCode;
+use std::sync::Once;
+use std::time::Duration;
+
+const USAGE: &str = "\
+Checks that Paxos chooses at most one value in a slot, in stateright's own ActorModel.
+
+Usage: agreement                  visit every state, and print the result
+       agreement explore [SCOPE]  step through the states in stateright's UI
+
+Exit status: 0 if agreement holds, 1 if the check fails, 2 for a wrong argument or a search that
+did not finish.";
+
+const INTRODUCTION: &str = "\
+Searching every state of the replica that nodes run, in stateright's own ActorModel. Messages are
+reordered or lost. \"2+1+0 ballots\" means that node 0 may try to lead twice, and node 1 once.
+";
+
+const CONCLUSION: &str = "
+Shown: within these bounds, at most one value is chosen in a slot, that is, accepted by a majority
+in one ballot. In each scope, rival leaders do propose different values, and two ballots do choose.
+The model and its properties are in spec/agreement/src/actor_model.rs.
+
+Not shown: what replicas decide and answer. `cargo run --bin check` adds that, with longer logs,
+duplicated messages, linearizable reads and writes, progress, snapshots, membership changes, lost
+disks, storage and the key-value store.
+
+Next: step through it in a browser: cargo run --bin agreement explore
+      break a rule, see it caught:  edit model/consensus/src/replica/acceptor.rs; run this again
+";
+
+/// A scope takes seconds, but a bug in the replica can make the number of states infinite.
+const TIME_LIMIT: Duration = Duration::from_secs(60);
+/// The port of stateright's own examples.
+const PORT: u16 = 3000;
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
+    let out = &mut io::stdout();
+    let status = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        [] => check(out),
+        [.., "-h" | "--help"] | ["help"] => writeln!(out, "{USAGE}").map(|()| 0),
+        ["explore"] => explore(SCOPES[0].name, out),
+        ["explore", scope] => explore(scope, out),
+        _ => Err(io::Error::other(format!("unexpected {:?}; `agreement --help` shows the usage", arguments.join(" ")))),
+    };
+    ExitCode::from(status.unwrap_or_else(|error| {
+        eprintln!("agreement: {error}");
+        2
+    }))
+}
+
+/// Searches the default scopes up to the first that fails, and returns the exit status.
+fn check(out: &mut dyn Write) -> io::Result<u8> {
+    // To find the steps to a panic, the search causes it several times.
+    let (print_panic, first) = (std::panic::take_hook(), Once::new());
+    std::panic::set_hook(Box::new(move |panic| first.call_once(|| print_panic(panic))));
+
+    writeln!(out, "{INTRODUCTION}")?;
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let options = Options { threads, time_limit: Some(TIME_LIMIT), ..Options::default() };
+    let mut states = 0;
+    for Scope { name, summary, bounds, .. } in SCOPES.into_iter().filter(|scope| scope.default) {
+        writeln!(out, "{name}\n  {summary}")?;
+        let outcome = search(bounds, &options);
+        states += outcome.unique_states;
+        match outcome.verdict {
+            Verdict::Holds => writeln!(out, "  agreement holds in all {} states", outcome.unique_states)?,
+            Verdict::Violated { steps, reason } => {
+                writeln!(out, "\nA counterexample, in which ballot 1.0 is round 1 of node 0:\n")?;
+                for (number, step) in (1..).zip(steps) {
+                    writeln!(out, "{number:3}. {step}")?;
+                }
+                writeln!(out, "\nTo step through this scope: cargo run --bin agreement explore {name}")?;
+                return writeln!(out, "\nFAILED: {reason}.").map(|()| 1);
+            }
+            Verdict::NotWitnessed(event) => {
+                return writeln!(out, "\nFAILED: there is no run in which {event}, so nothing is shown.").map(|()| 1);
+            }
+            Verdict::OutOfTime => {
+                let (seconds, longer) = (TIME_LIMIT.as_secs(), format!("cargo run --bin check {name}"));
+                return writeln!(out, "\nINCOMPLETE after {seconds} s. `{longer}` searches for longer.").map(|()| 2);
+            }
+        }
+    }
+    writeln!(out, "{CONCLUSION}\nPASSED: agreement holds in all {states} states.").map(|()| 0)
+}
+
+#[allow(clippy::disallowed_types, reason = "a browser has sockets")]
+fn explore(name: &str, out: &mut dyn Write) -> io::Result<u8> {
+    let Some(scope) = SCOPES.iter().find(|scope| scope.name == name) else {
+        let known = SCOPES.map(|scope| scope.name).join(", ");
+        return Err(io::Error::other(format!("there is no scope {name:?}; the scopes are {known}")));
+    };
+    // Stateright binds its own socket, and panics if the port is in use.
+    let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+    let address = bind(PORT).or_else(|_| bind(0))?.local_addr()?;
+    let server = std::thread::spawn(move || serve(scope.bounds, address));
+    // It does not say when it listens.
+    while !server.is_finished() {
+        if std::net::TcpStream::connect(address).is_ok() {
+            writeln!(out, "Stateright's UI shows {name} at http://{address}/ until Ctrl-C.")?;
+            break;
+        }
+    }
+    server.join().map(|()| 0).map_err(|_| io::Error::other(format!("stateright's server at {address} has failed")))
+}
