@@ -29,12 +29,12 @@ fn build() -> Build {
 
 #[cfg(not(feature = "checked"))]
 fn build() -> Build {
+    println!("cargo::rerun-if-changed=Cargo.toml");
     let verdict = "NOT checked as far as this binary can tell, since it was built without its feature `checked`";
     Build { digest: "unknown".into(), verdict: verdict.into(), ..Build::default() }
 }
 
 fn main() {
-    println!("cargo::rerun-if-changed=build.rs");
     let Build { digest, checked, verdict, scopes: (passed, total), dependencies } = build();
     let name = format!("protocol {}", digest.get(..16).unwrap_or(&digest));
     println!("cargo::rustc-env=PAXOS_PROTOCOL_DIGEST={digest}");

@@ -3,9 +3,9 @@
 //!
 //! ```bash
 //! # 1,000,000 writes of 10,000 keys; one node misses 200,000 more
-//! cargo build --release && cargo run --release --example endurance
+//! cargo build --release && cargo run --release --example endurance --features examples
 //! # other numbers of writes, keys, and missed writes
-//! cargo run --release --example endurance -- 300000 10000 50000
+//! cargo run --release --example endurance --features examples -- 300000 10000 50000
 //! ```
 //!
 //! Starts three nodes with the default limits, and prints the sizes of their data directories,

@@ -2,9 +2,9 @@
 //!
 //! ```bash
 //! # 1,000,000 keys, each written in a slot of its own
-//! cargo run --release --example scale
+//! cargo run --release --example scale --features examples
 //! # the same, with 256 keys in each slot
-//! cargo run --release --example scale -- 1000000 256
+//! cargo run --release --example scale --features examples -- 1000000 256
 //! ```
 //!
 //! First writes a store like that of a stopped node. It holds a snapshot, the last log entries

@@ -2,9 +2,9 @@
 //!
 //! ```bash
 //! # 5 rounds of 5 seconds each way
-//! cargo build --release && cargo run --release --example traced
+//! cargo build --release && cargo run --release --example traced --features examples
 //! # 9 rounds of 10 seconds each way
-//! cargo run --release --example traced -- 9 10
+//! cargo run --release --example traced --features examples -- 9 10
 //! ```
 //!
 //! Each round measures a new cluster of three nodes without tracing, and then another with tracing.

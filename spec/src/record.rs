@@ -32,9 +32,13 @@ use std::{
 /// The path of the record, below the workspace.
 pub const FILE: &str = "spec/record.json";
 
-const CHECK: [Package; 3] =
-    [("paxos-agreement", "spec/agreement"), ("paxos-engine", "spec/engine"), ("paxos-rules", "spec/rules")];
-const PACKAGES: [Package; 5] = [MODEL[0], MODEL[1], CHECK[0], CHECK[1], CHECK[2]];
+const CHECK: [Package; 4] = [
+    ("paxos-agreement", "spec/agreement"),
+    ("paxos-engine", "spec/engine"),
+    ("paxos-rules", "spec/rules"),
+    ("paxos-rules-core", "spec/rules/core"),
+];
+const PACKAGES: [Package; 6] = [MODEL[0], MODEL[1], CHECK[0], CHECK[1], CHECK[2], CHECK[3]];
 
 /// Identifies the sources of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,8 +4,8 @@
 use paxos_harness::simulation::{EFFECTS, OF_RING, ON_DISK, REVISIONS, costs, drawn, live};
 use std::collections::BTreeMap;
 
-/// How many lives the test runs that stay below feature level 2, and how many that are meant to
-/// reach it.
+/// How many lives the longer test runs that stay below feature level 2, and how many that are meant
+/// to reach it.
 const LIVES: u64 = 200;
 const LIVES_AT_LEVEL_2: u64 = 50;
 /// Seeds in which a node that does not lead proposes an expiry. Few runs have that.
@@ -21,8 +21,18 @@ const FAILED_ONCE: [(u64, u64); 0] = [];
 
 #[test]
 fn short_lives_with_faults_keep_every_promise() {
+    keep_every_promise(LIVES / 4);
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn more_lives_with_faults_keep_every_promise() {
+    keep_every_promise(LIVES);
+}
+
+fn keep_every_promise(below_level_2: u64) {
     let (mut operations, mut counts) = (0, BTreeMap::new());
-    let below = (1..).filter(|seed| seed % REVISIONS != 0).take(LIVES as usize);
+    let below = (1..).filter(|seed| seed % REVISIONS != 0).take(below_level_2 as usize);
     let raised = (1..=LIVES_AT_LEVEL_2).map(|number| number * REVISIONS);
     let seeds: Vec<u64> = below.chain(raised).chain(RARE).chain(FAILED_ONCE.map(|(seed, _)| seed)).collect();
     let lives: Vec<_> = std::thread::scope(|scope| {
@@ -43,10 +53,10 @@ fn short_lives_with_faults_keep_every_promise() {
         }
         assert_eq!(lacks, None, "seed {seed}");
     }
-    assert!(operations > 50 * LIVES, "{operations} operations");
+    assert!(operations > 50 * below_level_2, "{operations} operations");
     let missing: Vec<&str> = EFFECTS.iter().copied().filter(|what| !counts.contains_key(what)).collect();
     assert!(missing.is_empty(), "{missing:?} never happen; {counts:?}");
-    assert!(counts["leaders"] > 2 * LIVES, "one leads after the other: {counts:?}");
+    assert!(counts["leaders"] > 2 * below_level_2, "one leads after the other: {counts:?}");
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use crate::actor_model::{AGREEMENT, Bounded, Bounds, History, Msg, model};
 use crate::display;
 use stateright::actor::{ActorModel, Envelope, Network};
-use stateright::{Checker, HasDiscoveries, Model};
+use stateright::{Checker, Expectation, HasDiscoveries, Model};
 use std::iter::successors;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -83,7 +83,9 @@ fn steps_to_panic(cluster: &dyn Fn() -> Cluster) -> Vec<String> {
     let last = Arc::new(Mutex::new(None));
     let visited = Arc::clone(&last);
     let visitor = move |path: Path| *visited.lock().expect("no holder panics") = Some(path);
-    let _ = catch_unwind(AssertUnwindSafe(|| cluster().checker().visitor(visitor).spawn_bfs().join()));
+    // Stateright would stop before the panic if it had a discovery for every property.
+    let endless = cluster().property(Expectation::Always, "true", |_, _| true);
+    let _ = catch_unwind(AssertUnwindSafe(|| endless.checker().visitor(visitor).spawn_bfs().join()));
     let Some(path) = last.lock().expect("no holder panics").take() else { return vec!["the nodes start".into()] };
     let (cluster, mut next) = (cluster(), Vec::new());
     cluster.actions(path.last_state(), &mut next);

@@ -94,10 +94,18 @@ thread_local! {
 /// else that uses the cache.
 #[inline]
 pub(crate) fn with<T>(universe: u32, f: impl FnOnce(&mut Cache) -> T) -> T {
-    CACHE.with_borrow_mut(|cache| {
+    // Unlike `with`, `try_with` is inlined across codegen units.
+    let result = CACHE.try_with(|cache| {
+        let cache = &mut *cache.borrow_mut();
         if cache.universe != universe {
-            *cache = Cache { universe, ..Cache::default() };
+            reset(cache, universe);
         }
         f(cache)
-    })
+    });
+    result.expect("no search runs while its thread ends")
+}
+
+#[cold]
+fn reset(cache: &mut Cache, universe: u32) {
+    *cache = Cache { universe, ..Cache::default() };
 }

@@ -1,42 +1,37 @@
 //! The rules that the replica must keep, the scopes in which they are checked, and the verdict.
 //!
-//! Together with the model, the engine and `paxos-agreement`, this crate decides whether a check
-//! passes, and `spec/record.json` covers all four. It knows nothing of the command line, reports,
-//! the Explorer, trace replay or mutants: those are `paxos-spec`.
+//! This crate has the lists of scopes and of cases. They are much code that runs briefly, so it is
+//! not optimised. It re-exports the properties and the searches from `paxos-rules-core`, in
+//! `core/`, whose modules have the same names.
+//!
+//! Together with the model, the engine and `paxos-agreement`, these two crates decide whether a
+//! check passes, and `spec/record.json` covers all of them. They know nothing of the command line,
+//! reports, the Explorer, trace replay or mutants: those are `paxos-spec`.
 //!
 //! The folder `store` has the scopes and properties of the store that nodes run, and `storage`
 //! those of the disk. All other files are about consensus, and use only the small state machine
 //! `Kv`.
 //!
-//! This crate is optimised in every profile, so its tests are in `spec/tests/rules/`, where they
-//! build quickly. Items marked `#[doc(hidden)]` are public only for those tests and for
-//! `paxos-spec`, and may change in any release.
-//!
-//! `paxos-spec` is not optimised. A generic function that it calls would be compiled there a second
-//! time, and run slowly. So the large ones are `#[inline(never)]`: rustc then reuses the code that
-//! this crate has compiled for the key-value store.
+//! Items marked `#[doc(hidden)]` are public only for the crates and tests of this workspace, and
+//! may change in any release.
 
 #![forbid(unsafe_code)]
 
-pub mod bounds;
-#[doc(hidden)]
-pub mod collections;
-pub mod display;
-mod messages;
-pub mod properties;
-pub mod recorded;
-pub mod refinement;
-mod released_names;
 pub mod scopes;
-mod storage;
 #[doc(hidden)]
 pub mod store;
-pub mod verdict;
 
 #[doc(hidden)]
-pub use paxos_agreement::actor_model;
+pub use paxos_rules_core::{actor_model, collections};
+#[doc(inline)]
+pub use paxos_rules_core::{bounds, display, properties, recorded, refinement, verdict};
+
 use paxos_engine as engine;
+use paxos_rules_core::storage;
 
-/// Whether an overflow panics in this crate, which compiles the model's generic code for the check.
+/// Whether an overflow panics in both crates, which compile the model's generic code for the check.
 #[doc(hidden)]
-pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
+pub const OVERFLOW_CHECKS: Option<bool> = match compiler_flags::overflow_checks!() {
+    Some(true) => paxos_rules_core::OVERFLOW_CHECKS,
+    other => other,
+};

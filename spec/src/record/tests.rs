@@ -7,7 +7,7 @@ fn workspace() -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     put(root.path(), "model/src/lib.rs", "pub use paxos_store as mvcc;");
     put(root.path(), "model/store/src/range.rs", "fn range() { fail(\"no such key\") }");
-    put(root.path(), "spec/rules/src/store/mod.rs", "fn leases() {}");
+    put(root.path(), "spec/rules/core/src/store/mod.rs", "fn leases() {}");
     put(root.path(), "model/consensus/src/replica/acceptor.rs", "/// Votes.\nfn acceptor() {} // comment");
     put(root.path(), "model/consensus/src/replica/notes.txt", "// notes");
     put(root.path(), "crates/step/src/lib.rs", "fn step() {}");
@@ -28,6 +28,7 @@ fn only_the_code_of_the_model_and_of_its_check_changes_the_digests() {
         ("model/new/src/lib.rs", "", true, true),
         ("model/src/lib.rs", "", true, true),
         ("crates/step/src/lib.rs", "", true, true),
+        ("spec/rules/core/src/store/mod.rs", "", true, false),
         ("spec/agreement/src/lib.rs", "", true, false),
         ("spec/engine/src/lib.rs", "", true, false),
         ("spec/rules/src/scopes/mod.rs", "const SCOPES: &str = \"// other\";", true, false),

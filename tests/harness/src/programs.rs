@@ -24,38 +24,44 @@ pub fn workspace() -> &'static Path {
 /// The path of a binary of the package `paxos`.
 ///
 /// For a command such as `cargo test --test node`, cargo builds no binary of another package. So in
-/// a test this function does, lest the test run an outdated node.
+/// a test this function does, or the test might run an outdated node.
 pub fn program(name: &str) -> PathBuf {
     static BUILT: Once = Once::new();
-    if std::env::current_exe().is_ok_and(|this| this.parent().is_some_and(|parent| parent.ends_with("deps"))) {
+    if is_test() {
         BUILT.call_once(|| build(&["node", "paxos-etcd", "kv", "logcat"]).expect("the binaries can be built"));
     }
     directory().join(name)
 }
 
+fn is_test() -> bool {
+    std::env::current_exe().is_ok_and(|this| this.parent().is_some_and(|parent| parent.ends_with("deps")))
+}
+
 /// The path of `check`, which replays traces.
 ///
-/// `check` belongs to package `paxos-spec`. Cargo does not build it when only the tests of package
-/// `paxos` are run, so this function does. It is always the dev build, which is optimised, and
+/// `check` belongs to package `paxos-spec`. Cargo does not build it when only the tests of another
+/// package are run, so this function does. It is always the dev build, which is optimised, and
 /// compiles several times faster than a release build.
 pub fn check() -> PathBuf {
     static BUILT: Once = Once::new();
     let directory = directory().with_file_name("debug");
-    BUILT.call_once(|| build_into(&directory, &["check"]).expect("`check` can be built"));
+    // Like `cargo replay`. The traces of a test are too short to repay the longer build.
+    let options: &[&str] = if is_test() { &[] } else { &["--config=profile.dev.package.paxos-spec.opt-level=1"] };
+    BUILT.call_once(|| build_into(&directory, &["check"], options).expect("`check` can be built"));
     directory.join("check")
 }
 
 /// Builds binaries of the workspace into [`directory`], with the profile of the running one.
 pub fn build(binaries: &[&str]) -> Result<(), String> {
-    build_into(&directory(), binaries)
+    build_into(&directory(), binaries, &[])
 }
 
-fn build_into(directory: &Path, binaries: &[&str]) -> Result<(), String> {
+fn build_into(directory: &Path, binaries: &[&str], options: &[&str]) -> Result<(), String> {
     let profile = directory.file_name().and_then(|name| name.to_str()).expect("a directory for each profile");
     let mut cargo = mutant_patch::cargo();
     cargo.args(["build", "--quiet", "--locked", "--profile", if profile == "debug" { "dev" } else { profile }]);
     cargo.arg("--target-dir").arg(directory.parent().expect("a profile's directory is in the target directory"));
-    cargo.args(binaries.iter().flat_map(|binary| ["--bin", binary])).current_dir(workspace());
+    cargo.args(binaries.iter().flat_map(|binary| ["--bin", binary])).args(options).current_dir(workspace());
     let status = cargo.status().map_err(|error| format!("cannot run cargo: {error}"))?;
     if status.success() { Ok(()) } else { Err(format!("cannot build {}", binaries.join(", "))) }
 }

@@ -9,7 +9,6 @@ mod clients;
 mod corners;
 mod decisions;
 mod disks;
-pub(super) mod flows;
 mod founding;
 mod handovers;
 mod horizons;
@@ -18,62 +17,21 @@ mod invariant;
 mod leadership;
 mod levels;
 mod members;
-mod own;
 mod partitions;
 mod reads;
-pub(super) mod recovery;
+mod recovery;
 mod repeated_reads;
 mod sessions;
 mod short;
 mod shortcuts;
 mod snapshots;
 
-use super::prefix::Play;
-use super::{Losses, Scope, ScopeOf, Timers};
-use crate::properties::audit::Tagged;
-use crate::properties::participants::{Client, Item, ItemOf, Msg, MsgOf, Want, WantOf};
+use super::blocks::{CORE, base, elect, forwarded, item, options, put};
+use super::{Scope, flows};
+use crate::properties::participants::{Client, Item, Msg, Want};
 use crate::properties::progress::Links;
-use crate::properties::specified::Specified;
-use paxos_model::kv::{Command, Kv, Put, Query};
-use paxos_model::replica::message::{Act, Message, Operation, OperationId, SessionId};
-use paxos_model::replica::{Options, Timer};
+use paxos_model::kv::{Kv, Query};
 use stateright::actor::Id;
-use std::time::Duration;
-
-/// Only election timers run out: ballots and votes are left.
-const CORE: Timers = Timers { election: true, step_down: false, resend: false, deadline: false };
-
-/// Options with small limits, so that a scope reaches each limit that it is about.
-pub(crate) fn options() -> Options {
-    Options {
-        election: Duration::from_millis(300)..Duration::from_millis(600),
-        resend: Duration::from_millis(50),
-        window: 1,
-        pipeline: 1,
-        horizon: 16,
-        batch_max: 1,
-        requests_max: 4,
-        bytes_max: 1 << 20,
-        window_bytes_max: 1 << 20,
-        fetch_max: 1,
-        pre_vote: false,
-        snapshot_every: 0,
-        tail: 0,
-        tail_bytes: 1 << 20,
-        kept_bytes: 1 << 20,
-        patience: 1,
-        source_patience: 1,
-    }
-}
-
-pub(super) fn put(tag: u8, key: &str, val: &str, ver: Option<u64>) -> Tagged {
-    let puts = vec![Put { key: key.into(), val: val.into(), ver }];
-    Tagged { tag, command: Command::Write { puts, atomic: false } }
-}
-
-pub(crate) fn item<M: Specified>(want: WantOf<M>, nodes: &[usize]) -> ItemOf<M> {
-    ItemOf { want, nodes: nodes.iter().map(|node| Id::from(*node)).collect() }
-}
 
 fn read(key: &str) -> Want {
     Want::Read(Query::Get(key.into()))
@@ -96,56 +54,13 @@ fn for_leader(node: usize, tags: &[u8]) -> (Id, Msg) {
     forwarded::<Kv>(node, tags.iter().map(|tag| put(*tag, "k", "v", None)))
 }
 
-fn forwarded<M: Specified>(node: usize, commands: impl IntoIterator<Item = Tagged<M::Command>>) -> (Id, MsgOf<M>) {
-    let operation = |command: Tagged<M::Command>| {
-        let id = OperationId { session: SessionId { slot: 1000, position: 0 }, sequence: command.tag.into() };
-        Operation::InSession { id, by_node: false, acknowledged_below: 1, act: Act::Apply(command) }
-    };
-    (Id::from(node), Message::Forward { operations: commands.into_iter().map(operation).collect(), relayed: true })
-}
-
 /// A client that sends one operation to each of `nodes`.
 fn one_operation_each(nodes: &[usize]) -> Client {
     Client::Source(nodes.iter().map(|node| for_leader(*node, &[*node as u8 + 1])).collect())
 }
 
-pub(crate) fn base<M: Specified>(name: &'static str, description: &'static str) -> ScopeOf<M> {
-    ScopeOf {
-        name,
-        description,
-        default: true,
-        small: false,
-        replicas: 3,
-        learners: Vec::new(),
-        joining: Vec::new(),
-        options: options(),
-        differing: Vec::new(),
-        old: Vec::new(),
-        downgraded: Vec::new(),
-        sessions: (4, 4),
-        elections: vec![1, 1, 1],
-        restarts: None,
-        restarting: vec![0, 1, 2],
-        slots: 1,
-        overfull: true,
-        rounds: 2,
-        losses: Losses::None,
-        timers: CORE,
-        clients: Vec::new(),
-        prefix: Vec::new(),
-        progress: Vec::new(),
-        witnesses: Vec::new(),
-        collapse: true,
-    }
-}
-
 fn majorities() -> Vec<Links> {
     vec![Links::among(&[0, 1]), Links::among(&[0, 2]), Links::among(&[1, 2]), Links::among(&[0, 1, 2])]
-}
-
-/// The election timer of node 0 runs out. Node 0 becomes the leader, and all nodes hear of it.
-pub(crate) fn elect() -> Play {
-    Play::Fire(0, Timer::Election)
 }
 
 /// The scopes that take the longest. The default run should answer within minutes, so

@@ -165,13 +165,12 @@ impl<'a> Probe<'a> {
 
     /// Fails unless `what` is as it should be.
     pub(super) fn expect<T: PartialEq + Debug>(&self, what: &str, is: T, should: T) -> Result<(), Broken> {
-        if is == should { Ok(()) } else { Err(self.mismatch(what, &is, &should)) }
-    }
-
-    fn mismatch(&self, what: &str, is: &dyn Debug, should: &dyn Debug) -> Broken {
+        if is == should {
+            return Ok(());
+        }
         let node = self.node;
         let path = [self.situation.to_owned()].into_iter().chain(self.inputs.iter().map(|it| tell(node, it))).collect();
-        (path, format!("node {node}: {what}: {is:?}, but it should be {should:?}"))
+        Err((path, format!("node {node}: {what}: {is:?}, but it should be {should:?}")))
     }
 }
 

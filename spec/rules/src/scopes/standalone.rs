@@ -1,9 +1,8 @@
 //! Scopes with one property that the engine does not run. Stateright's checker searches each of
 //! them, unless it is a list of cases or of seeded runs.
 
-pub mod scope;
-
-pub use scope::{Alone, Found};
+#[doc(inline)]
+pub use paxos_rules_core::scopes::standalone::{Alone, Found, scope};
 
 use super::{
     anywhere, comparisons, full_disks, full_node_behind, identity_cases, machine, membership, replica_cases, widths,

@@ -3,7 +3,7 @@
 //!
 //! They begin like those of [`super::members`].
 
-use super::members::{Nodes, RAISED, begun, name, named, narrow, polling, promoting};
+use super::members::{Additions, Nodes, RAISED, begun, name, named, narrow, polling, promoting};
 use super::{options, put};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;

@@ -4,7 +4,7 @@
 //! They begin like those in `members.rs`. With a horizon of 2 slots, a change in slot 3 takes
 //! effect at slot 6, and is complete once 8 slots are decided.
 
-use super::members::{RAISED, begun, name, named};
+use super::members::{Additions, RAISED, begun, name, named};
 use super::{CORE, options, put};
 use crate::properties::participants::Want;
 use crate::scopes::prefix::Play;

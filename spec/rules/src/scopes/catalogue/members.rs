@@ -78,23 +78,29 @@ pub(super) fn begun(options: Options, (voters, learners, joining): Nodes<'_>) ->
 }
 
 /// Additions to a scope of [`begun`].
-impl Scope {
+pub(super) trait Additions {
     /// The first client has also asked for `want` before the search, and `plays` carry that out.
-    pub(super) fn after(mut self, want: Want, plays: Vec<Play>) -> Scope {
+    fn after(self, want: Want, plays: Vec<Play>) -> Scope;
+    /// The message of [`acts`] is in flight when the search begins.
+    fn sending(self, node: usize, first: u64, all: Vec<Act<Tagged>>) -> Scope;
+    fn with_client(self, only: Item) -> Scope;
+}
+
+impl Additions for Scope {
+    fn after(mut self, want: Want, plays: Vec<Play>) -> Scope {
         let Client::Script(items) = &mut self.clients[0] else { unreachable!("the first client has a script") };
         items.push(item(want, &[0]));
         self.prefix.extend(plays);
         self
     }
 
-    /// The message of [`acts`] is in flight when the search begins.
-    pub(super) fn sending(mut self, node: usize, first: u64, all: Vec<Act<Tagged>>) -> Scope {
+    fn sending(mut self, node: usize, first: u64, all: Vec<Act<Tagged>>) -> Scope {
         let Client::Source(messages) = &mut self.clients[1] else { unreachable!("the second client is a source") };
         messages.push(acts(node, first, all));
         self
     }
 
-    pub(super) fn with_client(mut self, only: Item) -> Scope {
+    fn with_client(mut self, only: Item) -> Scope {
         self.clients.push(script([only]));
         self
     }

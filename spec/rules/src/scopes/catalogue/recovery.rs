@@ -1,22 +1,10 @@
 //! Scopes in which a new cluster is recovered from each state that a node stores.
 
-use super::members::{RAISED, begun, name, narrow};
+use super::members::{Additions, RAISED, begun, name, narrow};
 use super::one_operation_each;
 use crate::scopes::blocks::quiet;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
-
-/// The scopes that judge `recovery`. Those of other files add holes between votes, founders' marks,
-/// snapshots that have arrived in part, registrations and changed settings.
-pub(in crate::scopes) const RECOVERED: [&str; 7] = [
-    "founded-by-two",
-    "hole",
-    "members-in-a-snapshot",
-    "recovered-amid-a-change",
-    "recovered-from-slot-0",
-    "settings-changed",
-    "snapshot-resent",
-];
 
 /// The scopes of this file.
 pub(super) fn scopes() -> Vec<Scope> {

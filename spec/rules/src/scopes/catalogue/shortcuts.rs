@@ -2,7 +2,7 @@
 //! see [`Scope::takes_shortcuts`].
 
 use super::decisions::succession;
-use super::members::{RAISED, begun, name, named, narrow};
+use super::members::{Additions, RAISED, begun, name, named, narrow};
 use super::{CORE, elect, for_leader, one_operation_each, options};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;

@@ -221,7 +221,7 @@ fn vacancies(tables: &Tables<'_>) {
         ("another knows only its old number", vec![open(3), taken(2)], open(3)),
         ("a stranger answers, too", vec![first(), unmet(1, 7, &[0, 1]), Vacancy::Unknown], open(2)),
     ] {
-        t.case(name, |c| c.vacancies = answers.clone(), result);
+        t.case(name, |c| c.vacancies = answers, result);
     }
 }
 

@@ -150,13 +150,6 @@ impl Case {
         greeting
     }
 
-    /// Not generic in `change`, since each of several hundred cases has a closure of its own.
-    fn changed(&self, change: &dyn Fn(&mut Case)) -> Box<Case> {
-        let mut case = Box::new(self.clone());
-        change(&mut case);
-        case
-    }
-
     /// The record after the peer has called.
     fn met(&self) -> Record {
         let mut identity = self.identity();
@@ -205,36 +198,19 @@ struct Table<'a, T> {
     tables: &'a Tables<'a>,
     question: &'static str,
     answer: fn(&Case) -> T,
-    base: Box<Case>,
+    base: Case,
 }
 
 impl Tables<'_> {
     fn ask<T>(&self, question: &'static str, answer: fn(&Case) -> T) -> Table<'_, T> {
-        Table { tables: self, question, answer, base: Box::new(Case::healthy()) }
+        Table { tables: self, question, answer, base: Case::healthy() }
     }
 
     #[track_caller]
     fn expect<T: PartialEq + Debug>(&self, situation: &dyn Debug, question: &str, is: T, should: T) {
-        self.count(situation, question, is == should, [&is, &should]);
-    }
-
-    #[track_caller]
-    fn expect_to_survive_a_restart(&self, situation: &str, case: &Case) {
-        let Case { record, view, peer, told, .. } = case;
-        fields::note("Record", || record);
-        fields::note("Handshake", || (peer.node, peer.store, peer.cluster, told));
-        for saved in [record.clone(), case.met(), case.observed()] {
-            self.expect(&situation, "what a restart loses", lost_in_restart(0.into(), &saved, view), None);
-            let loaded = serde_json::to_string(&saved).and_then(|json| serde_json::from_str(&json));
-            self.expect(&situation, "the record from its file", loaded.ok(), Some(saved));
-        }
-    }
-
-    #[track_caller]
-    fn count(&self, situation: &dyn Debug, question: &str, is_right: bool, [is, should]: [&dyn Debug; 2]) {
         self.tally.situation();
         self.tally.step(1);
-        if !is_right {
+        if is != should {
             let (why, line) = (format!("{question}: {is:?}, but it should be {should:?}"), Location::caller());
             self.broken.get_or_init(|| (vec![format!("{situation:?} ({line})")], why));
         }
@@ -243,24 +219,27 @@ impl Tables<'_> {
 
 impl<T: PartialEq + Debug> Table<'_, T> {
     /// The same question, with a changed base.
-    fn given(&self, change: impl Fn(&mut Case)) -> Self {
-        Table { base: self.base.changed(&change), ..*self }
+    fn given(&self, change: impl FnOnce(&mut Case)) -> Self {
+        let mut base = self.base.clone();
+        change(&mut base);
+        Table { base, ..*self }
     }
 
     #[track_caller]
     fn is(&self, situation: &str, should: T) {
+        let Case { record, view, peer, told, .. } = &self.base;
+        fields::note("Record", || record);
+        fields::note("Handshake", || (peer.node, peer.store, peer.cluster, told));
         self.tables.expect(&situation, self.question, (self.answer)(&self.base), should);
-        self.tables.expect_to_survive_a_restart(situation, &self.base);
+        for saved in [record.clone(), self.base.met(), self.base.observed()] {
+            self.tables.expect(&situation, "what a restart loses", lost_in_restart(0.into(), &saved, view), None);
+            let loaded = serde_json::to_string(&saved).and_then(|json| serde_json::from_str(&json));
+            self.tables.expect(&situation, "the record from its file", loaded.ok(), Some(saved));
+        }
     }
 
     #[track_caller]
-    fn case(&self, situation: &str, change: impl Fn(&mut Case), should: T) {
-        self.changed_is(situation, &change, should);
-    }
-
-    #[track_caller]
-    #[inline(never)]
-    fn changed_is(&self, situation: &str, change: &dyn Fn(&mut Case), should: T) {
+    fn case(&self, situation: &str, change: impl FnOnce(&mut Case), should: T) {
         self.given(change).is(situation, should);
     }
 }

@@ -1,7 +1,6 @@
 //! When a damaged store is replaced without an operator.
 
 use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, pin, registration, runs};
-use crate::collections::collect;
 use crate::properties::audit::Tagged;
 use paxos_model::identity::Holder::{Admitted, Any, Expected, Registered};
 use paxos_model::identity::repair::{Damage, NoRepair, Request};
@@ -45,7 +44,7 @@ fn asking(tables: &Tables<'_>) {
     let t = t.given(|c| c.record.is_repairable = true);
     t.is("its cluster has", Ok(Some(NEXT)));
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), Err(NoRepair::Fenced));
-    t.case("the record is a peer's", |c| c.record.pins = collect([(0.into(), c.pin().clone())]), Err(NoRepair::Fenced));
+    t.case("the record is a peer's", |c| c.record.pins = [(0.into(), c.pin().clone())].into(), Err(NoRepair::Fenced));
     let t = tables.ask("why a damaged node does not ask", |c| {
         let facts = [
             Damage { may_repair: false, ..DAMAGE },

@@ -4,7 +4,6 @@
 //! campaign, lead, hand over and follow, and compares what it does with the two plain lists of
 //! members.
 
-use crate::collections::VecSet;
 use crate::display;
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
@@ -17,7 +16,7 @@ use paxos_model::replica::message::Message;
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Replica, Timer};
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 pub(super) const SCOPE: Alone = Alone {
     name: "member-roles",
@@ -213,7 +212,7 @@ impl Situation<'_> {
 }
 
 /// The slot and the receiver of each `Accept`.
-fn accepts(sends: &Sends) -> VecSet<(Slot, usize)> {
+fn accepts(sends: &Sends) -> BTreeSet<(Slot, usize)> {
     let accept = |(dst, message): &(usize, Msg)| match message {
         Message::Accept { slot, .. } => Some((*slot, *dst)),
         _ => None,

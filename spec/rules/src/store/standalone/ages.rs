@@ -8,6 +8,7 @@ use super::{Check, Commands, Found, Step, raised};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{AGES_MAX, Age, Contact, LeaseTimers, Maintenance, Mvcc, Request};
 use paxos_model::replica::executor::Executor;
+use paxos_rules_core::{ensure, same};
 
 const TICK_MS: u64 = 100;
 /// A node may tell this much more than the first timer to run out has left.

@@ -3,6 +3,7 @@
 use super::{Check, Commands, Found, Step};
 use crate::collections::VecMap;
 use paxos_model::mvcc::Barriers;
+use paxos_rules_core::ensure;
 
 const READS: u8 = 4;
 const WRITES: u8 = 2;

@@ -10,6 +10,7 @@ use paxos_model::mvcc::{
     Caller, KeyRange, LeaseId, LeaseTimers, Maintenance, Mvcc, Range, Read, Request, Response, SortOrder, SortTarget,
     TokenChange, Txn, Waiting,
 };
+use paxos_rules_core::{ensure, same};
 
 pub(super) const CASES: [Case; 4] = [
     ("one element of a list at its limit decides the request", one_decides),

@@ -13,6 +13,7 @@ use paxos_model::mvcc::{
     KeyRange, Lease, LeaseTimers, Maintenance, Mvcc, Operation, Permission, Position, Range, Read, Record, Relation,
     Reply, Request, Restore, TableItem, Target, Txn, WithLease, Write,
 };
+use paxos_rules_core::{ensure, same};
 use std::sync::Arc;
 
 pub(super) const CASES: [Case; 10] = [

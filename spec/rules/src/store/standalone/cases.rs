@@ -18,6 +18,7 @@ use paxos_model::mvcc::{
     RevisionJump, Target, TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
 use paxos_model::replica::durable::Durable;
+use paxos_rules_core::{ensure, same};
 
 /// The quick ones come first, since the first violation ends the scope.
 pub(super) const CASES: [Case; 23] = [
@@ -79,10 +80,6 @@ fn script_at(level: u32, commands: &[Command], questions: &Questions) -> Result<
 /// At feature level 2, both stores take the command of size `most`, and refuse the next larger one
 /// with `error`.
 fn limit(most: usize, error: Error, command: impl Fn(usize) -> Command) -> Check {
-    around_limit(most, error, &command)
-}
-
-fn around_limit(most: usize, error: Error, command: &dyn Fn(usize) -> Command) -> Check {
     let mut pair = Pair::raised_to(LEVEL, &Kv::default())?;
     pair.apply(&first_token("one", false))?;
     for (size, wanted) in [(most + 1, Some(error)), (most, None)] {

@@ -9,6 +9,7 @@ use paxos_model::mvcc::{
     Caller, Error, KeyRange, Mvcc, Range, Read, Reply, Request, Response, SortOrder, TokenChange, Txn, TxnResponse,
 };
 use paxos_model::replica::executor::Executor;
+use paxos_rules_core::{ensure, same};
 
 pub(super) const CASES: [Case; 3] = [
     ("a range is read in pages, in both orders", ranges),

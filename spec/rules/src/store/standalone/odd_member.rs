@@ -10,6 +10,7 @@ use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::settings::Settings;
+use paxos_rules_core::{ensure, same};
 
 pub(super) const QUOTAS: [Case; 2] = [
     ("the members of a new cluster declare quotas", || quotas(raised())),

@@ -8,6 +8,7 @@ use paxos_model::mvcc::{
     Alarm, AlarmKind, AutoCompaction, Command, Declaration, Error, Footprint, Kept, Label, LabelKind, Maintenance,
     Mvcc, Reply, Request, RequestLimits, Retention, Txn,
 };
+use paxos_rules_core::same;
 
 const CASES: [Case; 4] = [
     ("members get labels", labels),

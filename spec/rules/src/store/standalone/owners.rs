@@ -12,6 +12,7 @@ use paxos_model::mvcc::{
     Age, Caller, Command, Error, Item, ItemKey, Lease, LeaseId, Maintenance, Mvcc, Record, Reply, Request, Restore,
     TableItem, TokenChange, Txn, UserChange, WithLease, Write,
 };
+use paxos_rules_core::{ensure, same};
 
 /// It is 1 in 32 bits.
 const LEASE: LeaseId = (1 << 32) + 1;

@@ -20,6 +20,7 @@ use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::settings::Settings;
+use paxos_rules_core::{ensure, same};
 use std::sync::Arc;
 
 pub(super) const CASES: [Case; 9] = [

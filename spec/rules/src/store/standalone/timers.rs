@@ -6,6 +6,7 @@ use crate::collections::VecMap;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Contact, Expiry, Lease, LeaseId, LeaseTimers, Mvcc, Request};
 use paxos_model::replica::executor::Executor;
+use paxos_rules_core::{ensure, same};
 
 /// What the log has. A node may show its timers the store after any number of these.
 fn log() -> [Request; 7] {

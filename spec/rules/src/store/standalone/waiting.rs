@@ -6,6 +6,7 @@ use super::{Check, Commands, Found, Step, raised};
 use crate::collections::VecMap;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Bytes, Cursor, KeyRange, Mvcc, Request, Revision, Waiting, Write};
+use paxos_rules_core::{ensure, same};
 
 /// The key that each revision from 2 on writes. The last one is followed by a compaction.
 const WRITTEN: [&str; 4] = ["a", "c", "b", "d"];

@@ -1,0 +1,157 @@
+//! Runs replicas that exchange their messages in order: in coarse steps, in scripts, and once the
+//! faults have ended. A caller adds its own disks, losses and judge.
+
+use paxos_model::machine::StateMachine;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::{Message, MessageOf, OutcomeOf};
+use paxos_model::replica::{Replica, State, Timer};
+use paxos_model::trace::{self, Input};
+use stateright::actor::{Actor, Command as Output, Id, Out};
+use std::borrow::Cow;
+use std::collections::{BTreeSet, VecDeque};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+/// Hosts that take more steps than this in one go never stop.
+const STEPS_MAX: usize = 20_000;
+
+pub(crate) type InputOf<S> = Input<MessageOf<S>, Timer>;
+
+/// What a step of a replica has led to.
+pub struct Stepped<'a, S: StateMachine> {
+    pub state: Cow<'a, State<S>>,
+    pub saved: Option<Arc<Durable<S>>>,
+    pub sends: Vec<(Id, MessageOf<S>)>,
+    pub(crate) will_flush: bool,
+}
+
+/// One step of a running replica. It changes a state that it owns in place.
+pub fn step<'a, S: StateMachine>(
+    replica: &Replica<S>,
+    node: Id,
+    mut state: Cow<'a, State<S>>,
+    input: InputOf<S>,
+) -> Stepped<'a, S> {
+    let mut out = Out::new();
+    match input {
+        Input::Deliver { src, msg } => replica.on_msg(node, &mut state, src, msg, &mut out),
+        Input::Timeout(timer) => replica.on_timeout(node, &mut state, &timer, &mut out),
+        Input::Start => unreachable!("a start needs the disk"),
+    }
+    let mut will_flush = false;
+    let (saved, sends) = split(out, |timer, is_set| will_flush |= is_set && timer == Timer::Flush);
+    Stepped { state, saved, sends, will_flush }
+}
+
+/// The last save and the messages of a step. `on_timer` learns if a timer is set or cancelled.
+pub fn split<M, R, S>(
+    outputs: impl IntoIterator<Item = Output<M, Timer, R, S>>,
+    mut on_timer: impl FnMut(Timer, bool),
+) -> (Option<S>, Vec<(Id, M)>) {
+    let (mut saved, mut sends) = (None, Vec::new());
+    for output in outputs {
+        match output {
+            Output::Save(durable) => saved = Some(durable),
+            Output::Send(dst, message) => sends.push((dst, message)),
+            Output::SetTimer(timer, _) => on_timer(timer, true),
+            Output::CancelTimer(timer) => on_timer(timer, false),
+            Output::ChooseRandom(..) => {}
+        }
+    }
+    (saved, sends)
+}
+
+/// One step or restart of a host that keeps its disk and its timers. Returns its messages, whether
+/// it has saved, and whether it has a new state.
+pub fn advance<A: Actor<Timer = Timer>>(
+    (actor, host): (&A, usize),
+    (state, stored, timers): (&mut A::State, &mut Option<A::Storage>, &mut BTreeSet<Timer>),
+    input: &Input<A::Msg, Timer>,
+    mut on_set: impl FnMut(&Timer),
+) -> (Vec<(Id, A::Msg)>, bool, bool) {
+    let taken = trace::step(actor, host.into(), Some(state), stored, input);
+    match input {
+        Input::Start => timers.clear(),
+        Input::Timeout(timer) => _ = timers.remove(timer),
+        Input::Deliver { .. } => {}
+    }
+    let (saved, sends) = split(taken.outputs, |timer, is_set| {
+        timers.remove(&timer);
+        timers.extend(is_set.then_some(timer).inspect(&mut on_set));
+    });
+    (sends, saved.map(|it| *stored = Some(it)).is_some(), taken.state.map(|it| *state = it).is_some())
+}
+
+/// What is left to do.
+#[derive(Clone, Debug, Hash)]
+pub struct Network<M> {
+    /// The messages in flight, with the hosts that send and receive them.
+    pub messages: VecDeque<(usize, usize, M)>,
+    /// The hosts whose flush timer is set.
+    pub(crate) flushes: BTreeSet<usize>,
+}
+
+impl<M> Default for Network<M> {
+    fn default() -> Self {
+        Network { messages: VecDeque::new(), flushes: BTreeSet::new() }
+    }
+}
+
+impl<M> Network<M> {
+    /// Takes the messages and the timer of a step of `host`. Returns its answers to clients.
+    pub(crate) fn send<S: StateMachine>(
+        &mut self,
+        host: usize,
+        stepped: &mut Stepped<'_, S>,
+        wrap: impl Fn(MessageOf<S>) -> M,
+    ) -> Vec<(u64, OutcomeOf<S>)> {
+        let mut answers = Vec::new();
+        self.flushes.extend(stepped.will_flush.then_some(host));
+        for (dst, message) in stepped.sends.drain(..) {
+            match message {
+                Message::Reply { number, outcome } => answers.push((number, outcome)),
+                message => self.messages.push_back((host, dst.into(), wrap(message))),
+            }
+        }
+        answers
+    }
+}
+
+/// Hands each message to its host in order, and fires a flush timer when none is left. Returns
+/// whether the hosts have come to rest.
+pub(crate) fn try_settle<W, M, E>(
+    world: &mut W,
+    network: impl Fn(&mut W) -> &mut Network<M>,
+    mut handle: impl FnMut(&mut W, usize, Input<M, Timer>) -> Result<(), E>,
+) -> Result<bool, E> {
+    for _ in 0..STEPS_MAX {
+        let Network { messages, flushes } = network(world);
+        let delivery = messages.pop_front().map(|(src, dst, msg)| (dst, Input::Deliver { src: src.into(), msg }));
+        let Some((host, input)) = delivery.or_else(|| Some((flushes.pop_first()?, Input::Timeout(Timer::Flush))))
+        else {
+            return Ok(true);
+        };
+        handle(world, host, input)?;
+    }
+    Ok(false)
+}
+
+/// The same where a panic is a violation.
+pub(crate) fn settle<W, M>(
+    world: &mut W,
+    network: impl Fn(&mut W) -> &mut Network<M>,
+    mut handle: impl FnMut(&mut W, usize, Input<M, Timer>),
+) {
+    let Ok(is_at_rest) = try_settle(world, network, |world, host, input| {
+        handle(world, host, input);
+        Ok::<_, Infallible>(())
+    });
+    assert!(is_at_rest, "the hosts never stop sending");
+}
+
+/// The same for hosts that keep no network between exchanges. `handle` sends into a new one.
+pub fn exchange<M>(first: (usize, Input<M, Timer>), mut handle: impl FnMut(&mut Network<M>, usize, Input<M, Timer>)) {
+    let mut network = Network::default();
+    handle(&mut network, first.0, first.1);
+    settle(&mut network, |it| it, handle);
+}

@@ -1,0 +1,133 @@
+//! The clients of a run. They draw their scripts while it goes on, since the members change.
+
+use super::Draw;
+use super::cluster::{Cluster, DEADLINE, Verdict};
+use crate::properties::participants::{ATTEMPTS, Item, Want};
+use crate::properties::sequential::Ret;
+use crate::scopes::blocks::put;
+use paxos_model::kv::Query;
+use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionId};
+use stateright::actor::Id;
+
+/// The most reads and writes of a run, and the most writes that stay without an outcome. The time
+/// that `linearizable` takes grows steeply with both.
+pub(super) const OPERATIONS_MAX: u8 = 24;
+const UNKNOWN_MAX: usize = 3;
+/// The number of the first client. Later ones have lower numbers: `linearizable` then tries the
+/// writes without an outcome last.
+const FIRST: usize = 60;
+
+/// A client with one operation at a time.
+pub(super) struct Client {
+    id: Id,
+    /// Its session, and the number of its latest operation there.
+    pub(super) session: Option<(SessionId, u64)>,
+    /// The attempts at the last item of its script, and the round of the latest one. `None` if the
+    /// item has ended.
+    attempts: Option<(usize, u64)>,
+}
+
+impl Client {
+    pub(super) fn new(id: usize) -> Self {
+        Client { id: id.into(), session: None, attempts: None }
+    }
+
+    /// Asks for `want` at the first of `nodes`.
+    pub(super) fn begin(&mut self, cluster: &mut Cluster, want: Want, nodes: Vec<Id>) -> Verdict {
+        if let Some((_, sequence)) = &mut self.session {
+            *sequence += 1;
+        }
+        cluster.judge.scripts.entry(self.id).or_default().push(Item { want, nodes });
+        self.attempt(cluster, 0)
+    }
+
+    fn item(&self, cluster: &Cluster) -> (usize, Item) {
+        let script = &cluster.judge.scripts[&self.id];
+        (script.len() - 1, script[script.len() - 1].clone())
+    }
+
+    fn attempt(&mut self, cluster: &mut Cluster, attempt: usize) -> Verdict {
+        let (index, Item { want, nodes }) = self.item(cluster);
+        let session = self.session.map(|(session, sequence)| (OperationId { session, sequence }, sequence));
+        let request = match want {
+            Want::Command(command) => Request::Write { session, act: Act::Apply(command) },
+            Want::Read(query) => Request::Read(query),
+            Want::LocalRead(query) => Request::LocalRead(query),
+            _ => Request::Write { session: None, act: Act::OpenSession },
+        };
+        self.attempts = Some((attempt + 1, cluster.round));
+        let number = index as u64 * ATTEMPTS + attempt as u64;
+        cluster.deliver((self.id, nodes[attempt], Message::Request { number, timeout_ms: 1000, request }))
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.attempts.is_none()
+    }
+
+    /// Takes the answer, or asks the next node, or gives up unless it waits for a write.
+    pub(super) fn go_on(&mut self, cluster: &mut Cluster) -> Verdict {
+        let Some((attempts, _)) = self.attempts else { return Ok(()) };
+        let (index, item) = self.item(cluster);
+        let progress = cluster.now.record.operations.get(&(self.id, index)).cloned().unwrap_or_default();
+        if let Some(Ret::Session(session)) = progress.done {
+            self.session = Some((session, 0));
+        }
+        if !progress.returned {
+            if attempts < item.nodes.len() {
+                return self.attempt(cluster, attempts);
+            }
+            if !self.is_overdue(cluster) || progress.invoked && matches!(item.want, Want::Command(_)) {
+                return Ok(());
+            }
+            // A read without an answer says as little as one that was refused.
+            let in_history = progress.invoked && matches!(item.want, Want::Read(_));
+            cluster.now.record.answer(self.id, index, Ret::Refused, in_history);
+        }
+        self.attempts = None;
+        Ok(())
+    }
+
+    fn is_overdue(&self, cluster: &Cluster) -> bool {
+        self.attempts.is_some_and(|(_, since)| cluster.round > since + DEADLINE)
+    }
+}
+
+/// The clients that read and write the key `k`.
+pub(super) struct Clients {
+    all: [Client; 2],
+    operations: u8,
+    unknown: usize,
+}
+
+impl Clients {
+    pub(super) fn new() -> Self {
+        Clients { all: [Client::new(FIRST), Client::new(FIRST - 1)], operations: 0, unknown: 0 }
+    }
+
+    /// Lets one client go on.
+    pub(super) fn act(&mut self, cluster: &mut Cluster) -> Verdict {
+        let successor = FIRST - self.all.len() - self.unknown;
+        let client = &mut self.all[cluster.random.below(2)];
+        client.go_on(cluster)?;
+        if client.is_overdue(cluster) && self.unknown < UNKNOWN_MAX {
+            // The write may take effect at any later time, so its client can begin nothing else.
+            *client = Client::new(successor);
+            self.unknown += 1;
+        }
+        if !client.is_idle() || self.operations == OPERATIONS_MAX {
+            return Ok(());
+        }
+        self.operations += 1;
+        let (tag, query) = (self.operations, Query::Get("k".into()));
+        let (want, attempts) = match cluster.random.below(8) {
+            0..3 => (Want::Read(query), 2),
+            3 => (Want::LocalRead(query), 1),
+            4..6 if client.session.is_none() => (Want::Session, 1),
+            // Only a session makes it safe to send a write again.
+            _ => (Want::Command(put(tag, "k", &tag.to_string(), None)), if client.session.is_some() { 4 } else { 1 }),
+        };
+        let up: Vec<Id> = cluster.up.iter().copied().map(Id::from).collect();
+        let nodes = (0..attempts).map(|_| cluster.random.pick(&up)).collect();
+        client.begin(cluster, want, nodes)
+    }
+}

@@ -1,0 +1,93 @@
+//! The features of a run, which are drawn before it begins.
+
+use super::Draw;
+use crate::engine::Random;
+use crate::scopes::Scope;
+use crate::scopes::blocks::base;
+use crate::scopes::prefix::Play;
+use paxos_model::replica::Options;
+use std::fmt;
+
+/// The number of nodes, members or not. `progress` allows no more.
+pub(super) const NODES: usize = 8;
+
+/// What a run has. Each feature is left out of some runs, so that the others have room to go deep.
+pub(super) struct Features {
+    /// The nodes and their options. Its bounds are not used.
+    pub(super) scope: Scope,
+    pub(super) raises_level: bool,
+    pub(super) changes_members: bool,
+    pub(super) changes_settings: bool,
+    pub(super) restarts: bool,
+    pub(super) wipes: bool,
+    /// The share of messages that are lost or late, in percent.
+    pub(super) loss: usize,
+    /// A fault begins or ends in one of this many rounds.
+    pub(super) fault_every: usize,
+}
+
+impl Features {
+    pub(super) fn draw(random: &mut Random) -> Self {
+        let voters = random.pick(&[1, 2, 3, 3, 3, 3, 4, 5]);
+        let members = voters + random.pick(&[0, 0, 1, 2]);
+        let is_shipped = random.one_in(12);
+        // A founder's horizon is the shipped one, whatever its options say.
+        let founders = if is_shipped { random.pick(&[0, voters - 1, voters, voters]) } else { 0 };
+        let scope = Scope {
+            replicas: NODES,
+            learners: (voters..members).collect(),
+            joining: (members..NODES).collect(),
+            options: options(random, is_shipped),
+            // With fewer sessions than nodes, the sessions of the nodes would evict each other.
+            sessions: (random.pick(&[NODES + 1, 4096]), random.pick(&[1, 3, 1024])),
+            prefix: (0..founders).map(Play::found).collect(),
+            ..base(super::COMBINATIONS, "")
+        };
+        Features {
+            scope,
+            raises_level: !random.one_in(12),
+            changes_members: !random.one_in(8),
+            changes_settings: random.one_in(2),
+            restarts: !random.one_in(4),
+            wipes: random.one_in(2),
+            loss: random.pick(&[0, 0, 3, 15]),
+            fault_every: random.pick(&[3, 6, 12]),
+        }
+    }
+}
+
+fn options(random: &mut Random, is_shipped: bool) -> Options {
+    let shipped = Options::default();
+    if is_shipped {
+        let (snapshot_every, tail) = (random.pick(&[16, 50, shipped.snapshot_every]), random.pick(&[4, shipped.tail]));
+        return Options { snapshot_every, tail, ..shipped };
+    }
+    let horizon = random.pick(&[1, 2, 2, 3, 4, 6]);
+    let window = 1 + random.below(horizon as usize) as u64;
+    Options {
+        horizon,
+        window,
+        pipeline: random.pick(&[1, window]),
+        batch_max: random.pick(&[1, 2, shipped.batch_max]),
+        bytes_max: random.pick(&[200, shipped.bytes_max]),
+        window_bytes_max: random.pick(&[100, shipped.window_bytes_max, shipped.window_bytes_max]),
+        requests_max: random.pick(&[2, 4, shipped.requests_max]),
+        fetch_max: random.pick(&[1, 3, shipped.fetch_max]),
+        pre_vote: !random.one_in(4),
+        snapshot_every: random.pick(&[0, 0, 1, 2, 3, 5, 8]),
+        tail: random.pick(&[0, 1, 4]),
+        kept_bytes: random.pick(&[200, shipped.kept_bytes]),
+        patience: random.pick(&[2, 4]),
+        source_patience: random.pick(&[1, 3]),
+        ..shipped
+    }
+}
+
+impl fmt::Display for Features {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Scope { learners, joining, options, sessions, prefix, .. } = &self.scope;
+        let (learners, founders) = (learners.len(), prefix.len());
+        let voters = NODES - joining.len() - learners;
+        write!(f, "{voters} voters, {learners} learners, {founders} founders, sessions {sessions:?}, {options:?}")
+    }
+}

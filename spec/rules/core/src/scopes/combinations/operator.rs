@@ -1,0 +1,195 @@
+//! The operator of a run: raises the level, changes members and settings, and keeps the log
+//! growing. As in the scopes, the operations arrive as `Forward` messages in a session.
+
+use super::clients::{Client, OPERATIONS_MAX};
+use super::cluster::{Cluster, Verdict};
+use super::features::{Features, NODES};
+use super::{CHANGED, CHANGED_AS_SHIPPED, CHANGED_TWICE, Draw, REGISTERED, SETTINGS_CHANGED};
+use crate::engine::Random;
+use crate::properties::audit::{Audit, Tagged};
+use crate::properties::participants::Want;
+use crate::scopes::blocks::put;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::configuration::{Configuration, Role};
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Message, Operation, OperationId};
+use paxos_model::replica::registration::Registration;
+use paxos_model::replica::settings::{Change, Settings};
+use paxos_model::replica::{self, Options};
+use stateright::actor::Id;
+use std::collections::BTreeSet;
+
+const OPERATOR: usize = 70;
+/// How often a change of members is requested. A leader drops it until its learners have caught up.
+const TRIES: usize = 5;
+
+pub(super) struct Operator {
+    client: Client,
+    /// The most advanced applied state that a node has shown.
+    known: Executor<Audit>,
+    file: Configuration,
+    /// The change of members that is being requested, and how many tries are left.
+    desired: Option<(Act<Tagged>, usize)>,
+    /// The voters of each requested change, with the settings that it is based on.
+    requested: Vec<(Slot, Vec<Id>)>,
+    /// The ends of the changes that are complete.
+    completed: BTreeSet<Slot>,
+    /// The nodes whose disks are lost for good.
+    pub(super) lost: BTreeSet<usize>,
+    tag: u8,
+}
+
+impl Operator {
+    pub(super) fn new(cluster: &Cluster) -> Self {
+        Operator {
+            client: Client::new(OPERATOR),
+            known: Executor::default(),
+            file: cluster.judge.configuration.clone(),
+            desired: None,
+            requested: Vec::new(),
+            completed: BTreeSet::new(),
+            lost: BTreeSet::new(),
+            tag: OPERATIONS_MAX,
+        }
+    }
+
+    /// Looks at the nodes, and starts those that were added.
+    pub(super) fn look(&mut self, cluster: &mut Cluster) {
+        let had = self.numbers();
+        for node in &cluster.up {
+            if cluster.state(*node).executor.applied > self.known.applied {
+                self.known = cluster.state(*node).executor.clone();
+            }
+        }
+        cluster.up.extend(had..self.numbers());
+        let Some(settings) = &self.known.settings else { return };
+        if (1..=self.known.applied).contains(&settings.complete_at()) {
+            self.completed.insert(settings.complete_at());
+        }
+        let (changes, shipped) = (self.completed.len(), Options::default());
+        let seen = [
+            (changes > 0, CHANGED),
+            (changes > 1, CHANGED_TWICE),
+            (
+                changes > 0 && (settings.window, settings.horizon) == (shipped.window, shipped.horizon),
+                CHANGED_AS_SHIPPED,
+            ),
+            (settings.window != cluster.judge.options.window, SETTINGS_CHANGED),
+            (!settings.registered.is_empty(), REGISTERED),
+        ];
+        cluster.witnessed.extend(seen.into_iter().filter_map(|(is_so, witness)| is_so.then_some(witness)));
+    }
+
+    /// How many node numbers were given out.
+    pub(super) fn numbers(&self) -> usize {
+        self.known.settings.as_ref().map_or(self.file.members.len(), |settings| settings.next_number)
+    }
+
+    /// Whether the level is raised, and the operator can ask for more.
+    pub(super) fn is_ready(&self) -> bool {
+        self.known.settings.is_some() && self.client.session.is_some()
+    }
+
+    /// The configurations whose members must not be switched off.
+    fn needed(&self) -> Vec<&Configuration> {
+        match &self.known.settings {
+            None => vec![&self.file],
+            Some(settings) if settings.complete_at() <= self.known.applied => vec![settings.latest()],
+            Some(settings) => settings.configurations.iter().map(|(_, configuration)| configuration).collect(),
+        }
+    }
+
+    /// Whether a node was removed by a change that is complete.
+    pub(super) fn is_removed(&self, node: usize) -> bool {
+        !self.needed().iter().any(|configuration| configuration.members.contains_key(&Id::from(node)))
+    }
+
+    /// Whether `nodes` have a majority of all voters that are needed, or may come to be.
+    pub(super) fn suffice(&self, nodes: &BTreeSet<usize>) -> bool {
+        let since = self.known.settings.as_ref().map_or(0, |settings| settings.since);
+        let open = self.requested.iter().filter(|(based_on, _)| *based_on >= since).map(|(_, voters)| voters.clone());
+        let mut all = self.needed().into_iter().map(|configuration| configuration.voters().collect()).chain(open);
+        all.all(|voters: Vec<Id>| 2 * voters.iter().filter(|id| nodes.contains(&(**id).into())).count() > voters.len())
+    }
+
+    /// Requests one thing, or nothing.
+    pub(super) fn act(&mut self, cluster: &mut Cluster, features: &Features) -> Verdict {
+        let up: Vec<usize> = cluster.up.iter().copied().collect();
+        let leads = |node: &usize| matches!(cluster.state(*node).role, replica::Role::Leading(_));
+        let leaders: Vec<usize> = up.iter().copied().filter(leads).collect();
+        let among = if leaders.is_empty() || cluster.random.one_in(6) { &up } else { &leaders };
+        let node = Id::from(cluster.random.pick(among));
+        self.client.go_on(cluster)?;
+        let Executor { applied, sessions, .. } = &self.known;
+        self.client.session.take_if(|(session, _)| session.slot < *applied && !sessions.contains_key(session));
+        let Some((session, sequence)) = self.client.session else {
+            let begins = self.client.is_idle() && !leaders.is_empty();
+            return if begins { self.client.begin(cluster, Want::Session, vec![node]) } else { Ok(()) };
+        };
+        let Some(act) = self.draw(&mut cluster.random, features) else { return Ok(()) };
+        let id = OperationId { session, sequence: sequence + 1 };
+        self.client.session = Some((session, id.sequence));
+        let operation = Operation::InSession { id, by_node: false, acknowledged_below: id.sequence, act };
+        cluster.judge.operations.push(operation.clone());
+        cluster.deliver((OPERATOR.into(), node, Message::Forward { operations: [operation].into(), relayed: false }))
+    }
+
+    fn draw(&mut self, random: &mut Random, features: &Features) -> Option<Act<Tagged>> {
+        let options = &features.scope.options;
+        let Some(settings) = self.known.settings.clone() else {
+            let settings = Settings { horizon: options.horizon, ..Settings::of_file(&self.file, options) };
+            return if features.raises_level { Some(Act::RaiseLevel(settings.into())) } else { self.write(random) };
+        };
+        if let Some((act @ Act::ChangeMembers { based_on, .. }, tries @ 1..)) = self.desired.take()
+            && based_on == settings.since
+        {
+            self.desired = Some((act.clone(), tries - 1));
+            return Some(act);
+        }
+        let is_complete = settings.complete_at() <= self.known.applied;
+        match random.below(12) {
+            0..4 if features.changes_members && (is_complete || random.one_in(6)) => self.members(random, &settings),
+            4 if features.changes_settings => {
+                let changes = [
+                    Change::Window(1 + random.below(settings.horizon as usize + 1) as u64),
+                    Change::SnapshotEvery(random.below(3 * settings.horizon as usize) as u64),
+                    Change::SessionsMax((NODES + 1 + random.below(3)) as u64),
+                    Change::RepliesMax(1 + random.below(4) as u64),
+                ];
+                Some(Act::ChangeSettings((0..1 + random.below(2)).map(|_| random.pick(&changes)).collect()))
+            }
+            5 if features.changes_settings => {
+                let registration = Registration { rpc: format!("a:{}", settings.since).into(), ..Default::default() };
+                let node = random.below(settings.next_number).into();
+                Some(Act::Register { based_on: settings.since, node, registration: registration.into() })
+            }
+            6..9 => self.write(random),
+            _ => None,
+        }
+    }
+
+    /// A write beside the key of the clients. The values make a state of several chunks.
+    fn write(&mut self, random: &mut Random) -> Option<Act<Tagged>> {
+        self.tag = self.tag.checked_add(1)?;
+        Some(Act::Apply(put(self.tag, &format!("l{}", random.below(6)), &"v".repeat(random.pick(&[1, 60])), None)))
+    }
+
+    fn members(&mut self, random: &mut Random, settings: &Settings) -> Option<Act<Tagged>> {
+        let mut members = Vec::new();
+        // Some changes keep most members, and some keep few.
+        let stays = random.pick(&[2, 4, 8]);
+        for node in settings.latest().members.keys().filter(|node| !self.lost.contains(&(**node).into())) {
+            let role = if random.one_in(stays) { random.pick(&[None, Some(Role::Learner)]) } else { Some(Role::Voter) };
+            members.extend(role.map(|role| (*node, role)));
+        }
+        members.extend((settings.next_number..NODES).take(random.below(3)).map(|node| (node.into(), Role::Learner)));
+        let voters: Vec<Id> = members.iter().filter(|(_, role)| *role == Role::Voter).map(|(node, _)| *node).collect();
+        if voters.is_empty() {
+            return None;
+        }
+        self.requested.push((settings.since, voters));
+        let act = Act::ChangeMembers { based_on: settings.since, members };
+        self.desired = Some((act.clone(), TRIES - 1));
+        Some(act)
+    }
+}

@@ -1,0 +1,389 @@
+//! Checks that full disks block no delete: the rules of [`paxos_model::replica::room`] on real
+//! replicas, each with a disk of its own.
+//!
+//! A disk counts values. Nothing ever frees one, which is the worst case. Its reserve has space for
+//! the values of one credit, and for all entries without values. Another program can take the rest
+//! at any time. This file does what a node's loop does with the rules, and decides nothing itself.
+
+use super::cluster::{self, InputOf, Network};
+use super::coarse::{self, Coarse};
+use super::identity::Findings;
+use super::standalone::{Alone, Found};
+use crate::scopes::space::salted;
+use Step::{Ask, Elect, Fill, Restart, Run};
+use paxos_model::kv::{Command, Kv, Put, Query};
+use paxos_model::machine::StateMachine;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, Outcome, OutcomeOf, Request};
+use paxos_model::replica::retained::Retained;
+use paxos_model::replica::room::{Allowance, Grant, Report, Reports, Room};
+use paxos_model::replica::{Options, Replica, Role, State, Timer};
+use paxos_model::trace::Input;
+use stateright::actor::{Actor, Id, Out};
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+
+pub(super) const DELETE_IS_ANSWERED: &str = "delete-is-answered";
+const HELD_SPACE_USED: &str = "sometimes a value is stored in the space that was held back";
+const VALUE_DROPPED: &str = "sometimes the leader drops a value for lack of credit";
+const VALUE_REFUSED: &str = "sometimes a node with space refuses a value for which no quorum has any";
+const RETAINED_READ: &str = "sometimes a local read is answered after a commit found no space";
+
+const NODES: usize = 3;
+const CLIENT: usize = 9;
+const VALUE_BYTES: usize = 1000;
+/// Enough for two values, and not for three.
+const CREDIT: u64 = 2900;
+/// The values that fit into the reserve. The last place stands for the entries without values.
+const RESERVE: u8 = 3;
+/// More values than any run writes.
+const AMPLE: u8 = 40;
+/// A group has come to rest after so many resend ticks.
+const TICKS: usize = 3;
+
+pub const SCOPES: [Alone; 3] = [
+    Alone {
+        name: "disks-fill",
+        description: "Another program fills any disks while more values wait than a reserve holds.",
+        bounds: "3 replicas, a scripted beginning, then 3 disks that fill, 2 bursts of 3 values and 2 coarse steps",
+        default: true,
+        property: DELETE_IS_ANSWERED,
+        explore: || {
+            let moves = vec![(3, vec![Fill(0), Fill(1), Fill(2)]), (2, vec![Ask(0), Ask(1)]), (2, vec![Run("012")])];
+            explore(&[], moves, &[VALUE_REFUSED, RETAINED_READ])
+        },
+    },
+    Alone {
+        name: "disks-fill-amid-faults",
+        description: "The disks of two nodes are full while one is cut off or restarts, or the leader changes.",
+        bounds: "3 replicas, a scripted beginning, then 2 bursts of 3 values and 3 coarse steps with faults",
+        default: true,
+        property: DELETE_IS_ANSWERED,
+        explore: || explore(&[Fill(1), Fill(2)], vec![(2, vec![Ask(0)]), (3, faults())], &[]),
+    },
+    Alone {
+        name: "disks-fill-longer",
+        description: "As disks-fill-amid-faults, where any disk fills at any time.",
+        bounds: "3 replicas, a scripted beginning, then 3 disks that fill, 2 bursts of 3 values and 3 coarse steps",
+        default: false,
+        property: DELETE_IS_ANSWERED,
+        explore: || {
+            let moves = vec![(3, vec![Fill(0), Fill(1), Fill(2)]), (2, vec![Ask(0), Ask(1)]), (3, faults())];
+            explore(&[], moves, &[])
+        },
+    },
+];
+
+fn faults() -> Vec<Step> {
+    vec![Run("0"), Run("01"), Run("012"), Elect("12"), Restart(1)]
+}
+
+fn explore(script: &[Step], moves: Vec<(u8, Vec<Step>)>, witnesses: &[&'static str]) -> Found {
+    let witnesses = [&[HELD_SPACE_USED, VALUE_DROPPED], witnesses].concat();
+    coarse::explore::<World>([&[Elect("012"), Step::Begin], script].concat(), moves, (0..NODES).collect(), &witnesses)
+}
+
+/// A group is written as its nodes.
+#[derive(Clone, Debug)]
+enum Step {
+    Begin,
+    Fill(usize),
+    Ask(usize),
+    Run(&'static str),
+    Elect(&'static str),
+    Restart(usize),
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Step::Begin => write!(f, "each node serves a delete and a read"),
+            Fill(node) => write!(f, "another program takes all free space of node {node}"),
+            Ask(node) => write!(f, "clients send three values to node {node}"),
+            Run(group) => write!(f, "nodes {group} exchange messages, and those to others are lost"),
+            Elect(group) => write!(f, "the first of nodes {group} begins a ballot, and they exchange messages"),
+            Restart(node) => write!(f, "node {node} restarts"),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Hash)]
+struct Node {
+    state: State<Kv>,
+    stored: Arc<Durable<Kv>>,
+    grant: Grant,
+    reports: Reports,
+    retained: Retained<Kv>,
+    /// How many more values the file system has space for.
+    free: u8,
+    has_reserve: bool,
+    /// Whether a commit has found no space. A step whose save does not fit is dropped from then on.
+    is_full: bool,
+    /// The slot that its last local read has shown in this process.
+    shown: Option<Slot>,
+}
+
+impl Node {
+    fn room(&self) -> Room {
+        let held = if self.has_reserve && self.free > 0 { CREDIT } else { 0 };
+        Room { held, held_max: CREDIT, free: held, is_tight: held == 0 }
+    }
+
+    /// Returns false if there is no space for `value`.
+    fn commit(&mut self, value: &Arc<Durable<Kv>>, found: &mut Findings) -> bool {
+        let has_value = |entry: &Entry<Command>| entry.operations().iter().any(is_value);
+        let values = |value: &Durable<Kv>| value.log.values().filter(|entry| has_value(entry)).count() as u8;
+        let added = values(value).saturating_sub(values(&self.stored));
+        let is_new =
+            |(slot, entry): &(&Slot, &Entry<Command>)| has_value(entry) && self.stored.log.get(*slot) != Some(*entry);
+        let is_owed = value.log.iter().filter(is_new).all(|(slot, _)| self.grant.owed.covers(value, *slot));
+        let needs = added.max(1);
+        if needs > self.free && std::mem::take(&mut self.has_reserve) {
+            self.free += RESERVE;
+        }
+        let fits = needs <= self.free && (is_owed || self.has_reserve);
+        if fits {
+            found.seen.extend((added > 0 && !self.has_reserve).then_some(HELD_SPACE_USED));
+            (self.free, self.stored) = (self.free - added, value.clone());
+        }
+        self.grant.renew(&self.stored, self.room());
+        fits
+    }
+}
+
+#[derive(Clone, Debug)]
+struct World {
+    replica: Replica<Kv>,
+    nodes: Vec<Node>,
+    /// Each message has its sender's report.
+    network: Network<(MessageOf<Kv>, Report)>,
+    /// The last answer to a client.
+    answer: Option<OutcomeOf<Kv>>,
+    found: Findings,
+}
+
+pub(super) fn is_value(operation: &Operation<Command>) -> bool {
+    matches!(operation, Operation::InSession { act: Act::Apply(put), .. } if Kv::adds_data(put))
+}
+
+pub(super) fn asking(request: Request<Command, Query>) -> InputOf<Kv> {
+    Input::Deliver { src: CLIENT.into(), msg: Message::Request { number: 0, timeout_ms: 1, request } }
+}
+
+pub(super) fn write(key: &str, val: &str) -> Request<Command, Query> {
+    let puts = vec![Put { key: key.into(), val: val.into(), ver: None }];
+    Request::Write { session: None, act: Act::Apply(Command::Write { puts, atomic: false }) }
+}
+
+pub(super) fn members(group: &str) -> Vec<usize> {
+    group.bytes().map(|digit| usize::from(digit - b'0')).collect()
+}
+
+impl World {
+    fn start_replica(&mut self, at: usize) {
+        let node = &mut self.nodes[at];
+        node.state = self.replica.on_start(at.into(), &Some(node.stored.clone()), &mut Out::new());
+        self.network.flushes.remove(&at);
+    }
+
+    fn step(&mut self, at: usize, input: InputOf<Kv>) {
+        let node = &mut self.nodes[at];
+        node.reports.note(at.into(), node.grant.report);
+        let mut allowance = Allowance::default();
+        match input {
+            Input::Timeout(Timer::Flush) => allowance.credit = node.reports.credit(&self.replica, &node.state),
+            Input::Timeout(Timer::Resend) => {
+                node.grant.report.free_at_quorum = node.reports.free(&self.replica, &node.state)
+            }
+            Input::Timeout(Timer::Election) => node.reports.age(),
+            _ => {}
+        }
+        self.replica.allow(allowance);
+        let mut stepped = cluster::step(&self.replica, at.into(), Cow::Owned(node.state.clone()), input);
+        let state = &*stepped.state;
+        if stepped.saved.is_some() && !node.commit(&state.durable, &mut self.found) {
+            if !std::mem::replace(&mut node.is_full, true) {
+                node.retained.keep(state);
+                self.start_replica(at);
+            }
+            return;
+        }
+        if let (Role::Leading(before), Role::Leading(after)) = (&node.state.role, &state.role) {
+            let is_dropped = after.known.len() < before.known.len() && after.next > before.next;
+            self.found.seen.extend(is_dropped.then_some(VALUE_DROPPED));
+        }
+        let mut answers = self.network.send(at, &mut stepped, |message| (message, node.grant.report));
+        self.answer = answers.pop().map(|(_, outcome)| outcome).or(self.answer.take());
+        node.state = stepped.state.into_owned();
+        node.retained.release(&node.state);
+        if allowance.credit.is_some() {
+            node.reports.note_proposals(&node.state);
+        }
+    }
+
+    fn deliver(&mut self, group: &[usize]) {
+        let handle = |world: &mut World, to: usize, input| {
+            let Input::Deliver { src, msg: (msg, report) } = input else {
+                return world.step(to, Input::Timeout(Timer::Flush));
+            };
+            if src == to.into() || group.contains(&src.into()) && group.contains(&to) {
+                if Report::goes_with::<Kv>(&msg) {
+                    world.nodes[to].reports.note(src, report);
+                }
+                world.step(to, Input::Deliver { src, msg });
+            }
+        };
+        cluster::settle(self, |world| &mut world.network, handle);
+    }
+
+    fn run(&mut self, group: &[usize]) {
+        self.deliver(group);
+        for at in group.repeat(TICKS) {
+            self.step(at, Input::Timeout(Timer::Resend));
+            self.deliver(group);
+        }
+    }
+
+    fn elect(&mut self, group: &[usize]) {
+        // A rival's ballot may be higher at first.
+        for _ in 0..3 {
+            if !matches!(self.nodes[group[0]].state.role, Role::Leading(_)) {
+                self.step(group[0], Input::Timeout(Timer::Election));
+                self.run(group);
+            }
+        }
+    }
+
+    /// Whether `request` is answered while all nodes reach each other.
+    fn serves(&mut self, at: usize, request: Request<Command, Query>) -> bool {
+        self.answer = None;
+        self.step(at, asking(request));
+        self.deliver(&members("012"));
+        if self.answer.is_none() {
+            self.run(&members("012"));
+        }
+        matches!(self.answer.take(), Some(Outcome::Done(_) | Outcome::Answer { .. }))
+    }
+
+    /// Sends a value to a node, unless the node refuses it.
+    fn ask(&mut self, at: usize) {
+        let Node { state, grant, reports, is_full, .. } = &mut self.nodes[at];
+        reports.note(at.into(), grant.report);
+        let has_space = !*is_full && grant.report.free > 0;
+        if has_space && reports.free(&self.replica, state) > 0 {
+            self.step(at, asking(write("k", &"v".repeat(VALUE_BYTES))));
+        } else if has_space {
+            self.found.seen.insert(VALUE_REFUSED);
+        }
+    }
+
+    /// A node that has served a local read goes on with them, and never shows an older state.
+    fn read_locally(&mut self, at: usize) {
+        let Some(shown) = self.nodes[at].shown else { return };
+        let (node, query) = (&self.nodes[at], Query::Get("k".into()));
+        self.answer = node.retained.answer(&node.state, &query);
+        if self.answer.is_some() {
+            self.found.seen.insert(RETAINED_READ);
+        } else if node.state.gateway.current {
+            self.step(at, asking(Request::LocalRead(query)));
+        }
+        let applied = match self.answer.take() {
+            Some(Outcome::Answer { applied, .. }) => Some(applied),
+            _ => None,
+        };
+        self.found.require(DELETE_IS_ANSWERED, applied >= Some(shown), || {
+            format!("a local read at node {at} has shown slot {shown}, and the next one shows {applied:?}")
+        });
+        self.nodes[at].shown = applied;
+    }
+
+    /// Whether some node that leads gets a delete and a read answered, and a value if `with_value`.
+    fn recovers(&self, with_value: bool) -> bool {
+        ["012", "120", "201"].into_iter().map(members).any(|group| {
+            let mut world = self.clone();
+            world.elect(&group);
+            world.serves(group[0], write("k", ""))
+                && world.serves(group[0], Request::Read(Query::Get("k".into())))
+                && (!with_value || world.serves(group[0], write("k", &"v".repeat(VALUE_BYTES))))
+        })
+    }
+}
+
+impl Coarse for World {
+    type Seat = ();
+    type Action = Step;
+    const STEPS: &'static str = "coarse steps";
+
+    fn properties() -> Vec<&'static str> {
+        vec![DELETE_IS_ANSWERED]
+    }
+
+    fn new(_: &[()]) -> World {
+        let options =
+            Options { pre_vote: false, window: 4, pipeline: 4, batch_max: 1, snapshot_every: 0, ..Options::default() };
+        let replica = Replica::<Kv>::new(Configuration::of_voters(NODES), options);
+        let node = |at: usize| {
+            let state = replica.on_start(Id::from(at), &None, &mut Out::new());
+            let (stored, grant, reports, retained, is_full, shown) = Default::default();
+            let mut node =
+                Node { state, stored, grant, reports, retained, free: AMPLE, has_reserve: true, is_full, shown };
+            node.grant = Grant::at_start(&node.stored, node.room());
+            node
+        };
+        let (nodes, (network, found)) = ((0..NODES).map(node).collect(), Default::default());
+        World { replica, nodes, network, answer: None, found }
+    }
+
+    fn apply(&mut self, step: &Step) -> Findings {
+        match *step {
+            Step::Begin => (0..NODES).for_each(|at| {
+                assert!(self.serves(at, write("k", "")) && self.serves(at, Request::LocalRead(Query::Get("k".into()))));
+                self.nodes[at].shown = Some(0);
+            }),
+            Fill(at) if self.nodes[at].has_reserve => self.nodes[at].free = 0,
+            Fill(_) => {}
+            Ask(at) => (0..3).for_each(|_| self.ask(at)),
+            Run(group) => self.run(&members(group)),
+            Elect(group) => self.elect(&members(group)),
+            Restart(at) => {
+                let node = &mut self.nodes[at];
+                (node.reports, node.retained, node.is_full, node.shown) = Default::default();
+                node.grant = Grant::at_start(&node.stored, node.room());
+                self.start_replica(at);
+            }
+        }
+        (0..NODES).for_each(|at| self.read_locally(at));
+        std::mem::take(&mut self.found)
+    }
+
+    fn fingerprint(&self) -> u64 {
+        self.salted(0)
+    }
+
+    fn salted(&self, salt: u64) -> u64 {
+        salted(salt, &(&self.nodes, &self.network))
+    }
+
+    fn show(&self) -> String {
+        format!("{:#?}", self.nodes)
+    }
+
+    /// The faults end, and nobody frees any space. The values that wait go on waiting.
+    fn judge_recovery(&self, _: &[usize]) -> Findings {
+        let (mut world, mut found) = (self.clone(), Findings::default());
+        world.run(&members("012"));
+        let has_space = world.nodes.iter().filter(|node| node.free > RESERVE).count() > NODES / 2;
+        found.require(DELETE_IS_ANSWERED, world.recovers(has_space), || {
+            let what = if has_space {
+                "a delete, a read and a value, although a majority has space"
+            } else {
+                "a delete and a read"
+            };
+            format!("once the faults have ended, no leader gets an answer to {what}")
+        });
+        found
+    }
+}

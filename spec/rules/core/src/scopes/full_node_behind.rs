@@ -1,0 +1,212 @@
+//! Checks that a full node votes again once clients have emptied the cluster: the rules of
+//! [`paxos_model::replica::catching_up`] on real replicas.
+//!
+//! Only the last node's disk is limited. It counts the values in the log, in the snapshot and in an
+//! arriving one. As in `paxos_model::storage`, a save that does not fit is stored without its
+//! decided entries.
+
+use super::cluster::{self, InputOf, Network};
+use super::coarse::{self, Coarse};
+use super::full_disks::{DELETE_IS_ANSWERED, asking, is_value, members, write};
+use super::identity::Findings;
+use super::standalone::Alone;
+use crate::scopes::space::salted;
+use Step::{Probe, Restart, Run, Write};
+use paxos_model::kv::Kv;
+use paxos_model::replica::catching_up::has_skipped;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Message, MessageOf, Outcome};
+use paxos_model::replica::room::Allowance;
+use paxos_model::replica::{Options, Replica, Role, State, Timer};
+use paxos_model::trace::Input;
+use stateright::actor::{Actor, Out};
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+
+const IN_MEMORY: &str = "sometimes a full node installs a snapshot without saving it";
+const LEAN: &str = "sometimes a save fits only without its decided entries";
+
+const KEYS: [&str; 3] = ["a", "b", "c"];
+const SMALL: usize = 2;
+/// The values that fit on the disk of that node: its keys, and a vote.
+const VALUES_MAX: usize = 2;
+
+pub const SCOPES: [Alone; 1] = [Alone {
+    name: "full-node-behind",
+    description: "A small disk misses values, and needs entries or a snapshot for which it has no space.",
+    bounds: "3 replicas, a scripted beginning, then 3 writes, 1 restart and 2 coarse steps",
+    default: true,
+    property: DELETE_IS_ANSWERED,
+    explore: || {
+        let script = vec![Write(0, "v", "012"), Write(1, "v", "012")];
+        let writes = vec![Write(2, "v", "01"), Write(2, "v", "012"), Write(0, "", "01")];
+        let moves = vec![(3, writes), (1, vec![Restart]), (2, vec![Run, Probe])];
+        coarse::explore::<World>(script, moves, vec![SMALL], &[IN_MEMORY, LEAN])
+    },
+}];
+
+#[derive(Clone, Debug)]
+enum Step {
+    Write(usize, &'static str, &'static str),
+    Run,
+    Probe,
+    Restart,
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Write(key, val, group) => write!(f, "nodes {group} run, and a client sets {} to {val:?}", KEYS[*key]),
+            Run => write!(f, "all nodes exchange messages"),
+            Probe => write!(f, "node {SMALL} looks for space"),
+            Restart => write!(f, "node {SMALL} restarts"),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+struct World {
+    replica: Replica<Kv>,
+    /// The state of each node, and what it has stored.
+    nodes: Vec<(State<Kv>, Arc<Durable<Kv>>)>,
+    /// Whether a commit of the small node has found no space.
+    is_full: bool,
+    found: Findings,
+}
+
+fn fits(value: &Durable<Kv>) -> bool {
+    let keys =
+        |state: &Executor<Kv>| KEYS.iter().filter(|key| !state.machine.get(&(**key).into()).val.is_empty()).count();
+    let in_log = value.log.values().flat_map(|entry| entry.operations()).filter(|it| is_value(it)).count();
+    keys(&value.snapshot) + value.arriving.as_ref().map_or(0, |it| keys(&it.executor)) + in_log <= VALUES_MAX
+}
+
+fn lean(state: &State<Kv>) -> Durable<Kv> {
+    let log = state.durable.log.range(state.durable.decided..).map(|(slot, entry)| (*slot, entry.clone())).collect();
+    Durable { snapshot: state.executor.clone(), log, ..Durable::clone(&state.durable) }
+}
+
+impl World {
+    fn restart(&mut self) {
+        let (state, stored) = &mut self.nodes[SMALL];
+        *state = self.replica.on_start(SMALL.into(), &Some(stored.clone()), &mut Out::new());
+    }
+
+    /// One step, which is dropped if its save does not fit. Returns whether a write is done.
+    fn step(&mut self, network: &mut Network<MessageOf<Kv>>, at: usize, input: InputOf<Kv>) -> bool {
+        let is_full = at == SMALL && self.is_full;
+        self.replica.allow(Allowance { is_full, ..Allowance::default() });
+        let (before, stored) = &mut self.nodes[at];
+        let is_last_part = matches!(input, Input::Deliver { msg: Message::Part { last: true, .. }, .. });
+        let mut stepped = cluster::step(&self.replica, at.into(), Cow::Borrowed(before), input);
+        let state = &*stepped.state;
+        if stepped.saved.is_none() {
+            self.found
+                .seen
+                .extend((is_last_part && state.durable.decided > before.durable.decided).then_some(IN_MEMORY));
+        } else if is_full {
+            return false;
+        } else if at != SMALL || fits(&state.durable) {
+            *stored = state.durable.clone();
+        } else if fits(&lean(state)) {
+            self.found.seen.insert(LEAN);
+            *stored = lean(state).into();
+        } else {
+            self.is_full = true;
+            self.restart();
+            return false;
+        }
+        let answers = network.send(at, &mut stepped, |message| message);
+        *before = stepped.state.into_owned();
+        answers.iter().any(|(_, outcome)| matches!(outcome, Outcome::Done(_)))
+    }
+
+    /// Gives `first` its input, and lets `group` talk. Returns whether a write is done.
+    fn run(&mut self, group: &str, first: usize, input: InputOf<Kv>) -> bool {
+        let mut is_done = false;
+        cluster::exchange((first, input), |network, at, input| {
+            is_done |= group.contains(&at.to_string()) && self.step(network, at, input);
+        });
+        is_done
+    }
+
+    fn ticks(&mut self, group: &str) -> bool {
+        let nodes = members(group).repeat(3).into_iter();
+        nodes.fold(false, |is_done, at| self.run(group, at, Input::Timeout(Timer::Resend)) | is_done)
+    }
+
+    /// Writes at node 0, which leads. Returns whether the write is done.
+    fn write(&mut self, key: usize, val: &str, group: &str) -> bool {
+        self.run(group, 0, asking(write(KEYS[key], val))) || self.ticks(group)
+    }
+
+    /// A node that is ahead of its store asks whether its applied state fits. Any other one merely
+    /// tries its next save.
+    fn probe(&mut self) {
+        let (state, stored) = &self.nodes[SMALL];
+        self.is_full &= (has_skipped(stored, &state.durable) || !fits(&state.durable)) && !fits(&lean(state));
+    }
+}
+
+impl Coarse for World {
+    type Seat = ();
+    type Action = Step;
+    const STEPS: &'static str = "coarse steps";
+
+    fn properties() -> Vec<&'static str> {
+        vec![DELETE_IS_ANSWERED]
+    }
+
+    fn new(_: &[()]) -> World {
+        let options = Options { pre_vote: false, snapshot_every: 4, tail: 0, bytes_max: 1, ..Options::default() };
+        let replica = Replica::<Kv>::new(Configuration::of_voters(3), options);
+        let nodes = (0..3).map(|at| (replica.on_start(at.into(), &None, &mut Out::new()), Arc::default())).collect();
+        let mut world = World { replica, nodes, is_full: false, found: Findings::default() };
+        world.run("012", 0, Input::Timeout(Timer::Election));
+        assert!(matches!(world.nodes[0].0.role, Role::Leading(_)), "nobody competes");
+        world
+    }
+
+    fn apply(&mut self, step: &Step) -> Findings {
+        match *step {
+            Write(key, val, group) => _ = self.write(key, val, group),
+            Run => _ = self.ticks("012"),
+            Probe => self.probe(),
+            Restart => {
+                self.is_full = false;
+                self.restart();
+            }
+        }
+        std::mem::take(&mut self.found)
+    }
+
+    fn fingerprint(&self) -> u64 {
+        self.salted(0)
+    }
+
+    fn salted(&self, salt: u64) -> u64 {
+        salted(salt, &(&self.nodes, self.is_full))
+    }
+
+    fn show(&self) -> String {
+        format!("{:#?}", self.nodes)
+    }
+
+    /// Clients delete all keys. Then node 1 fails, so that the next delete needs the small node.
+    fn judge_recovery(&self, _: &[usize]) -> Findings {
+        let mut world = self.clone();
+        (0..KEYS.len()).for_each(|key| _ = world.write(key, "", "01"));
+        for _ in 0..3 {
+            world.ticks("012");
+            world.probe();
+        }
+        let is_done = world.write(0, "", "02");
+        world.found.require(DELETE_IS_ANSWERED, is_done, || {
+            format!("clients have emptied the cluster, and node {SMALL} does not vote for a delete")
+        });
+        world.found
+    }
+}

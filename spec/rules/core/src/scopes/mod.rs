@@ -1,0 +1,488 @@
+//! The kinds of scopes and their searches. [`Scope`] is a bounded system of replicas and clients.
+
+pub mod anywhere;
+#[doc(hidden)]
+pub mod blocks;
+#[doc(hidden)]
+pub mod cluster;
+pub mod coarse;
+#[doc(hidden)]
+pub mod combinations;
+pub mod display;
+pub mod explanation;
+#[doc(hidden)]
+pub mod fields;
+#[doc(hidden)]
+pub mod flows;
+#[doc(hidden)]
+pub mod full_disks;
+#[doc(hidden)]
+pub mod full_node_behind;
+pub mod identity;
+pub mod laws;
+pub mod machine;
+mod network;
+mod own;
+pub mod prefix;
+pub mod referee;
+pub mod run;
+#[doc(hidden)]
+pub mod sequences;
+#[doc(hidden)]
+pub mod shortest;
+#[doc(hidden)]
+pub mod space;
+pub mod standalone;
+pub mod story;
+pub mod witness;
+
+#[allow(deprecated, reason = "programs of the first release use them")]
+pub use crate::released_names::scopes::words;
+#[doc(inline)]
+pub use crate::store::replicated as level_2;
+#[doc(hidden)]
+pub use crate::store::standalone as store;
+pub use network::{Losses, arrives_once};
+
+use crate::collections::collect;
+use crate::engine::{Settings, System};
+use crate::messages::row;
+use crate::properties::audit::{AuditOf, Tagged};
+use crate::properties::founding;
+use crate::properties::judge::Judge;
+use crate::properties::participants::{ClientOf, ItemOf, MsgOf, ParticipantOf, WantOf};
+use crate::properties::progress::Links;
+use crate::properties::specified::Specified;
+use paxos_model::kv::Kv;
+use paxos_model::replica::configuration::{Configuration, Configurations, Role};
+use paxos_model::replica::message::{Act, Message, Operation};
+use paxos_model::replica::room::Allowance;
+use paxos_model::replica::{Options, Replica, Timer};
+use prefix::{Beginning, Broken, Play};
+use referee::Referee;
+use stateright::actor::{Actor, Id, Out};
+use std::collections::BTreeSet;
+use witness::Witness;
+
+/// The scopes that judge `recovery`. Between them they have holes between votes, founders' marks,
+/// snapshots that have arrived in part, registrations and changed settings.
+const RECOVERED: [&str; 7] = [
+    "founded-by-two",
+    "hole",
+    "members-in-a-snapshot",
+    "recovered-amid-a-change",
+    "recovered-from-slot-0",
+    "settings-changed",
+    "snapshot-resent",
+];
+
+/// The timers that may fire in a scope.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Timers {
+    /// Election timers of nodes that do not lead.
+    pub election: bool,
+    /// Election timers of leaders. When one fires, the leader checks whether it has heard from a
+    /// quorum, and may step down.
+    pub step_down: bool,
+    /// Resend timers.
+    pub resend: bool,
+    /// Deadlines of requests.
+    pub deadline: bool,
+}
+
+/// A bounded system of replicas and clients of the key-value store.
+pub type Scope = ScopeOf<Kv>;
+
+/// The system that the engine explores for a scope of the machine `M`.
+pub type SystemOf<M> = System<ParticipantOf<M>, Referee<M>>;
+
+/// A bounded system of replicas and clients.
+#[derive(Clone, Debug)]
+pub struct ScopeOf<M: Specified> {
+    /// Its name.
+    pub name: &'static str,
+    /// What the scope checks, in one sentence.
+    pub description: &'static str,
+    /// Whether `check` visits the scope by default. With `--full` it always does.
+    pub default: bool,
+    /// Whether the scope is small enough to be exhausted without reductions, too.
+    pub small: bool,
+    /// The number of replicas.
+    pub replicas: usize,
+    /// The replicas that are learners. The others are voters.
+    pub learners: Vec<usize>,
+    /// The replicas that are no members at the beginning. They know neither the members nor the
+    /// limits on sessions.
+    pub joining: Vec<usize>,
+    /// The options of all replicas that `differing` does not name.
+    pub options: Options,
+    /// Replicas with options of their own.
+    pub differing: Vec<(usize, Options)>,
+    /// The replicas that support no feature level above 0, as those of the first release.
+    pub old: Vec<usize>,
+    /// The replicas that support feature levels during the setup script (`prefix`), but only level
+    /// 0 during the search, as if they had been downgraded to the first release.
+    pub downgraded: Vec<usize>,
+    /// The number of sessions that may be open, and of replies that each session keeps.
+    pub sessions: (usize, u64),
+    /// For each node, the number of ballots that it may begin. The ballot with which a candidate
+    /// goes on after it has learned of a membership change does not count.
+    pub elections: Vec<u8>,
+    /// The number of restarts in a run; `None` for any number.
+    pub restarts: Option<u8>,
+    /// The nodes that may restart.
+    pub restarting: Vec<usize>,
+    /// The number of slots. A step that proposes in a later slot is not taken.
+    pub slots: u64,
+    /// Whether a leader may queue more operations than fit into the scope's remaining `slots`. If
+    /// false, the search skips the steps that would make the queue that long.
+    pub overfull: bool,
+    /// The number of read rounds that a leader may begin. A repeated `ReadIndex` message would
+    /// otherwise lead to ever more rounds.
+    pub rounds: u64,
+    /// The messages that are always lost.
+    pub losses: Losses,
+    /// The timers that may fire.
+    pub timers: Timers,
+    /// The clients.
+    pub clients: Vec<ClientOf<M>>,
+    /// The script that is played before the exploration begins.
+    pub prefix: Vec<Play>,
+    /// The sets of working network links under which liveness is checked. From each state, and with
+    /// each of these sets, a leader must emerge and every request must be answered.
+    pub progress: Vec<Links>,
+    /// Events that must happen somewhere in the scope.
+    pub witnesses: Vec<Witness>,
+    /// Whether the checker's record of history drops the votes for a value, and the proposals of
+    /// it, once that value is chosen. This gives fewer states.
+    pub collapse: bool,
+}
+
+/// How a scope is run.
+#[derive(Clone, Copy, Debug)]
+pub struct Variation<'a> {
+    /// A number that goes into every fingerprint.
+    pub salt: u64,
+    /// Whether dead messages are removed.
+    pub reduce: bool,
+    /// If set, the only property that the run checks. Violations of other properties in the scope's
+    /// setup script (`prefix`) are then ignored. `None` checks all properties.
+    pub sought: Option<&'a str>,
+}
+
+impl Default for Variation<'_> {
+    fn default() -> Self {
+        Variation { salt: 0, reduce: true, sought: None }
+    }
+}
+
+impl<M: Specified> ScopeOf<M> {
+    /// The replicas, which are the very actors that nodes run.
+    pub fn nodes(&self) -> Vec<Replica<AuditOf<M>>> {
+        let mut nodes = vec![self.replica(); self.replicas];
+        for (node, options) in &self.differing {
+            nodes[*node].options = options.clone();
+        }
+        self.old.iter().for_each(|node| nodes[*node].level = 0);
+        for node in &self.joining {
+            nodes[*node].configurations = Configurations::new(Configuration::of_voters(0));
+        }
+        nodes
+    }
+
+    fn replica(&self) -> Replica<AuditOf<M>> {
+        let mut replica = Replica::new(self.configuration(), self.options.clone());
+        replica.allow(Allowance { takes_shortcuts: self.takes_shortcuts(), ..Allowance::default() });
+        replica
+    }
+
+    /// Whether followers decide and read in one round trip. This released type can gain no field.
+    #[doc(hidden)]
+    pub fn takes_shortcuts(&self) -> bool {
+        self.name.starts_with("shortcuts") || self.name == combinations::COMBINATIONS
+    }
+
+    /// The members at the beginning.
+    fn configuration(&self) -> Configuration {
+        let mut configuration = self.everybody();
+        for node in &self.joining {
+            configuration.members.remove(&Id::from(*node));
+        }
+        configuration
+    }
+
+    fn everybody(&self) -> Configuration {
+        let (sessions_max, replies_max) = self.sessions;
+        let mut configuration = Configuration { sessions_max, replies_max, ..Configuration::of_voters(self.replicas) };
+        configuration.members.extend(self.learners.iter().map(|node| (Id::from(*node), Role::Learner)));
+        configuration
+    }
+
+    /// All participants: replicas first, then clients.
+    pub fn parties(&self) -> Vec<ParticipantOf<M>> {
+        self.parties_of(self.nodes())
+    }
+
+    fn parties_of(&self, nodes: Vec<Replica<AuditOf<M>>>) -> Vec<ParticipantOf<M>> {
+        let replicas = nodes.into_iter().map(ParticipantOf::Replica);
+        replicas.chain(self.clients.iter().cloned().map(ParticipantOf::Client)).collect()
+    }
+
+    /// The nodes that begin with a store for a new cluster.
+    fn founders(&self) -> BTreeSet<Id> {
+        self.prefix.iter().filter_map(Play::founder::<AuditOf<M>>).map(|(node, _)| node.into()).collect()
+    }
+
+    /// Whether a new cluster is recovered from each state that a node stores.
+    fn recovers(&self) -> bool {
+        RECOVERED.contains(&self.name) || self.name == combinations::COMBINATIONS && !self.progress.is_empty()
+    }
+
+    /// Whether the replicas have a flow and a window during the search.
+    #[doc(hidden)]
+    pub fn has_flow(&self) -> bool {
+        flows::allowance(self.name, 0).is_some()
+    }
+
+    /// The items of all scripts.
+    fn items(&self) -> impl Iterator<Item = &ItemOf<M>> {
+        self.clients.iter().flat_map(|client| match client {
+            ClientOf::Script(items) => items.as_slice(),
+            ClientOf::Source(_) => &[],
+        })
+    }
+
+    /// The judge of this scope, which knows the rules and what the clients ask for.
+    pub fn judge(&self) -> Judge<M> {
+        let reads_locally = |item: &ItemOf<M>| matches!(item.want, WantOf::LocalRead(_));
+        let nodes = self.nodes();
+        let differing = self.differing.iter().map(|(node, _)| node).chain(&self.joining);
+        let mut judge = Judge {
+            replica: self.replica(),
+            configuration: self.configuration(),
+            everybody: self.everybody(),
+            names_members: false,
+            differing: collect(differing.map(|node| (Id::from(*node), nodes[*node].clone()))),
+            options: self.options.clone(),
+            levels: collect((0..).map(Id::from).zip(nodes.iter().map(|node| node.level))),
+            reads_locally: self.items().any(reads_locally),
+            scripts: Default::default(),
+            operations: Vec::new(),
+            collapse: self.collapse,
+        };
+        for (client, index) in self.clients.iter().zip(self.replicas..) {
+            match client {
+                ClientOf::Script(items) => {
+                    judge.scripts.insert(Id::from(index), items.clone());
+                }
+                ClientOf::Source(messages) => {
+                    judge.operations.extend(messages.iter().flat_map(|(_, message)| row(message).forwarded()).cloned())
+                }
+            }
+        }
+        let founders = self.prefix.iter().filter_map(Play::founder);
+        judge.operations.extend(founders.map(|(node, first)| founding::operation_of(&nodes[node], &first)));
+        let names = |operation: &Operation<Tagged<M::Command>>| {
+            matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. })
+        };
+        let wants = self.items().any(|item| matches!(item.want, WantOf::Members(..)));
+        judge.names_members = wants || judge.operations.iter().any(names);
+        judge
+    }
+
+    /// Runs the scope's `prefix`: the scripted steps that lead to the state where the search
+    /// starts. A violation of any property stops the script. If `sought` names a property,
+    /// violations of the others are ignored.
+    ///
+    /// # Errors
+    ///
+    /// Returns the violation that stopped the script.
+    pub fn begin(&self, sought: Option<&str>) -> Result<Beginning<M>, Box<Broken<M>>> {
+        prefix::play(&self.parties(), &self.judge(), sought, &self.prefix)
+    }
+
+    /// The system that the engine explores.
+    ///
+    /// # Errors
+    ///
+    /// Returns the violation if the scripted steps before the search already break a property: see
+    /// [`Scope::begin`].
+    #[inline(never)]
+    pub fn system(&self, variation: Variation<'_>) -> Result<SystemOf<M>, Box<Broken<M>>> {
+        let beginning = self.begin(variation.sought)?;
+        let mut nodes = self.nodes();
+        self.downgraded.iter().for_each(|node| nodes[*node].level = 0);
+        let mut judge = self.judge();
+        for node in &self.downgraded {
+            judge.differing.insert(Id::from(*node), nodes[*node].clone());
+        }
+        for (node, replica) in nodes.iter_mut().enumerate() {
+            if let Some(allowance) = flows::allowance(self.name, node) {
+                replica.allow(Allowance { takes_shortcuts: self.takes_shortcuts(), ..allowance });
+                judge.differing.insert(Id::from(node), replica.clone());
+            }
+        }
+        let parties = self.parties_of(nodes);
+        let mut restarts = vec![false; parties.len()];
+        for node in &self.restarting {
+            restarts[*node] = true;
+        }
+        let falls_behind = self.options.horizon < self.slots;
+        let meets_unlisted = self.meets_unlisted(&judge, &beginning);
+        // A follower may heed the vote of its leader later, too.
+        let heeds_later = self.timers.step_down || self.takes_shortcuts();
+        let settings = Settings {
+            salt: variation.salt,
+            reduce: variation.reduce,
+            restarts,
+            restarts_max: self.restarts,
+            caps: self.elections.clone(),
+            reducible: network::reducible::<M>(heeds_later, falls_behind, meets_unlisted),
+            once: |_, message| arrives_once(message),
+            lost: self.losses.lost::<M>(),
+            timers: |_, _| true,
+        };
+        Ok(System::new(parties, Referee::new(self.clone(), judge), settings).beginning(beginning.into_engine()))
+    }
+
+    /// Whether a replica at feature level 0 may get a `Prepare` from a node that is no voter in its
+    /// file: from a client, or from a node that was promoted.
+    fn meets_unlisted(&self, judge: &Judge<M>, beginning: &Beginning<M>) -> bool {
+        let is_at_level_0 = |node: &usize| {
+            let seat = &beginning.seats[*node];
+            let restarted = || judge.replica.on_start((*node).into(), &seat.stored, &mut Out::new());
+            seat.state.replica().is_some_and(|state| state.executor.level() == 0)
+                || self.restarting.contains(node) && restarted().executor.level() == 0
+        };
+        let unlisted = || self.learners.iter().chain(&self.joining).filter(|node| self.elections[**node] > 0);
+        let listed = (0..self.replicas).filter(|node| !self.joining.contains(node));
+        let meets = listed.filter(is_at_level_0).any(|node| unlisted().any(|other| *other != node));
+        let prepares = |(src, _, message): &(Id, Id, MsgOf<M>)| {
+            usize::from(*src) >= self.replicas && matches!(message, Message::Prepare { .. })
+        };
+        judge.names_members && meets || beginning.network.iter().any(prepares)
+    }
+
+    /// The number of different operations that leaders are given without a client's script.
+    fn values(&self) -> usize {
+        let mut all = self.judge().operations;
+        all.truncate(all.len() - self.founders().len());
+        all.iter().enumerate().filter(|(index, operation)| !all[..*index].contains(operation)).count()
+    }
+
+    /// Hints on how to make the scope smaller, the most effective first.
+    pub fn hints(&self) -> Vec<String> {
+        let restarts = self.restarts.is_none() && !self.restarting.is_empty();
+        let ballots: usize = self.elections.iter().map(|count| usize::from(*count)).sum();
+        let scripts = self.clients.iter().filter(|client| matches!(client, ClientOf::Script(_))).count();
+        let crashes = self.restarts.filter(|_| !self.restarting.is_empty()).unwrap_or(0);
+        let fewer_crashes = format!("fewer restarts (--crashes {})", crashes / 2);
+        // Without clients, one value must be left to decide.
+        let (values, values_min) = (self.values(), usize::from(scripts == 0));
+        let fewer_values = format!("fewer values (--values {})", values / 2);
+        let all = [
+            (restarts, "a fixed number of restarts, not any (--crashes 1)"),
+            (crashes > 0, &fewer_crashes),
+            (self.timers.resend, "no resend timer: messages may be late anyway (--timers election)"),
+            (ballots > 2, "two ballots (--ballots 1,1)"),
+            (scripts > 1, "one client (--clients 1)"),
+            (values > values_min, &fewer_values),
+            (self.slots > 2, "fewer slots (--slots 2)"),
+            (
+                self.losses == Losses::None,
+                "heartbeats that are always lost, if reads and decisions do not matter (--lose heartbeats)",
+            ),
+            (self.replicas > 3, "three replicas (--replicas 3)"),
+        ];
+        all.into_iter().filter(|(is_so, _)| *is_so).map(|(_, hint)| hint.to_owned()).collect()
+    }
+
+    /// The bounds in words, for reports and for the table in `spec/tables/scopes.md`.
+    pub fn bounds(&self) -> String {
+        let list =
+            |numbers: &mut dyn Iterator<Item = usize>| numbers.map(|n| n.to_string()).collect::<Vec<_>>().join("+");
+        let plural = |count: usize, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
+        let elections = list(&mut self.elections.iter().map(|count| usize::from(*count)));
+        let whose = match self.restarting.len() {
+            all if all == self.replicas => String::new(),
+            _ => format!(" of node {}", list(&mut self.restarting.iter().copied())),
+        };
+        let restarts = match self.restarts {
+            _ if self.restarting.is_empty() || self.restarts == Some(0) => "no restarts".into(),
+            Some(count) => format!("{}{whose}", plural(count.into(), "restart")),
+            None => format!("restarts{whose} at every point"),
+        };
+        let scripts = self.clients.iter().filter(|client| matches!(client, ClientOf::Script(_))).count();
+        let mut bounds = vec![
+            plural(self.replicas, "replica"),
+            plural(self.slots as usize, "slot"),
+            format!("{elections} ballots"),
+            restarts,
+        ];
+        if !self.learners.is_empty() {
+            bounds.push(plural(self.learners.len(), "learner"));
+        }
+        if !self.joining.is_empty() {
+            let nodes = list(&mut self.joining.iter().copied());
+            bounds.push(format!("node {nodes} joins"));
+        }
+        if !self.differing.is_empty() {
+            let nodes = list(&mut self.differing.iter().map(|(node, _)| *node));
+            bounds.push(format!("other options at node {nodes}"));
+        }
+        if !self.founders().is_empty() {
+            bounds.push(format!("a new store at node {}", list(&mut self.founders().into_iter().map(usize::from))));
+        }
+        if !self.old.is_empty() {
+            bounds.push(format!("feature level 0 at node {}", list(&mut self.old.iter().copied())));
+        }
+        if !self.downgraded.is_empty() {
+            let nodes = list(&mut self.downgraded.iter().copied());
+            bounds.push(format!("feature level 0 at node {nodes} after the beginning"));
+        }
+        bounds.push(if scripts > 0 { plural(scripts, "client") } else { "no clients".into() });
+        let Options { window, snapshot_every, pre_vote, .. } = self.options;
+        let (values, timers) = (self.values(), self.timers.names());
+        bounds.extend((values > 0).then(|| plural(values, "value")));
+        bounds.extend((window != 1).then(|| format!("window {window}")));
+        bounds.extend(
+            (snapshot_every > 0).then(|| format!("a snapshot every {}", plural(snapshot_every as usize, "slot"))),
+        );
+        bounds.extend(pre_vote.then(|| "pre-vote".into()));
+        bounds.extend(self.has_flow().then(|| "flow control".into()));
+        match timers[..] {
+            ["election"] => {}
+            [] => bounds.push("no timers".into()),
+            _ => bounds.push(format!("{} timers", timers.join("+"))),
+        }
+        if !self.prefix.is_empty() {
+            bounds.push("a scripted beginning".into());
+        }
+        bounds.extend(self.losses.words().map(|lost| format!("{lost} lost")));
+        if !self.progress.is_empty() {
+            bounds.push(format!("progress checked over {} of links", plural(self.progress.len(), "set")));
+        }
+        bounds.extend(self.recovers().then(|| "recovery checked".into()));
+        bounds.join(", ")
+    }
+}
+
+impl Timers {
+    /// The timers that may fire, by their names in `--timers`.
+    fn names(self) -> Vec<&'static str> {
+        let Timers { election, step_down, resend, deadline } = self;
+        let all = [(election, "election"), (step_down, "step-down"), (resend, "resend"), (deadline, "deadline")];
+        all.into_iter().filter_map(|(fires, name)| fires.then_some(name)).collect()
+    }
+
+    /// Whether `timer` may fire at a node that leads, if `leads`, or follows.
+    pub fn allow(self, timer: &Timer, leads: bool) -> bool {
+        match timer {
+            Timer::Election if leads => self.step_down,
+            Timer::Election => self.election,
+            Timer::Resend => self.resend,
+            Timer::Flush => true,
+            Timer::Deadline(_) => self.deadline,
+        }
+    }
+}

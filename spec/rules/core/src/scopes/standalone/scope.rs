@@ -1,0 +1,148 @@
+//! The form of a scope without replicas, and its report.
+
+use crate::engine::{now, resident_bytes};
+use crate::scopes::coarse::story;
+use crate::scopes::run::{OUT_OF_TIME, RunOptions};
+use crate::scopes::space::{SpaceModel, Ui};
+use crate::verdict::{Counterexample, PropertyReport, ScopeReport, Verdict, collision_odds};
+use std::cell::RefCell;
+use std::time::{Duration, Instant};
+
+/// What [`Alone::explore`] would take and return, if its type were not a released one.
+#[derive(Default)]
+struct Context {
+    property: Option<&'static str>,
+    options: RunOptions,
+    deadline: Option<Instant>,
+    /// The limit at which the scope has been told to end.
+    limit: Option<&'static str>,
+    wants_ui: bool,
+    ui: Option<(Ui, Option<SpaceModel>)>,
+}
+
+thread_local! {
+    static CONTEXT: RefCell<Context> = RefCell::default();
+}
+
+/// Whether the scope must return what it has found so far. It is then not exhausted. A scope that
+/// never asks runs to its end.
+#[doc(hidden)]
+pub fn time_is_up() -> bool {
+    let is_up = CONTEXT.with_borrow(|context| context.deadline).is_some_and(|deadline| now() >= deadline);
+    note_limit(is_up.then_some(OUT_OF_TIME));
+    is_up
+}
+
+#[doc(hidden)]
+pub fn note_limit(limit: Option<&'static str>) {
+    CONTEXT.with_borrow_mut(|context| context.limit = context.limit.or(limit));
+}
+
+/// The options and the deadline of the scope that this thread runs.
+#[doc(hidden)]
+pub fn context() -> (RunOptions, Option<Instant>) {
+    CONTEXT.with_borrow(|context| (context.options.clone(), context.deadline))
+}
+
+pub(crate) fn property() -> Option<&'static str> {
+    CONTEXT.with_borrow(|context| context.property)
+}
+
+/// Hands over the `ui` of the scope. Returns true if the caller wants only that, and no search.
+#[doc(hidden)]
+pub fn is_only_shown(ui: Ui, model: Option<SpaceModel>) -> bool {
+    CONTEXT.with_borrow_mut(|context| {
+        context.ui = Some((ui, model)).filter(|_| context.wants_ui);
+        context.wants_ui
+    })
+}
+
+/// A scope with one property.
+#[derive(Clone, Copy, Debug)]
+pub struct Alone {
+    /// Its name.
+    pub name: &'static str,
+    /// What the scope checks, in one sentence.
+    pub description: &'static str,
+    /// Its bounds, in words.
+    pub bounds: &'static str,
+    /// Whether `check` visits the scope by default. With `--full` it always does.
+    pub default: bool,
+    /// The property that it judges.
+    pub property: &'static str,
+    /// Visits every state.
+    pub explore: fn() -> Found,
+}
+
+/// The result of visiting every state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Found {
+    /// The number of distinct states.
+    pub unique: usize,
+    /// The number of steps taken.
+    pub generated: usize,
+    /// The largest distance of a state from the start, in steps.
+    pub depth: usize,
+    /// The steps to a violation, and the reason for it.
+    pub broken: Option<(Vec<String>, String)>,
+}
+
+impl Alone {
+    /// Visits every state, and reports the result.
+    pub fn run(&self) -> (ScopeReport, Option<Counterexample>) {
+        self.run_with(&RunOptions::default(), None)
+    }
+
+    /// Like [`Self::run`], for about `time` at most.
+    pub fn run_within(&self, time: Duration) -> (ScopeReport, Option<Counterexample>) {
+        self.run_with(&RunOptions::default(), Some(time))
+    }
+
+    /// Stateright's UI, and its model if that is a space. A list of cases or of seeded runs has
+    /// none.
+    #[doc(hidden)]
+    pub fn ui(&self) -> Option<(Ui, Option<SpaceModel>)> {
+        self.explore_in(Context { wants_ui: true, deadline: Some(now()), ..Context::default() }).1.ui
+    }
+
+    fn explore_in(&self, context: Context) -> (Found, Context) {
+        CONTEXT.set(Context { property: Some(self.property), ..context });
+        ((self.explore)(), CONTEXT.take())
+    }
+
+    #[doc(hidden)]
+    pub fn run_with(&self, options: &RunOptions, time: Option<Duration>) -> (ScopeReport, Option<Counterexample>) {
+        let (start, options) = (now(), options.for_stateright(self.default));
+        let deadline = time.and_then(|time| start.checked_add(time));
+        let (found, context) = self.explore_in(Context { options, deadline, ..Context::default() });
+        let mut report = found.report(self.name, self.description, self.bounds.into(), start.elapsed().as_secs_f64());
+        let mut verdict = if found.broken.is_some() { Verdict::Violated } else { Verdict::Holds };
+        if let (Some(limit), None) = (context.limit, &found.broken) {
+            (report.exhausted, report.why_incomplete, verdict) = (false, Some(limit.into()), Verdict::Incomplete);
+        }
+        report.properties.push(PropertyReport { name: self.property.into(), verdict });
+        (report, found.broken.map(|(path, why)| story(self.name, self.property, &path, &why)))
+    }
+}
+
+impl Found {
+    /// The report of a search that has run to its end or to a violation, without its properties.
+    #[doc(hidden)]
+    pub fn report(&self, name: &str, description: &str, bounds: String, seconds: f64) -> ScopeReport {
+        ScopeReport {
+            name: name.into(),
+            description: description.into(),
+            bounds,
+            exhausted: self.broken.is_none(),
+            why_incomplete: self.broken.as_ref().map(|_| "stopped at a violation".into()),
+            unique_states: self.unique as u64,
+            generated_states: self.generated as u64,
+            depth: self.depth as u64,
+            seconds,
+            states_per_second: self.generated as f64 / seconds.max(f64::MIN_POSITIVE),
+            peak_memory_bytes: resident_bytes(),
+            collision_odds: collision_odds(self.unique as u64),
+            properties: Vec::new(),
+        }
+    }
+}

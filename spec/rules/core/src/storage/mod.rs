@@ -1,0 +1,25 @@
+//! Checks the journal, checkpoints and recovery: [`paxos_model::storage`] on a disk that fails.
+//!
+//! The real state machine writes real sectors with real checksums, of 32 bytes each. The property
+//! `commit-survives` compares what it recovers with what it was given. It reads nothing of the
+//! machine's own state.
+//!
+//! | file | job |
+//! |---|---|
+//! | `disk.rs` | a page cache, a medium and a database, and every result of each action |
+//! | `saves.rs` | the values that a replica saves, and when two of them mean the same |
+//! | `world.rs` | the steps, and the property |
+//! | `words.rs` | the steps as a counterexample tells them |
+//! | `search.rs` | the model that stateright searches |
+//! | `catalogue.rs` | the scopes |
+//! | `cases.rs` | the exact actions for some commits, and damage other than one sector |
+
+mod cases;
+mod catalogue;
+mod disk;
+mod saves;
+mod search;
+mod words;
+mod world;
+
+pub use catalogue::SCOPES;

@@ -1,0 +1,415 @@
+//! Checks the ways back from a lost majority, on real replicas of the store.
+//!
+//! Nodes 0, 1 and 2 are a cluster, each at the address of its number. The operator takes node 0 for
+//! the only survivor. The other two may have gone on without it, and may come back. A lock's
+//! fencing token is the revision of a write, so the revisions stand for both.
+
+use crate::collections::{VecMap, VecSet};
+use crate::scopes::cluster;
+use crate::scopes::coarse::{self, Coarse};
+use crate::scopes::identity::Findings;
+use crate::scopes::identity::restart::lost_in_restart;
+use crate::scopes::space::salted;
+use crate::scopes::standalone::{Alone, Found};
+use Step::{
+    Dial, Force, Grow, Rebuild, Recover, RecoverNew, RecoverWithoutClock, Restore, StartOld, WriteNew, WriteOld,
+};
+use paxos_model::identity::succession::{self, Predecessor, Predecessors};
+use paxos_model::identity::{Holder, Identity, Origin, Participation, Pin, Record, View};
+use paxos_model::mvcc::{self, Call, Caller, LeaseId, Mvcc, Reply, Response, Revision, RevisionJump, WithLease, Write};
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::{Act, Done, Message, Outcome, Request};
+use paxos_model::replica::{Options, Replica, State, Timer};
+use paxos_model::trace::Input;
+use stateright::actor::{Actor, Id, Out};
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+
+const REVISIONS_RISE: &str = "revisions-rise";
+const OLD_CLUSTER_ENDS: &str = "old-cluster-ends";
+const LEASE_IDS_DIFFER: &str = "lease-ids-differ";
+const LOST_WRITE: &str = "sometimes a new cluster answers a write after the old one has lost some";
+const OLD_FENCED: &str = "sometimes an old node is fenced";
+const RETIRED: &str = "sometimes the survivor's old disk does not start";
+const DRILL: &str = "sometimes the old cluster serves beside a drill";
+
+/// An address that no node of the old cluster has.
+const ELSEWHERE: usize = 3;
+/// The microseconds that pass between two of the operator's commands, in which no cluster makes as
+/// many revisions.
+const PAUSE: i64 = 1000;
+/// The time of the first command.
+const CLOCK: i64 = 1 << 50;
+
+pub const SCOPES: [Alone; 3] = [
+    Alone {
+        name: "lost-majority",
+        description: "After each way back from a lost majority, also twice, no revision is given out again.",
+        bounds: "3 replicas, a scripted beginning, then 2 ways back, 1 from the new cluster, 2 writes before and 2 after, in coarse steps",
+        default: true,
+        property: REVISIONS_RISE,
+        explore: || {
+            let ways = vec![Recover(0), Restore, Force];
+            let before = vec![WriteOld("12"), WriteOld("01")];
+            scope(vec![(2, before), (2, ways), (1, vec![RecoverNew]), (2, vec![WriteNew])], &[LOST_WRITE])
+        },
+    },
+    Alone {
+        name: "old-cluster-returns",
+        description: "Old nodes return beside a recovered cluster, or go on beside a drill.",
+        bounds: "3 replicas, a scripted beginning, then 2 recoveries, a new member and 3 returns, in coarse steps",
+        default: true,
+        property: OLD_CLUSTER_ENDS,
+        explore: || {
+            let returns = vec![Dial(1), Dial(2), StartOld(0), StartOld(1), WriteOld("12")];
+            let moves = vec![(2, vec![Recover(0), Recover(ELSEWHERE)]), (1, vec![Grow]), (3, returns)];
+            scope(moves, &[OLD_FENCED, RETIRED, DRILL])
+        },
+    },
+    Alone {
+        name: "cluster-rebuilt",
+        description: "A cluster that is rebuilt empty, restored or recovered gives out no lease ID of an earlier one.",
+        bounds: "3 replicas, a scripted beginning, then 2 new clusters, 1 write before and 2 after, in coarse steps",
+        default: true,
+        property: LEASE_IDS_DIFFER,
+        explore: || {
+            let ways = vec![Rebuild, Restore, Recover(0), RecoverWithoutClock];
+            scope(vec![(1, vec![WriteOld("12")]), (2, ways), (2, vec![WriteNew])], &[LOST_WRITE])
+        },
+    },
+];
+
+fn scope(moves: Vec<(u8, Vec<Step>)>, witnesses: &[&'static str]) -> Found {
+    coarse::explore::<World>(vec![WriteOld("012")], moves, Vec::new(), witnesses)
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    WriteOld(&'static str),
+    WriteNew,
+    Recover(usize),
+    RecoverNew,
+    RecoverWithoutClock,
+    Rebuild,
+    Restore,
+    Force,
+    Grow,
+    Dial(usize),
+    StartOld(usize),
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            WriteOld(group) => write!(f, "old nodes {group} run, and a client writes at the first"),
+            WriteNew => write!(f, "a client writes at the new cluster"),
+            Recover(address) => {
+                write!(f, "`node recover` on the disk of node 0; the new node starts at address {address}")
+            }
+            RecoverNew => write!(f, "`node recover` on the disk of the new cluster's first node"),
+            RecoverWithoutClock => write!(f, "`node recover` on the disk of node 0, whose clock is not set"),
+            Rebuild => write!(f, "an empty cluster takes the place of the old one"),
+            Restore => write!(f, "a backup of the disk of node 0 is restored into an empty cluster"),
+            Force => write!(f, "`node replace --accept-lost-writes` at node 0, for both others"),
+            Grow => write!(f, "the new cluster's only node moves away, and a node that has joined takes its address"),
+            Dial(node) => write!(f, "old node {node} dials the addresses of its members"),
+            StartOld(node) => write!(f, "old node {node} is started with its old command line"),
+        }
+    }
+}
+
+/// Replicas that reach each other, by their numbers. Each has its state and what it has saved.
+#[derive(Clone, Debug, Default, Hash)]
+struct Replicas(VecMap<usize, (State<Mvcc>, Arc<Durable<Mvcc>>)>);
+
+fn replica(nodes: usize) -> Replica<Mvcc> {
+    Replica::new(Configuration::of_voters(nodes), Options { pre_vote: false, ..Options::default() })
+}
+
+impl Replicas {
+    fn start(&mut self, replica: &Replica<Mvcc>, node: usize, stored: Durable<Mvcc>) {
+        let stored = Arc::new(stored);
+        self.0.insert(node, (replica.on_start(node.into(), &Some(stored.clone()), &mut Out::new()), stored));
+    }
+
+    /// Asks the first of `group`, which tries to lead. Returns the revision and the lease of the
+    /// answer.
+    fn ask(&mut self, replica: &Replica<Mvcc>, group: &[usize], request: mvcc::Request) -> Option<(Revision, LeaseId)> {
+        let (first, mut answer) = (*group.first()?, None);
+        let request = Request::Write { session: None, act: Act::Apply(Call::new(Caller::Anonymous, request).into()) };
+        let message = Message::Request { number: 0, timeout_ms: 1, request };
+        let timers = [Timer::Election, Timer::Resend, Timer::Resend].into_iter().cycle().take(12).map(Input::Timeout);
+        for input in [Input::Deliver { src: 9.into(), msg: message }].into_iter().chain(timers) {
+            cluster::exchange((first, input), |network, at, input| {
+                let Some((state, stored)) = self.0.get_mut(&at).filter(|_| group.contains(&at)) else { return };
+                let mut stepped = cluster::step(replica, at.into(), Cow::Borrowed(state), input);
+                for (_, outcome) in network.send(at, &mut stepped, |message| message) {
+                    let Outcome::Done(Done::Applied(Reply::Returned(returned))) = outcome else { continue };
+                    answer = returned.result.as_ref().ok().map(|response| match response {
+                        Response::Written(record) => (returned.revision, record.lease),
+                        _ => (returned.revision, 0),
+                    });
+                }
+                *stored = stepped.saved.unwrap_or_else(|| stored.clone());
+                *state = stepped.state.into_owned();
+            });
+            if answer.is_some() {
+                break;
+            }
+        }
+        answer
+    }
+}
+
+fn put() -> mvcc::Request {
+    mvcc::Request::Write(Write { key: "k".into(), value: "v".into(), lease: WithLease::New(5), ..Write::default() })
+}
+
+/// The cluster that the operator has made last.
+#[derive(Clone, Debug, Hash)]
+struct Successor {
+    replicas: Replicas,
+    /// How many nodes its file has.
+    file: usize,
+    address: usize,
+    predecessors: Predecessors,
+}
+
+#[derive(Clone, Debug, Hash)]
+struct World {
+    old: Replicas,
+    /// The identity of each old node that runs.
+    identities: VecMap<usize, Identity>,
+    /// The record of node 0 while it is stopped, and whether its disk is retired.
+    survivor: (Record, bool),
+    new: Option<Successor>,
+    clock: i64,
+    /// The judge's own: the highest revision that a client was told.
+    highest: Revision,
+    /// The judge's own: the lease IDs that clients were told.
+    leases: VecSet<LeaseId>,
+    /// The judge's own: the old nodes that a successor has answered, or whose address it has taken.
+    replaced: Vec<usize>,
+    /// The judge's own: whether the old cluster has answered a write that node 0 lacks.
+    has_lost: bool,
+}
+
+impl World {
+    fn view(&self, node: usize) -> View {
+        let (state, stored) = &self.old.0[&node];
+        View::of(3, state, stored)
+    }
+
+    fn takes_part(&self, node: usize) -> bool {
+        self.identities.get(&node).is_some_and(|it| it.participation(&self.view(node)) != Participation::Excluded)
+    }
+
+    fn write_old(&mut self, group: &str, found: &mut Findings) {
+        let group = group.bytes().map(|digit| usize::from(digit - b'0'));
+        let group: Vec<usize> = group.filter(|node| self.takes_part(*node)).collect();
+        let Some((revision, lease)) = self.old.ask(&replica(3), &group, put()) else { return };
+        self.note_lease(lease, found);
+        self.has_lost |= !group.contains(&0);
+        // What the old cluster answers after it was given up is lost in any case.
+        if self.new.is_none() {
+            self.highest = revision;
+        }
+        found.seen.extend(self.new.as_ref().filter(|new| new.address == ELSEWHERE).map(|_| DRILL));
+        for node in group {
+            let view = self.view(node);
+            if let Some(identity) = self.identities.get_mut(&node) {
+                identity.observe(&view);
+            }
+        }
+    }
+
+    fn write_new(&mut self, found: &mut Findings) {
+        let Some(new) = &mut self.new else { return };
+        let (revision, lease) = new.replicas.ask(&replica(new.file), &[0, 1, 2], put()).unzip();
+        lease.into_iter().for_each(|lease| self.note_lease(lease, found));
+        found.require(REVISIONS_RISE, revision > Some(self.highest), || {
+            format!("a write gets the revision {revision:?}, and a client was told {} before", self.highest)
+        });
+        found.seen.extend(self.has_lost.then_some(LOST_WRITE));
+        self.highest = revision.unwrap_or(self.highest);
+    }
+
+    fn note_lease(&mut self, lease: LeaseId, found: &mut Findings) {
+        found.require(LEASE_IDS_DIFFER, self.leases.insert(lease), || format!("two clients get the lease ID {lease}"));
+    }
+
+    /// Nothing tells this cluster of earlier revisions, so it may repeat them.
+    fn start_unaware(&mut self, file: usize, stored: Durable<Mvcc>) {
+        let mut replicas = Replicas::default();
+        replicas.start(&replica(file), 0, stored);
+        self.new = Some(Successor { replicas, file, address: 0, predecessors: Predecessors::default() });
+        self.highest = 0;
+    }
+
+    /// Stops node 0, and returns what it has saved.
+    fn stop_survivor(&mut self) -> Durable<Mvcc> {
+        if let Some(identity) = self.identities.remove(&0) {
+            self.survivor.0 = identity.record().clone();
+        }
+        self.clock += PAUSE;
+        Durable::clone(&self.old.0[&0].1)
+    }
+
+    fn recover(&mut self, address: usize, found: &mut Findings) {
+        let mut recovered = replica(3).recover(0.into(), self.stop_survivor());
+        let cluster = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
+        Mvcc::begin_again(&mut recovered, self.clock as u64, &[], RevisionJump::default(), self.clock);
+        let new = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
+        found.require(OLD_CLUSTER_ENDS, new != cluster, || "the new cluster has the ID of the old one".into());
+        let predecessors =
+            Predecessors::default().after(Predecessor { cluster, survivor: 0.into(), store: self.survivor.0.store });
+        let mut replicas = Replicas::default();
+        replicas.start(&replica(0), 0, recovered);
+        self.new = Some(Successor { replicas, file: 0, address, predecessors });
+        self.survivor.1 |= succession::retires_survivor(&address.to_string(), &["0".into()]);
+        self.replaced.extend((address == 0).then_some(0));
+    }
+
+    fn recover_new(&mut self) {
+        let Some(new) = &mut self.new else { return };
+        self.clock += PAUSE;
+        let mut recovered = replica(new.file).recover(0.into(), Durable::clone(&new.replicas.0[&0].1));
+        Mvcc::begin_again(&mut recovered, self.clock as u64, &[], RevisionJump::default(), self.clock);
+        (new.replicas, new.file) = Default::default();
+        new.replicas.start(&replica(0), 0, recovered);
+    }
+
+    fn restore(&mut self) {
+        let revision = replica(3).with_votes(0.into(), self.stop_survivor().into()).machine.revision();
+        let mut replicas = Replicas::default();
+        replicas.start(&replica(1), 0, Durable::of_founder_at(self.clock as u64, mvcc::NEWEST_LEVEL));
+        let end = mvcc::Restore::Users { accounts: Vec::new(), enforced: false, secret: "".into() };
+        for part in [mvcc::Restore::Begin { revision, clock: self.clock }, end] {
+            replicas.ask(&replica(1), &[0], mvcc::Request::Restore(part));
+        }
+        self.new = Some(Successor { replicas, file: 1, address: 0, predecessors: Predecessors::default() });
+    }
+
+    /// If the command is obeyed, two empty disks are admitted under the numbers of the lost ones.
+    fn force(&mut self) {
+        if succession::may_accept_lost_writes(self.old.0[&0].0.executor.level()) {
+            let mut replicas = Replicas::default();
+            replicas.start(&replica(3), 0, self.stop_survivor());
+            (1..3).for_each(|node| replicas.start(&replica(3), node, Durable::of_new_store(self.clock as u64)));
+            self.new = Some(Successor { replicas, file: 3, address: 0, predecessors: Predecessors::default() });
+        }
+    }
+
+    fn dial(&mut self, node: usize) {
+        let view = self.view(node);
+        let (Some(new), Some(identity)) = (&self.new, self.identities.get_mut(&node)) else { return };
+        // A node dials only the addresses of its members.
+        if new.address != ELSEWHERE {
+            identity.heed_successor((new.address.into(), &new.address.to_string()), &new.predecessors, &view);
+            self.replaced.push(node);
+        }
+    }
+
+    fn start_old(&mut self, node: usize, found: &mut Findings) {
+        let running = self.identities.remove(&node).map(|identity| identity.record().clone());
+        if node == 0 && self.survivor.1 {
+            found.seen.insert(RETIRED);
+            return;
+        }
+        self.old.start(&replica(3), node, Durable::clone(&self.old.0[&node].1));
+        self.identities.insert(node, Identity::start(node.into(), running.unwrap_or(self.survivor.0.clone()), None));
+    }
+}
+
+impl Coarse for World {
+    type Seat = ();
+    type Action = Step;
+    const STEPS: &'static str = "coarse steps";
+
+    fn properties() -> Vec<&'static str> {
+        vec![REVISIONS_RISE, OLD_CLUSTER_ENDS, LEASE_IDS_DIFFER]
+    }
+
+    fn new(_: &[()]) -> World {
+        let store = |node: usize| 10 + node as u128;
+        let record = |node: usize| {
+            let mut record = Record::new(store(node), Origin::Explicit, true, 1);
+            let peers = (0..3).filter(|peer| *peer != node);
+            record.pins.extend(peers.map(|peer| (Id::from(peer), Pin::new(Holder::Met(store(peer))))));
+            record
+        };
+        let mut old = Replicas::default();
+        (0..3)
+            .for_each(|node| old.start(&replica(3), node, Durable::of_founder_at(7 << node << 40, mvcc::NEWEST_LEVEL)));
+        let identities = (0..3).map(|node| (node, Identity::start(node.into(), record(node), None))).collect();
+        let (survivor, replaced) = ((record(0), false), Vec::new());
+        World {
+            old,
+            identities,
+            survivor,
+            new: None,
+            clock: CLOCK,
+            highest: 0,
+            leases: VecSet::new(),
+            replaced,
+            has_lost: false,
+        }
+    }
+
+    fn apply(&mut self, step: &Step) -> Findings {
+        let mut found = Findings::default();
+        match *step {
+            WriteOld(group) => self.write_old(group, &mut found),
+            WriteNew => self.write_new(&mut found),
+            Recover(address) => self.recover(address, &mut found),
+            RecoverNew => self.recover_new(),
+            RecoverWithoutClock => {
+                let mut recovered = replica(3).recover(0.into(), self.stop_survivor());
+                Mvcc::begin_again(&mut recovered, self.clock as u64, &[], RevisionJump::default(), 0);
+                self.start_unaware(0, recovered);
+            }
+            Rebuild => {
+                self.stop_survivor();
+                self.start_unaware(1, Durable::of_founder_at(self.clock as u64, mvcc::NEWEST_LEVEL));
+            }
+            Restore => self.restore(),
+            Force => self.force(),
+            Grow => self.new.iter_mut().for_each(|new| {
+                let told = std::mem::take(&mut new.predecessors);
+                new.predecessors.adopt(&told);
+            }),
+            Dial(node) => self.dial(node),
+            StartOld(node) => self.start_old(node, &mut found),
+        }
+        for node in 0..3 {
+            let (is_replaced, takes_part) = (self.replaced.contains(&node), self.takes_part(node));
+            let is_stopped = !(self.identities.contains_key(&node) || node == 0 && self.survivor.1);
+            found.seen.extend((node > 0 && !takes_part).then_some(OLD_FENCED));
+            found.require(OLD_CLUSTER_ENDS, is_replaced != takes_part || is_stopped, || match is_replaced {
+                true => {
+                    format!("old node {node} takes part, although the new cluster has taken its place or answered it")
+                }
+                false => format!("old node {node} is shut out, and has met no successor of its cluster"),
+            });
+        }
+        for (node, identity) in &self.identities {
+            let lost = lost_in_restart((*node).into(), identity.record(), &self.view(*node));
+            found.require(OLD_CLUSTER_ENDS, lost.is_none(), || lost.unwrap_or_default());
+        }
+        found
+    }
+
+    fn fingerprint(&self) -> u64 {
+        self.salted(0)
+    }
+
+    fn salted(&self, salt: u64) -> u64 {
+        salted(salt, self)
+    }
+
+    fn show(&self) -> String {
+        format!("{self:#?}")
+    }
+}

@@ -1,0 +1,18 @@
+//! The scopes and properties of the store, `paxos_model::mvcc`.
+//!
+//! - [`standalone`] compares the store with a reference model, without replicas.
+//! - [`replicated`] runs it on real replicas, in coarse steps.
+//! - [`messages`] runs it on real replicas, one message at a time.
+//! - `lost_majority` runs it through recoveries and restores.
+//!
+//! No other file of this crate uses the store. Therefore a change of the store or of this folder
+//! leaves the results of all other scopes valid.
+
+mod lost_majority;
+pub mod messages;
+mod recorded;
+pub mod replicated;
+pub mod standalone;
+mod words;
+
+pub use lost_majority::SCOPES as LOST_MAJORITY;

@@ -1,0 +1,37 @@
+//! Checks the store of feature level 2 on real replicas: transactions, watches, leases, permissions
+//! and the raise of the level.
+//!
+//! The steps are coarse. In one [`Action`] a group of hosts exchanges messages in order, until
+//! nothing is left to do. Messages to other hosts are lost. A request that finds no quorum stays at
+//! its host, so it overlaps with later ones and can be applied much later. The scopes of
+//! `scopes::catalogue` check the orders of single messages, with the store of level 1.
+//!
+//! The judge takes the order of the decided proposals as the serial order, and applies them to a
+//! naive store. Every answer, event and applied state must agree with that store.
+//!
+//! | file | job |
+//! |---|---|
+//! | `action.rs` | what can happen, in words |
+//! | `world.rs` | hosts, and the exchange of messages within a group |
+//! | `clients.rs` | requests and retries, and the judgment of their answers |
+//! | `serial.rs` | the naive store |
+//! | `judge.rs` | the properties, and the judgment of proposals and applied states |
+//! | `watches.rs` | watchers, and the judgment of what they get |
+//! | `leases.rs` | time, and the judgment of when a lease ends |
+//! | `catalogue.rs` | the scopes |
+
+mod action;
+mod catalogue;
+mod clients;
+mod judge;
+mod leases;
+mod serial;
+mod watches;
+mod world;
+
+pub use action::{Action, Ask, Group, Loss, Others};
+pub use catalogue::{find, scopes};
+pub use world::{Seat, World};
+
+/// A scope of the store of feature level 2.
+pub type Level2Scope = crate::scopes::coarse::CoarseScope<World>;

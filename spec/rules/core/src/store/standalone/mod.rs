@@ -1,0 +1,129 @@
+//! Checks the store by itself, without replicas.
+//!
+//! Each scope applies generated commands to [`Mvcc`] and to a naive reference store (`search.rs`).
+//! It compares every reply, and in every state all that can be read, watched or saved: see
+//! [`Pair`]. Further scopes have long seeded runs, locks and streams. One compares [`Mvcc`] below
+//! feature level 2 with the released store. `paxos-rules` lists them all, and adds the short ones.
+
+/// Returns the explanation unless the condition holds.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! ensure {
+    ($holds:expr, $($why:tt)+) => {
+        let holds: bool = $holds;
+        if !holds {
+            return Err(format!($($why)+));
+        }
+    };
+}
+
+/// Returns an explanation unless what the machine has equals what it should have.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! same {
+    ($found:expr, $wanted:expr, $($what:tt)+) => {
+        match (&$found, &$wanted) {
+            (found, wanted) if found == wanted => {}
+            (found, wanted) => return Err($crate::store::standalone::differs(format_args!($($what)+), found, wanted)),
+        }
+    };
+}
+
+pub mod generator;
+pub mod locks;
+pub mod pair;
+pub mod random;
+pub mod reference;
+pub mod released;
+pub mod requests;
+pub mod roles;
+pub mod search;
+pub mod snapshot;
+pub mod streams;
+
+pub use pair::{Pair, Questions};
+pub use random::seeded_runs;
+pub use reference::Reference;
+
+use crate::scopes::sequences;
+pub use crate::scopes::sequences::Step;
+pub use crate::scopes::space::Check;
+pub use crate::scopes::standalone::scope::Found;
+use crate::scopes::standalone::scope::time_is_up;
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{Command, LEVEL, LEVEL_3, Mvcc};
+use serde::Serialize;
+use serde_json::Value;
+use std::fmt::Arguments;
+
+/// A value as JSON without quotes, and without the fields that have their defaults.
+pub fn brief(value: &impl Serialize) -> String {
+    brief_json(&parse(serde_json::to_string(value)))
+}
+
+/// Values take the way through text, since `to_value` would compile a second serializer for each.
+fn parse(json: serde_json::Result<String>) -> Value {
+    json.and_then(|json| serde_json::from_str(&json)).unwrap_or_default()
+}
+
+fn brief_json(value: &Value) -> String {
+    match value {
+        Value::Array(all) => format!("[{}]", all.iter().map(brief_json).collect::<Vec<_>>().join(", ")),
+        Value::Object(fields) => {
+            let defaults = ["null", "false", "0", "", "[]", "None"];
+            let shown = fields.iter().map(|(name, value)| (name, brief_json(value)));
+            let shown = shown.filter(|(_, text)| fields.len() == 1 || !defaults.contains(&text.as_str()));
+            format!("({})", shown.map(|(name, text)| format!("{name} {text}")).collect::<Vec<_>>().join(", "))
+        }
+        Value::String(text) if text.len() > 200 => format!("{text:.12}... ({} bytes)", text.len()),
+        Value::String(text) => text.escape_debug().to_string(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => value.to_string(),
+    }
+}
+
+#[cold]
+pub fn differs(what: Arguments<'_>, found: &impl Serialize, wanted: &impl Serialize) -> String {
+    json_differs(what, [serde_json::to_string(found), serde_json::to_string(wanted)])
+}
+
+fn json_differs(what: Arguments<'_>, values: [serde_json::Result<String>; 2]) -> String {
+    let [found, wanted] = values.map(parse);
+    let [found, wanted] = crate::display::contrast([&found, &wanted], brief_json);
+    format!("{what}: the machine has `{found}` instead of `{wanted}`")
+}
+
+/// An empty machine at feature level 3.
+pub fn raised() -> Mvcc {
+    let mut machine = Mvcc::default();
+    machine.raise_level(LEVEL_3);
+    machine
+}
+
+/// An empty machine at feature level 2, whose limits are fixed.
+pub fn at_level_2() -> Mvcc {
+    let mut machine = Mvcc::default();
+    machine.raise_level(LEVEL);
+    machine
+}
+
+/// What happens in a case, and its check.
+pub type Case = (&'static str, fn() -> Check);
+
+pub fn run_cases(cases: &[Case]) -> Found {
+    let mut found = Found { depth: 1, ..Found::default() };
+    for (story, check) in cases.iter().take_while(|_| !time_is_up()) {
+        (found.unique, found.generated) = (found.unique + 1, found.generated + 1);
+        if let Err(why) = check() {
+            return Found { broken: Some((vec![(*story).into()], why)), ..found };
+        }
+    }
+    found
+}
+
+impl Step for Command {
+    fn tell(&self) -> String {
+        format!("the machine applies {}", brief(self))
+    }
+}
+
+pub type Commands<C = Command> = sequences::Commands<C>;

@@ -1,0 +1,72 @@
+//! Checks that below feature level 2 the store is the released one to the byte. Nodes of both kinds
+//! compare digests of their states, and one that differs stops for good.
+
+use super::requests::{call, put, released_write, txn};
+use super::{Check, Commands, Found, snapshot};
+use paxos_model::kv::{self, FLOOR_MAX, Kv, VERSION_MAX};
+use paxos_model::machine::{StateMachine, Value};
+use paxos_model::mvcc::{Answer, Caller, Command, Error, KeyRange, Maintenance, Mvcc, Query, Read, Reply, Request};
+
+/// Checks that both have the same bytes and the same JSON, and that ours can be read from them.
+fn alike<T: Value>(ours: &T, released: &impl Value) -> Check {
+    same!(serde_json::to_string(ours).ok(), serde_json::to_string(released).ok(), "the JSON");
+    same!(postcard::to_stdvec(ours).ok(), postcard::to_stdvec(released).ok(), "the bytes");
+    snapshot::travels(ours, usize::MAX)
+}
+
+fn apply((machine, kv): &mut (Mvcc, Kv), command: &Command) -> Check {
+    machine.raise_level(1);
+    let reply = machine.apply(command);
+    if let Some(released) = command.released() {
+        let wanted = kv.apply(&released);
+        alike(&(Command::from(released.clone()), reply.clone()), &(released.clone(), wanted.clone()))?;
+        same!((Mvcc::size(command), Mvcc::reply_size(&reply)), (Kv::size(&released), Kv::reply_size(&wanted)), "sizes");
+        ensure!(Mvcc::command_level(command) == 0 && Mvcc::is_final(&reply), "a released command counts as a new one");
+    } else {
+        let is_refused = matches!(&reply, Reply::Returned(returned) if returned.result == Err(Error::LevelTooLow));
+        ensure!(is_refused && Mvcc::command_level(command) == 2, "a command of level 2 is taken at a lower level");
+    }
+    ensure!(*machine == Mvcc::from(kv.clone()) && machine.level() == 0, "the machine differs from the released one");
+    Ok(())
+}
+
+fn inspect((before, kv_before): &(Mvcc, Kv), (machine, kv): &(Mvcc, Kv)) -> Check {
+    let (items, released) = (Vec::from_iter(machine.items(None)), Vec::from_iter(kv.items(None)));
+    alike(&items, &released)?;
+    for ((place, item), (key, value)) in items.iter().zip(&released) {
+        same!(Mvcc::item_size(place, item), Kv::item_size(key, value), "the size of an item");
+    }
+    alike(&Vec::from_iter(machine.changes(before)), &Vec::from_iter(kv.changes(kv_before)))?;
+    snapshot::check(before, machine)?;
+    let keys = |start: &str, limit| kv::Query::Keys { prefix: "".into(), start: start.into(), limit };
+    for query in [kv::Query::Get("".into()), kv::Query::Get("a".into()), keys("", 9), keys("a", 1)] {
+        let ours = Query::from(query.clone());
+        alike(&(ours.clone(), machine.query(&ours)), &(query.clone(), kv.query(&query)))?;
+        let mut raised = machine.clone();
+        raised.raise_level(2);
+        same!(raised.query(&ours), Answer::Outdated, "the answer to a query without a caller after the raise");
+    }
+    // Without users, the version must not follow the floor.
+    let users = kv.get(&"".into());
+    same!(machine.permissions(), (if users.val.is_empty() { 0 } else { users.ver }, users.val), "the users");
+    let read = machine.read(&Caller::Anonymous, &Read::Get("a".into())).result.err();
+    let watch = machine.poll(&Caller::Anonymous, &machine.watch(KeyRange::all(), 1), 0).err();
+    same!([read, watch], [Some(Error::LevelTooLow), Some(Error::LevelTooLow)], "the refusals of a read and a watch");
+    let mut recovered = machine.clone();
+    recovered.leave_revisions_behind(1, 1);
+    ensure!(recovered == *machine, "a recovery gives the machine revisions");
+    Ok(())
+}
+
+pub fn explore() -> Found {
+    let mut steps = vec![Command::Collect { keep: 0 }, Command::Collect { keep: 1 }, Command::RaiseFloor { to: 2 }];
+    for key in ["", "a", "é\"\0"] {
+        steps.extend(["", "x"].map(|val| released_write(&[(key, val, None)], false)));
+    }
+    steps.extend([FLOOR_MAX + 1, VERSION_MAX].map(|ver| released_write(&[("a", "", Some(ver))], false)));
+    steps.extend([false, true].map(|atomic| released_write(&[("b", "y", None), ("a", "y", Some(1))], atomic)));
+    steps.extend([txn([put("a", "x")]), call(Request::SetHistory(0)), Maintenance::Trim(1).into()]);
+    steps.push(released_write(&[("a", "x", Some(u64::MAX))], false));
+    let start = (vec!["the machine is empty".into()], Ok(Default::default()));
+    Commands { steps, depth: 3, last: Vec::new() }.search(vec![start], apply, inspect)
+}

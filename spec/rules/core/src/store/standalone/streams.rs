@@ -1,0 +1,219 @@
+//! One stream with three watches, served by the dispatcher while the node's state moves in any
+//! order. The checker knows the log, and sees only what the client gets and who waits.
+
+use super::reference::has;
+use super::requests::{call_by, first_token, keys, put, set_user};
+use super::{Check, Commands, Found, Step, raised};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::dispatcher::{Dispatcher, Poll, State, stream_progress};
+use paxos_model::mvcc::{Batch, Caller, Cursor, Error, KeyRange, Request, Revision, TokenChange, Txn};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::executor::Executor;
+use std::ops::RangeInclusive;
+
+/// The key that each revision writes.
+const WRITTEN: [(Revision, &str); 3] = [(2, "b"), (3, "a"), (4, "b")];
+/// The revision of the state at each slot.
+const REVISIONS: [Revision; 6] = [1, 2, 3, 3, 4, 4];
+/// From this slot on, the user may read nothing.
+const DENIED: Slot = 3;
+/// From this slot on, all but the last revision is compacted.
+const COMPACTED: Slot = 5;
+const USER: &str = "t";
+
+fn states() -> Vec<State> {
+    let permit = |permission| set_user("u", &[permission], TokenChange::KeepOr(USER.into()));
+    let [one, two, three] = WRITTEN.map(|(_, key)| Request::Txn(Txn::of(vec![put(key, "x")])));
+    let mut store = raised();
+    store.apply(&first_token("one", true));
+    let after = |(applied, request)| {
+        store.apply(&call_by("r", request));
+        Executor { applied, machine: store.clone(), ..Executor::default() }.into()
+    };
+    (0..).zip([permit("read:"), one, two, permit("health"), three, Request::Compact(4)]).map(after).collect()
+}
+
+enum Action {
+    Advance(Slot),
+    Resume(usize),
+    Run,
+    /// The stream polls so many watches before its budget ends.
+    Report(usize),
+}
+
+impl Step for Action {
+    fn tell(&self) -> String {
+        match self {
+            Action::Advance(slot) => format!("the node has slot {slot}, at revision {}", REVISIONS[*slot as usize]),
+            Action::Resume(number) => format!("watch {number} resumes"),
+            Action::Run => "the resumed watch polls one revision, and offers it to the others".into(),
+            Action::Report(count) => format!("the client asks for progress, and up to {count} watches poll"),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Watch {
+    caller: Caller,
+    cursor: Cursor,
+    waits: bool,
+    /// The client has, or did not ask for, all events below this revision.
+    next: Revision,
+}
+
+impl Watch {
+    fn events(&self, revisions: RangeInclusive<Revision>) -> Vec<Revision> {
+        let wanted =
+            WRITTEN.iter().filter(|(at, key)| revisions.contains(at) && has(&self.cursor.keys, &(*key).into()));
+        wanted.map(|(at, _)| *at).collect()
+    }
+
+    fn is_denied(&self, slot: Slot) -> bool {
+        slot >= DENIED && self.caller == Caller::Token(USER.into())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Stream {
+    dispatcher: Dispatcher,
+    /// `None` for a watch that has ended.
+    watches: [Option<Watch>; 3],
+    /// The watch that has resumed and not polled yet. A stream has one task.
+    resumed: Option<(usize, Poll)>,
+    /// The highest slot that the node has had.
+    newest: Slot,
+    /// For each watch, the highest revision that the node had while that watch went on waiting.
+    waited: [Revision; 3],
+}
+
+impl Stream {
+    fn resume(&mut self, number: usize) -> Result<Option<Poll>, String> {
+        let Some(watch) = &mut self.watches[number] else { return Ok(None) };
+        let poll = self.dispatcher.resume(number as u64, watch.caller.clone(), &mut watch.cursor);
+        same!(poll.as_ref().map(|poll| poll.state.applied), Some(self.newest), "the slot that watch {number} polls");
+        // Otherwise a compaction of other keys' events would end the watch.
+        let waited = std::mem::take(&mut self.waited[number]);
+        ensure!(
+            watch.cursor.next > waited,
+            "watch {number} goes back over revision {waited}, which had nothing for it"
+        );
+        watch.waits = false;
+        Ok(poll)
+    }
+
+    /// Hands the result of `poll` to the client.
+    fn deliver(&mut self, number: usize, poll: &Poll, result: &Result<Batch, Error>) -> Check {
+        let (watch, slot) = (self.watches[number].as_mut().expect("it has resumed"), poll.state.applied);
+        let must_end = watch.is_denied(slot) || slot >= COMPACTED && watch.cursor.next < 4;
+        same!(result.is_err(), must_end, "whether watch {number} ends at slot {slot}");
+        let Ok(batch) = result else {
+            self.watches[number] = None;
+            return Ok(());
+        };
+        let shown = batch.events.iter().map(|event| (event.record.mod_revision, event.previous.is_some()));
+        let wanted = watch.events(watch.next..=batch.cursor.next - 1).into_iter();
+        let wanted = wanted.map(|at| (at, at == 4 && watch.cursor.wants_previous && slot < COMPACTED));
+        same!(
+            Vec::from_iter(shown),
+            Vec::from_iter(wanted),
+            "the events of watch {number}, with a previous record or not"
+        );
+        (watch.next, watch.cursor.next) = (watch.next.max(batch.cursor.next), batch.cursor.next);
+        watch.waits = self.dispatcher.wait(number as u64, poll, &watch.cursor);
+        let is_idle = slot == self.newest && watch.next > REVISIONS[slot as usize];
+        ensure!(watch.waits || !is_idle, "watch {number} is up to date, and must poll again");
+        Ok(())
+    }
+
+    fn run(&mut self, number: usize, poll: &Poll) -> Check {
+        let result = poll.run(0);
+        self.deliver(number, poll, &result)?;
+        for other in number + 1..self.watches.len() {
+            if self.watches[other].as_ref().is_some_and(|watch| !watch.waits)
+                && let Some(own) = self.resume(other)?
+            {
+                if own.may_share(poll) {
+                    self.deliver(other, &own, &result)?;
+                } else {
+                    ensure!(own != *poll, "watches {number} and {other} do not share equal polls");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn report(&mut self, count: usize) -> Check {
+        let mut of_each = Vec::new();
+        for number in 0..self.watches.len() {
+            let Some(poll) = self.resume(number)? else { continue };
+            let result = (of_each.len() < count).then(|| poll.run(0));
+            result.iter().try_for_each(|result| self.deliver(number, &poll, result))?;
+            of_each.push(result.and_then(|result| result.ok()?.progress));
+        }
+        let (reached, polled) = (Vec::from_iter(self.watches.iter().flatten().map(|it| it.next - 1)), of_each.len());
+        let newest = REVISIONS[self.newest as usize];
+        let is_due = (1..=count).contains(&polled) && reached == vec![newest; polled];
+        same!(stream_progress(of_each), is_due.then_some(newest), "the progress of watches at revisions {reached:?}");
+        Ok(())
+    }
+
+    fn apply(&mut self, action: &Action, states: &[State]) -> Check {
+        match (action, self.resumed.take_if(|_| matches!(action, Action::Run))) {
+            (Action::Advance(slot), _) => {
+                self.newest = self.newest.max(*slot);
+                let woken = self.dispatcher.advance(&states[*slot as usize]);
+                for (number, watch) in self.watches.iter_mut().enumerate() {
+                    let Some(watch) = watch else { continue };
+                    watch.waits &= !woken.contains(&(number as u64));
+                    if watch.waits && REVISIONS[self.newest as usize] >= watch.next {
+                        self.waited[number] = REVISIONS[self.newest as usize];
+                    }
+                }
+            }
+            (_, Some((number, poll))) => self.run(number, &poll)?,
+            _ if self.resumed.is_some() => {}
+            (Action::Resume(number), _) => self.resumed = self.resume(*number)?.map(|poll| (*number, poll)),
+            (Action::Report(count), _) => self.report(*count)?,
+            (Action::Run, None) => {}
+        }
+        Ok(())
+    }
+
+    fn inspect(&self) -> Check {
+        same!(self.dispatcher.newest().map(|state| state.applied), Some(self.newest), "the newest slot");
+        for watch in self.watches.iter().flatten().filter(|watch| watch.waits) {
+            let (keys, missed) = (&watch.cursor.keys, watch.events(watch.next..=REVISIONS[self.newest as usize]));
+            ensure!(missed.is_empty(), "a watch of {keys} waits, and has events at revisions {missed:?}");
+            ensure!(!watch.is_denied(self.newest), "a watch of {keys} waits, and has lost its permission");
+        }
+        Ok(())
+    }
+}
+
+pub fn explore() -> Found {
+    let states = states();
+    let start = |watches: [(&str, KeyRange, Revision, bool); 3]| {
+        let story = vec![
+            format!("the log writes {WRITTEN:?}; slot {DENIED} denies the token {USER}, and slot {COMPACTED} compacts"),
+            format!("the watches have these tokens, keys, starts and wishes for previous records: {watches:?}"),
+        ];
+        let watches = watches.map(|(token, keys, next, wants_previous)| {
+            let mut cursor = states[0].machine.watch(keys, next);
+            cursor.wants_previous = wants_previous;
+            Some(Watch { caller: Caller::Token(token.into()), cursor, waits: false, next })
+        });
+        let mut stream =
+            Stream { dispatcher: Dispatcher::default(), watches, resumed: None, newest: 0, waited: [0; 3] };
+        (story, stream.apply(&Action::Advance(0), &states).map(|()| stream))
+    };
+    let all = |token, wants_previous| (token, KeyRange::all(), 2, wants_previous);
+    let starts = [
+        [all("r", true), all("r", false), all(USER, false)],
+        [all(USER, false), ("r", keys("a", ""), 2, false), all(USER, false)],
+        [(USER, keys("a", ""), 2, false), ("r", keys("b", ""), 4, false), ("r", keys("b", ""), 2, false)],
+    ];
+    let mut steps = Vec::from_iter((1..=COMPACTED).map(Action::Advance).chain((0..3).map(Action::Resume)));
+    steps.extend([Action::Run, Action::Report(1), Action::Report(3)]);
+    let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
+    commands.search(starts.map(start).into(), move |stream, action| stream.apply(action, &states), |_, it| it.inspect())
+}
