@@ -32,7 +32,8 @@ duplicated messages, linearizable reads and writes, progress, snapshots, members
 disks, storage and the key-value store.
 
 Next: step through it in a browser: cargo run --bin agreement explore
-      break a rule, see it caught:  edit model/consensus/src/replica/acceptor.rs; run this again
+      break a rule, see it caught:  in model/consensus/src/replica/acceptor.rs, remove the first
+                                    `if` of `on_accept`, and run this again
 ";
 
 /// A scope takes seconds, but a bug in the replica can make the number of states infinite.
@@ -108,6 +109,7 @@ fn explore(name: &str, out: &mut dyn Write) -> io::Result<u8> {
             writeln!(out, "Stateright's UI shows {name} at http://{address}/ until Ctrl-C.")?;
             break;
         }
+        std::thread::yield_now();
     }
     server.join().map(|()| 0).map_err(|_| io::Error::other(format!("stateright's server at {address} has failed")))
 }

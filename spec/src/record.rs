@@ -10,9 +10,10 @@
 //! larger scopes, so a node can say how many have passed. A larger scope stays in the record until
 //! the code of the model or of its check changes.
 //!
-//! There are two digests ([`Fingerprint`]). One covers the sources of the model, the engine and the
-//! rules. The other covers the model alone. Comments and layout count in neither. The record also
-//! names the checker's compiler and dependencies, but other ones do not make it stale.
+//! There are two digests ([`Fingerprint`]). One covers the sources of the model, the engine, the
+//! rules and `paxos-agreement`. The other covers the model alone. Comments and layout count in
+//! neither. The record also names the checker's compiler and dependencies, but other ones do not
+//! make it stale.
 //!
 //! The tools in this crate are in neither digest: they start a search and show its result, and
 //! `paxos-rules` decides whether it has passed.

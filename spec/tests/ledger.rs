@@ -231,8 +231,8 @@ fn every_rule_of_a_replay_has_its_row() {
 
 #[test]
 fn every_name_in_backquotes_exists() {
-    let crates = ["client", "consensus", "digest", "model", "rules", "runtime", "spec", "storage", "store"];
-    let packages = set(crates.map(|name| format!("paxos-{name}")));
+    let crates = "agreement client consensus digest faults model rules rules-core runtime spec storage store tests";
+    let packages = set(crates.split(' ').map(|name| format!("paxos-{name}")).chain(["mutant-patch".into()]));
     let programs = set(["paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
     let values = set(["new-number", "no-op", "too-late"]);
     let known = [scope_names(), mutant_names(), properties(), packages, programs, values, set(replay::names())];
@@ -375,7 +375,8 @@ fn every_command_in_the_documentation_exists() {
                 ["cargo", "test", rest @ ..] => {
                     let named = rest.iter().skip_while(|word| **word != "--test").nth(1);
                     let is = |path: String| root().join(format!("{path}.rs")).exists() || root().join(path).is_dir();
-                    let declared = read("spec/Cargo.toml") + &read("tests/released/Cargo.toml");
+                    let declared =
+                        read("spec/Cargo.toml") + &read("tests/Cargo.toml") + &read("tests/released/Cargo.toml");
                     let exists = |name: &&str| {
                         is(format!("tests/{name}")) || declared.contains(&format!("[[test]]\nname = \"{name}\"\n"))
                     };

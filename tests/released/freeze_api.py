@@ -34,8 +34,8 @@ FORMAT = 57
 PROGRAMS = ["examples", "model/examples"]
 # The verification tools keep the items that 0.3.0 released, and promise no others.
 TOOLS = {"mutant_patch", "paxos_digest", "paxos_engine", "paxos_original", "paxos_rules", "paxos_spec"}
-# All items of this crate are hidden, so there is nothing to import.
-HIDDEN = {"source_snapshot"}
+# These crates promise no item under their own names, so there is nothing to import.
+HIDDEN = {"paxos_agreement", "paxos_rules_core", "source_snapshot"}
 # The items of these crates are promised only under the paths that other crates give them.
 BEHIND_MODEL = {"paxos_consensus", "paxos_storage", "paxos_store"}
 # Rustdoc names a foreign item by where it is defined, which is often a private module.

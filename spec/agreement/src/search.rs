@@ -8,7 +8,7 @@ use stateright::actor::{ActorModel, Envelope, Network};
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 use std::iter::successors;
 use std::net::SocketAddr;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -58,7 +58,8 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
         catch_unwind(AssertUnwindSafe(|| builder.spawn_bfs().join())).ok()
     };
     let Some(checker) = check(usize::MAX) else {
-        let verdict = Verdict::Violated { steps: steps_to_panic(&cluster), reason: "the replica panics".into() };
+        let steps = steps_to_panic(&cluster, time_left()).unwrap_or_else(|| vec!["some run".into()]);
+        let verdict = Verdict::Violated { steps, reason: "the replica panics".into() };
         return Outcome { unique_states: 0, generated_states: 0, depth: 0, verdict };
     };
     // With several threads, stateright's first path need not be a shortest one.
@@ -78,19 +79,24 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
 }
 
 /// A panic ends stateright's search without a path. So this repeats the search on one thread, and
-/// keeps the path to the state that it expands last.
-fn steps_to_panic(cluster: &dyn Fn() -> Cluster) -> Vec<String> {
+/// keeps the path to the state that it expands last. `None` if that finds no step that panics.
+fn steps_to_panic(cluster: &dyn Fn() -> Cluster, time_limit: Option<Duration>) -> Option<Vec<String>> {
     let last = Arc::new(Mutex::new(None));
-    let visited = Arc::clone(&last);
-    let visitor = move |path: Path| *visited.lock().expect("no holder panics") = Some(path);
+    let (visited, began) = (Arc::clone(&last), Instant::now());
+    let visitor = move |path: Path| {
+        if time_limit.is_some_and(|limit| began.elapsed() >= limit) {
+            resume_unwind(Box::new("nothing else stops a single thread"));
+        }
+        *visited.lock().expect("no holder panics") = Some(path);
+    };
     // Stateright would stop before the panic if it had a discovery for every property.
     let endless = cluster().property(Expectation::Always, "true", |_, _| true);
     let _ = catch_unwind(AssertUnwindSafe(|| endless.checker().visitor(visitor).spawn_bfs().join()));
-    let Some(path) = last.lock().expect("no holder panics").take() else { return vec!["the nodes start".into()] };
+    let path = last.lock().expect("no holder panics").take()?;
     let (cluster, mut next) = (cluster(), Vec::new());
     cluster.actions(path.last_state(), &mut next);
     next.retain(|it| catch_unwind(AssertUnwindSafe(|| cluster.next_state(path.last_state(), it.clone()))).is_err());
-    path.into_actions().iter().chain(next.first()).map(display::step).collect()
+    Some(path.into_actions().iter().chain([next.first()?]).map(display::step).collect())
 }
 
 /// Serves stateright's UI until the process ends. Panics if `address` cannot be bound.

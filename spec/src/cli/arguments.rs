@@ -55,7 +55,7 @@ pub(super) struct CheckArguments {
     #[arg(long, conflicts_with_all = ["no_reductions", "list", "record"])]
     pub(super) verify: bool,
     /// Time limit of each scope in seconds; a scope that reaches it is incomplete [default: 300, or
-    /// 900 for the larger scopes]
+    /// 1500 for the larger scopes]
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = at_least_one)]
     pub(super) seconds: Option<u64>,
     /// Memory limit of the process in MiB; a scope that reaches it is incomplete [default: 6144, or
@@ -99,7 +99,7 @@ pub(super) struct OwnArguments {
     /// Worker threads, 1 to 256 [default: the number of cores]
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = threads)]
     pub(super) threads: Option<usize>,
-    /// Time limit in seconds [default: 900]
+    /// Time limit in seconds [default: 1500]
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = at_least_one)]
     pub(super) seconds: Option<u64>,
     /// Memory limit of the process in MiB [default: 12288]

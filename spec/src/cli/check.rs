@@ -31,7 +31,7 @@ const MEMORY_MIB_LARGE: u64 = 12288;
 /// The default time limit of a default scope, in seconds.
 const SECONDS: u64 = 300;
 /// The default time limit of a larger scope, in seconds.
-const SECONDS_LARGE: u64 = 900;
+const SECONDS_LARGE: u64 = 1500;
 
 /// How long to search for a shorter counterexample if the search itself has a time limit in all.
 const SHORTENING_SECONDS_QUICK: u64 = 2;

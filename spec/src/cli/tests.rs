@@ -194,12 +194,12 @@ fn no_run_is_without_limits() {
         asked.iter().map(|(_, options)| (options.seconds, options.memory_mib)).collect::<Vec<_>>()
     };
     assert_eq!(limits(&[]), [(Some(300), Some(6144)); 2]);
-    assert_eq!(limits(&["--full"]), [(Some(300), Some(6144)), (Some(300), Some(6144)), (Some(900), Some(12288))]);
-    assert_eq!(limits(&["two-slots-larger"]), [(Some(900), Some(12288))]);
+    assert_eq!(limits(&["--full"]), [(Some(300), Some(6144)), (Some(300), Some(6144)), (Some(1500), Some(12288))]);
+    assert_eq!(limits(&["two-slots-larger"]), [(Some(1500), Some(12288))]);
     assert_eq!(limits(&["--seconds", "7"]), [(Some(7), Some(6144)); 2]);
     assert_eq!(
         limits(&["--full", "--memory-mib", "8"]),
-        [(Some(300), Some(8)), (Some(300), Some(8)), (Some(900), Some(8))]
+        [(Some(300), Some(8)), (Some(300), Some(8)), (Some(1500), Some(8))]
     );
 
     let fake = Fake { is_cut_short: true, ..Fake::default() };
