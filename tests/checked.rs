@@ -53,9 +53,9 @@ fn a_tree_is_checked_exactly_if_its_record_is_of_it() {
     record(json!({"protocol": first.digest}));
     assert!(judged().checked);
     for (file, from, to, counts) in [
-        ("model/consensus/src/replica/acceptor.rs", "//! ", "//! Corrected: ", false),
-        ("model/consensus/src/replica/acceptor.rs", "{\n", "{ /* corrected */\n\n", false),
-        ("model/consensus/src/replica/acceptor.rs", "fn ", "const fn ", true),
+        ("model/consensus/src/replica/paxos/acceptor.rs", "//! ", "//! Corrected: ", false),
+        ("model/consensus/src/replica/paxos/acceptor.rs", "{\n", "{ /* corrected */\n\n", false),
+        ("model/consensus/src/replica/paxos/acceptor.rs", "fn ", "const fn ", true),
         ("model/store/src/range.rs", "fn ", "const fn ", true),
         ("model/src/lib.rs", "pub const ", "const ", true),
         ("crates/step/src/lib.rs", "fn ", "const fn ", true),
@@ -80,7 +80,7 @@ fn a_tree_is_checked_exactly_if_its_record_is_of_it() {
 #[test]
 fn each_crate_has_a_digest_of_its_own_and_the_verdict_names_the_one_that_changed() {
     for (file, name) in [
-        ("consensus/src/replica/acceptor.rs", "paxos-consensus"),
+        ("consensus/src/replica/paxos/acceptor.rs", "paxos-consensus"),
         ("storage/src/journal.rs", "paxos-storage"),
         ("store/src/range.rs", "paxos-store"),
     ] {

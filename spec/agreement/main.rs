@@ -32,7 +32,7 @@ duplicated messages, linearizable reads and writes, progress, snapshots, members
 disks, storage and the key-value store.
 
 Next: step through it in a browser: cargo run --bin agreement explore
-      break a rule, see it caught:  in model/consensus/src/replica/acceptor.rs, remove the first
+      break a rule, see it caught:  in model/consensus/src/replica/paxos/acceptor.rs, remove the first
                                     `if` of `on_accept`, and run this again
 ";
 

@@ -8,7 +8,7 @@ fn workspace() -> tempfile::TempDir {
     put(root.path(), "model/src/lib.rs", "pub use paxos_store as mvcc;");
     put(root.path(), "model/store/src/range.rs", "fn range() { fail(\"no such key\") }");
     put(root.path(), "spec/rules/core/src/store/mod.rs", "fn leases() {}");
-    put(root.path(), "model/consensus/src/replica/acceptor.rs", "/// Votes.\nfn acceptor() {} // comment");
+    put(root.path(), "model/consensus/src/replica/paxos/acceptor.rs", "/// Votes.\nfn acceptor() {} // comment");
     put(root.path(), "model/consensus/src/replica/notes.txt", "// notes");
     put(root.path(), "crates/step/src/lib.rs", "fn step() {}");
     put(root.path(), "spec/agreement/src/lib.rs", "fn agreement() {}");
@@ -22,7 +22,7 @@ fn workspace() -> tempfile::TempDir {
 fn only_the_code_of_the_model_and_of_its_check_changes_the_digests() {
     let first = fingerprint(workspace().path()).unwrap();
     for (file, text, in_digest, in_protocol) in [
-        ("model/consensus/src/replica/acceptor.rs", "fn other() {}", true, true),
+        ("model/consensus/src/replica/paxos/acceptor.rs", "fn other() {}", true, true),
         ("model/consensus/src/replica/notes.txt", "// other", true, true),
         ("model/store/src/range.rs", "fn range() { fail(\"not found\") }", true, true),
         ("model/new/src/lib.rs", "", true, true),
@@ -32,7 +32,7 @@ fn only_the_code_of_the_model_and_of_its_check_changes_the_digests() {
         ("spec/agreement/src/lib.rs", "", true, false),
         ("spec/engine/src/lib.rs", "", true, false),
         ("spec/rules/src/scopes/mod.rs", "const SCOPES: &str = \"// other\";", true, false),
-        ("model/consensus/src/replica/acceptor.rs", "/// Casts a vote.\nfn acceptor() {}", false, false),
+        ("model/consensus/src/replica/paxos/acceptor.rs", "/// Casts a vote.\nfn acceptor() {}", false, false),
         ("model/src/.lib.rs.swp", "", false, false),
         ("spec/src/report/table.rs", "", false, false),
         ("Cargo.lock", "version = 4", false, false),
@@ -74,7 +74,7 @@ fn a_record_matches_its_own_run_and_says_what_differs() {
     let differs = |what: &[&str]| Ok(Status::Differs { what: what.iter().map(|w| (*w).to_string()).collect() });
     assert_eq!(verify(root.path(), &now, &scopes, None, true), differs(&["the counts of three", "the counts of two"]));
 
-    put(root.path(), "model/consensus/src/replica/acceptor.rs", "fn changed() {}");
+    put(root.path(), "model/consensus/src/replica/paxos/acceptor.rs", "fn changed() {}");
     let changed = fingerprint(root.path()).unwrap();
     assert_eq!(status(root.path(), &changed), differs(&["the sources (`check --record` renews it)"]));
     let mut other = now.clone();
@@ -97,7 +97,7 @@ fn the_larger_scopes_are_recorded_as_long_as_the_sources_are_the_same() {
     larger[0].unique_states += 1;
     assert_eq!(verify(root.path(), &now, &scopes, Some(&larger), true), differs("the counts of large"));
 
-    put(root.path(), "model/consensus/src/replica/acceptor.rs", "fn changed() {}");
+    put(root.path(), "model/consensus/src/replica/paxos/acceptor.rs", "fn changed() {}");
     let changed = fingerprint(root.path()).unwrap();
     write(root.path(), &changed, &scopes, None).unwrap();
     larger[0].unique_states -= 1;
@@ -111,7 +111,7 @@ fn what_cannot_be_read_is_said_in_one_line() {
     put(root.path(), FILE, "{");
     let error = status(root.path(), &now).unwrap_err();
     assert!(error.starts_with("spec/record.json is not a record: ") && !error.contains('\n'), "{error}");
-    put(root.path(), "model/consensus/src/replica/acceptor.rs", "fn acceptor() {\n    \"\n}");
+    put(root.path(), "model/consensus/src/replica/paxos/acceptor.rs", "fn acceptor() {\n    \"\n}");
     let error = fingerprint(root.path()).unwrap_err();
-    assert_eq!(error, "paxos-consensus: src/replica/acceptor.rs: line 2 is not Rust");
+    assert_eq!(error, "paxos-consensus: src/replica/paxos/acceptor.rs: line 2 is not Rust");
 }

@@ -221,7 +221,7 @@ fn next(text: &mut Text, run: &RunReport, context: &Context<'_>) {
     if !context.is_other_machine {
         text.say(
             "      break a rule, see it caught: ",
-            "edit model/consensus/src/replica/acceptor.rs; run `cargo first`",
+            "edit model/consensus/src/replica/paxos/acceptor.rs; run `cargo first`",
         );
     }
 }

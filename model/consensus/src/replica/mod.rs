@@ -1,6 +1,13 @@
 //! The replica: one actor that votes, leads, learns what is decided, applies it, and serves
 //! clients. This file defines its state and passes each input on to the file that handles it.
 //!
+//! | folder | what it has |
+//! |---|---|
+//! | `paxos/` | the algorithm: start with `paxos/mod.rs`, which names its five functions |
+//! | `log/` | what is stored and applied, snapshots, and catching up |
+//! | `membership/` | who the members are, and how that changes |
+//! | `clients/` | requests, from their arrival to the leader's batches |
+//!
 //! A crash leaves [`State::durable`], as it was last saved. Everything else in [`State`] is lost
 //! and begins anew in `on_start`. A handler saves at most once, and the runtime lets none of its
 //! messages leave before that save is synced.
@@ -10,7 +17,7 @@
 //! 1. A client sends its request to any node: the *origin*. The origin gives the operation an id if
 //!    it has none ([`client_requests`]) and forwards it to the leader ([`forwarding`]).
 //! 2. The leader puts the waiting operations into one entry, proposes it in the next slot, and asks
-//!    every voter to accept it (`flush_leader` in [`leader`]).
+//!    every voter to accept it (`propose` in [`leader`]).
 //! 3. An acceptor that has promised no higher ballot saves its vote and then answers (`on_accept`
 //!    in [`acceptor`]).
 //! 4. When a quorum has voted, the leader decides the slot (`decide_chosen` in [`leader`]). Its
@@ -25,52 +32,34 @@
 //! 1. The origin asks the leader for the slot up to which it must apply the log before it serves
 //!    the read (`read_rounds` in [`forwarding`]).
 //! 2. The leader notes its next free slot and sends heartbeats that carry the number of a new round
-//!    (`flush_leader` in [`leader`]).
+//!    (`begin_round` in `paxos/reads.rs`).
 //! 3. Members that have promised no higher ballot acknowledge the heartbeat. When a quorum has done
 //!    so, no other leader can have decided anything before the read began, and the leader sends the
-//!    slot to the origin (`answer_confirmed_reads` in [`leader`]).
+//!    slot to the origin (`answer_confirmed_reads` in `paxos/reads.rs`).
 //! 4. The origin answers once it has applied every slot below that one (`serve_reads` in
 //!    [`client_requests`]).
 //!
 //! Among three voters, an origin that follows saves a round trip on both ways: see `shortcuts.rs`.
 
-pub mod acceptor;
-#[doc(hidden)]
-pub mod backoff;
-pub mod ballot;
-#[doc(hidden)]
-pub mod catching_up;
-pub mod client_requests;
-pub mod comparison;
-pub mod configuration;
-pub mod durable;
-pub mod election;
-pub mod executor;
+mod clients;
 #[doc(hidden)]
 pub mod flow;
-pub mod forwarding;
-pub mod founding;
-pub mod handover;
-mod joining;
-pub mod leader;
-pub mod learner;
-pub mod level;
-pub mod members;
+mod log;
+mod membership;
 pub mod message;
-pub mod operation;
 pub mod options;
 mod pairs;
-pub mod proposer;
-pub mod recovery;
-pub mod registration;
+mod paxos;
+
+// The public paths of the modules have no folder.
+pub use clients::{client_requests, forwarding};
 #[doc(hidden)]
-pub mod retained;
+pub use log::{catching_up, retained, room};
+pub use log::{comparison, durable, executor, operation, snapshot, snapshot_items};
+pub use membership::{configuration, founding, level, members, recovery, registration, settings};
 #[doc(hidden)]
-pub mod room;
-pub mod settings;
-mod shortcuts;
-pub mod snapshot;
-pub mod snapshot_items;
+pub use paxos::backoff;
+pub use paxos::{acceptor, ballot, election, handover, leader, learner, proposer};
 
 #[allow(deprecated, reason = "programs of the first release use them")]
 pub use crate::released_names::replica::{gateway, handing, pieces};
@@ -85,6 +74,7 @@ use configuration::{Configuration, Configurations};
 use durable::Durable;
 use executor::Executor;
 use leader::Leader;
+use membership::joining;
 use message::{Message, MessageOf};
 use proposer::Proposer;
 use serde::{Deserialize, Serialize};

@@ -1,0 +1,415 @@
+//! The requests of this node's clients, from their arrival to their one answer. The node that takes
+//! a request from a client is the *origin* of the request.
+//!
+//! Every write runs in a session and has a sequence number there. Together they form its operation
+//! id, by which duplicates are recognised. A client may open its own session and number its writes,
+//! and can then safely retry them. The writes of all other clients run in the origin's session,
+//! which the origin opens with an operation in the log when it first needs it.
+//!
+//! [`super::forwarding`] sends writes to the leader, and asks the leader for the read index: the
+//! slot up to which the log must be applied before a read is served. The origin applies the log
+//! itself and answers from its own applied state.
+//!
+//! A write is *handed on* when this node forwards it to the leader, or queues it as the leader
+//! itself. Before that, the node can refuse the write: it was not carried out and never will be.
+//! After that, only the log can tell what became of it.
+
+use crate::coverage::CoveragePoint;
+use crate::machine::StateMachine;
+use crate::replica::ballot::Slot;
+use crate::replica::executor::Verdict;
+use crate::replica::message::{Message, Outcome, OutcomeOf, ReadId, Refusal, Request, Uncertainty};
+use crate::replica::operation::{Act, Done, OperationId, OperationKey, SessionId};
+use crate::replica::{Handler, Timer, pairs};
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A store counts fewer incarnations than this.
+const LIVES_MAX: u64 = 1 << 32;
+
+/// The session of this node, in which it performs the acts of clients that have no session.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum NodeSession {
+    /// There is no session: it was not needed yet, or it has ended.
+    #[default]
+    None,
+    /// The node is opening the session through the log.
+    Opening,
+    /// The session is open. The number is that of its next operation.
+    Open(SessionId, u64),
+}
+
+/// A client that waits for an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Client {
+    /// The client's address as an actor.
+    pub id: Id,
+    /// The client's number for the request.
+    pub number: u64,
+}
+
+/// A write that is not answered yet.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(bound = "S: StateMachine")]
+pub struct PendingWrite<S: StateMachine> {
+    /// The client that waits for the answer.
+    pub client: Client,
+    /// The act to perform.
+    pub act: Act<S::Command>,
+    /// The operation's id, and the sequence number below which all results of its session are
+    /// acknowledged. `None` until this node has assigned the id.
+    pub id: Option<(OperationId, u64)>,
+    /// Whether the act is performed in this node's session.
+    pub by_node: bool,
+    /// Whether the write was handed on. From then on it may be carried out at any time.
+    pub handed_on: bool,
+}
+
+/// How far a read has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum ReadStage {
+    /// The leader has not been asked yet.
+    Waiting,
+    /// The leader was asked, in the round of reads with this number.
+    Asked(u64),
+    /// The leader has confirmed the read. The first field is the number of the round of reads in
+    /// which the leader was asked, and the second is the read index. The read is served once every
+    /// slot below the index is applied.
+    From(u64, Slot),
+}
+
+/// A read that is not answered yet.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(bound = "S: StateMachine")]
+pub struct PendingRead<S: StateMachine> {
+    /// The client that waits for the answer.
+    pub client: Client,
+    /// The query.
+    pub query: S::Query,
+    /// How far the read has come.
+    pub stage: ReadStage,
+}
+
+/// The requests that wait at this node, and the node's session. A crash loses them, as it closes
+/// the connections of the clients.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(bound = "S: StateMachine")]
+pub struct ClientRequests<S: StateMachine> {
+    /// The incarnation number. It tells this node's current session and reads apart from those that
+    /// the node began before a restart or before it lost a session; see
+    /// [`crate::replica::durable::Durable::incarnation`]. It is `None` after a start and after the node has
+    /// lost its session. The node then takes a new number when a request next needs one.
+    pub incarnation: Option<u64>,
+    /// The node's session.
+    pub session: NodeSession,
+    /// How many requests have had to wait at this node since it started. Each of them takes its
+    /// local request number from this counter. That number also identifies the request's deadline
+    /// timer.
+    pub requests: u64,
+    /// The writes that are not answered yet, by their number at this node.
+    pub writes: BTreeMap<u64, PendingWrite<S>>,
+    /// Finds a pending write by its operation id. The value is the write's key in `writes`. Writes
+    /// that have no id yet are not listed.
+    ///
+    /// The `bool` is [`PendingWrite::by_node`]: true if this node assigned the id, false if the
+    /// client supplied it. It keeps two writes apart if a client supplies an id that this node has
+    /// also assigned.
+    #[serde(with = "pairs")]
+    pub named: BTreeMap<(OperationId, bool), u64>,
+    /// The reads that are not answered yet, by their number at this node.
+    pub reads: BTreeMap<u64, PendingRead<S>>,
+    /// How many rounds of reads this node has asked for since its start.
+    pub read_rounds: u64,
+    /// Whether this node has served a linearizable read since it started. While this is false,
+    /// local reads are handled as linearizable reads; afterwards they are answered at once. A
+    /// restart can set the applied state back, so a local read could otherwise return older data
+    /// than the node returned before the restart.
+    pub current: bool,
+}
+
+impl<S: StateMachine> Default for ClientRequests<S> {
+    fn default() -> Self {
+        ClientRequests {
+            incarnation: None,
+            session: NodeSession::None,
+            requests: 0,
+            writes: BTreeMap::new(),
+            named: BTreeMap::new(),
+            reads: BTreeMap::new(),
+            read_rounds: 0,
+            current: false,
+        }
+    }
+}
+
+impl<S: StateMachine> ClientRequests<S> {
+    /// Whether a write was not handed on yet, or the leader was not asked about a read.
+    pub(crate) fn waiting(&self) -> bool {
+        // Those are usually the newest.
+        self.writes.values().rev().any(|write| !write.handed_on)
+            || self.reads.values().rev().any(|read| read.stage == ReadStage::Waiting)
+    }
+
+    /// Whether no request waits.
+    pub(crate) fn idle(&self) -> bool {
+        self.writes.is_empty() && self.reads.is_empty()
+    }
+}
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// Takes a client's request. It is answered at once, or it waits until it is done or its
+    /// deadline passes.
+    pub(crate) fn on_request(&mut self, client: Client, timeout: Duration, request: Request<S::Command, S::Query>) {
+        match request {
+            Request::LocalRead(query) if self.state.gateway.current => {
+                CoveragePoint::LocalRead.hit();
+                self.answer(client, &query);
+            }
+            Request::Read(query) => self.take_read(client, timeout, query),
+            Request::LocalRead(query) => {
+                CoveragePoint::LocalReadConfirmed.hit();
+                self.take_read(client, timeout, query);
+            }
+            Request::Write { session, act } => self.take_write(client, timeout, session, act),
+        }
+    }
+
+    /// Adds a client's write to the pending writes, unless the node is too busy.
+    ///
+    /// If the client supplied an operation id in `session`, the request may be a retry. If the
+    /// session still has the operation's result, the client gets that result at once. If an earlier
+    /// request with the same id is pending here, this one replaces it, and the earlier one is
+    /// answered with an unknown outcome.
+    fn take_write(
+        &mut self,
+        client: Client,
+        timeout: Duration,
+        session: Option<(OperationId, u64)>,
+        act: Act<S::Command>,
+    ) {
+        let mut handed_on = false;
+        if let Some((id, _)) = session {
+            if let Some(done) = self.state.executor.answer(&id, false) {
+                CoveragePoint::RetryAnsweredAtOnce.hit();
+                let done = done.clone();
+                self.reply(client, Outcome::Done(done));
+                return;
+            }
+            if let Some(earlier) = self.state.gateway.named.get(&(id, false)).copied() {
+                CoveragePoint::AttemptSuperseded.hit();
+                handed_on = self.state.gateway.writes[&earlier].handed_on;
+                self.finish_write(earlier, Outcome::Unknown(Uncertainty::Superseded));
+            }
+        }
+        if self.refuse_if_busy(client) {
+            return;
+        }
+        let number = self.take_request(timeout);
+        let gateway = &mut self.state.to_mut().gateway;
+        let by_node = session.is_none();
+        if let Some((id, _)) = session {
+            gateway.named.insert((id, by_node), number);
+        }
+        gateway.writes.insert(number, PendingWrite { client, act, id: session, by_node, handed_on });
+    }
+
+    /// Refuses the request if too many are waiting. Returns whether it did.
+    fn refuse_if_busy(&mut self, client: Client) -> bool {
+        let gateway = &self.state.gateway;
+        let busy = gateway.writes.len() + gateway.reads.len() >= self.replica.options.requests_max;
+        if busy {
+            CoveragePoint::RequestRefusedBusy.hit();
+            self.reply(client, Outcome::Refused(Refusal::Busy));
+        }
+        busy
+    }
+
+    fn take_read(&mut self, client: Client, timeout: Duration, query: S::Query) {
+        if self.refuse_if_busy(client) {
+            return;
+        }
+        let number = self.take_request(timeout);
+        let read = PendingRead { client, query, stage: ReadStage::Waiting };
+        self.state.to_mut().gateway.reads.insert(number, read);
+    }
+
+    /// Takes a new incarnation number and saves it, unless the node already has one. The number is
+    /// never reused, neither after a restart nor for another session.
+    pub(crate) fn claim_incarnation(&mut self) {
+        if self.state.gateway.incarnation.is_none() {
+            let counted = self.counted_further().map_or(0, |life| life.saturating_add(LIVES_MAX));
+            let durable = self.durable_mut();
+            durable.incarnation = durable.incarnation.max(counted) + 1;
+            self.save();
+            self.state.to_mut().gateway.incarnation = Some(self.state.durable.incarnation);
+        }
+    }
+
+    /// Checks whether this node's incarnation number is too low to open a new session. If so,
+    /// returns the incarnation number that the node must exceed. Otherwise returns `None`.
+    ///
+    /// The applied state records which incarnation opened the node's session, and a lower
+    /// incarnation cannot replace that session. The node's number can be the lower one after its
+    /// store was replaced, because a new store starts counting at an arbitrary number.
+    pub(crate) fn counted_further(&self) -> Option<u64> {
+        let (_, life) = self.state.executor.session_of(self.id)?;
+        (life > self.state.durable.incarnation).then_some(life)
+    }
+
+    /// Assigns a local request number, starts the request's deadline timer, and returns the number.
+    /// Also schedules a flush, so that requests which arrive together go to the leader together.
+    fn take_request(&mut self, timeout: Duration) -> u64 {
+        self.claim_incarnation();
+        let gateway = &mut self.state.to_mut().gateway;
+        gateway.requests += 1;
+        let number = gateway.requests;
+        self.out.set_timer(Timer::Deadline(number), timeout..timeout);
+        self.out.set_timer(Timer::Flush, crate::replica::IMMEDIATELY);
+        number
+    }
+
+    pub(crate) fn arm_flush_if_waiting(&mut self) {
+        self.is_all_handed_on = self.is_all_handed_on || !self.state.gateway.waiting();
+        if !self.is_all_handed_on || self.awaits_members() {
+            self.out.set_timer(Timer::Flush, crate::replica::IMMEDIATELY);
+        }
+    }
+
+    /// Handles the leader's confirmation of a round of reads. The reads may be served once every
+    /// slot below `slot` is applied. If the reads belong to another node, the confirmation is
+    /// relayed to that node.
+    pub(crate) fn on_read_slot(&mut self, read: ReadId, slot: Slot) {
+        if read.origin != self.id {
+            CoveragePoint::ReadSlotRelayed.hit();
+            self.out.send(read.origin, Message::ReadSlot { read, slot });
+            return;
+        }
+        let gateway = &self.state.gateway;
+        let asked = |pending: &PendingRead<S>| match pending.stage {
+            ReadStage::Waiting => false,
+            ReadStage::Asked(number) => number == read.number,
+            ReadStage::From(number, later) => number == read.number && slot < later,
+        };
+        if gateway.incarnation != Some(read.incarnation) || !gateway.reads.values().any(asked) {
+            CoveragePoint::ReadSlotOutdated.hit();
+            return;
+        }
+        for pending in self.state.to_mut().gateway.reads.values_mut() {
+            if asked(pending) {
+                pending.stage = ReadStage::From(read.number, slot);
+            }
+        }
+        if self.state.executor.applied < slot {
+            CoveragePoint::ReadWaitsForApply.hit();
+        }
+        self.serve_reads();
+    }
+
+    /// Answers the confirmed reads whose slot has been reached.
+    pub(crate) fn serve_reads(&mut self) {
+        let applied = self.state.executor.applied;
+        let ready = |read: &PendingRead<S>| matches!(read.stage, ReadStage::From(_, slot) if slot <= applied);
+        let numbers: Vec<u64> = self.state.gateway.reads.iter().filter(|(_, r)| ready(r)).map(|(n, _)| *n).collect();
+        for number in numbers {
+            let gateway = &mut self.state.to_mut().gateway;
+            gateway.current = true;
+            if let Some(read) = gateway.reads.remove(&number) {
+                self.out.cancel_timer(Timer::Deadline(number));
+                self.answer(read.client, &read.query);
+            }
+        }
+    }
+
+    /// Handles the result of a decided operation, after this node has applied its entry or
+    /// installed a snapshot that covers it. If a client waits for the operation here, it gets its
+    /// answer. **A write is never answered as done before this point**: its entry is decided, and
+    /// this node's state includes it.
+    ///
+    /// If the operation opened this node's own session, a flush is scheduled. The flush assigns
+    /// operation ids to the writes that waited for the session, and sends them to the leader.
+    pub(crate) fn complete(&mut self, key: OperationKey, verdict: Verdict<S>) {
+        match key {
+            OperationKey::Open { node, incarnation } => {
+                let gateway = &self.state.gateway;
+                if node == self.id
+                    && gateway.incarnation == Some(incarnation)
+                    && gateway.session == NodeSession::Opening
+                    && let Verdict::Done(Done::Opened(session)) = verdict
+                {
+                    self.state.to_mut().gateway.session = NodeSession::Open(session, 1);
+                    self.arm_flush_if_waiting();
+                }
+            }
+            OperationKey::InSession(id, by_node) => {
+                let Some(number) = self.state.gateway.named.get(&(id, by_node)).copied() else { return };
+                let outcome = match verdict {
+                    Verdict::Done(done) => Outcome::Done(done),
+                    Verdict::Expired if by_node => {
+                        CoveragePoint::NodeSessionExpired.hit();
+                        if matches!(self.state.gateway.session, NodeSession::Open(session, _) if session == id.session)
+                        {
+                            let gateway = &mut self.state.to_mut().gateway;
+                            gateway.session = NodeSession::None;
+                            gateway.incarnation = None;
+                        }
+                        Outcome::Refused(Refusal::SessionExpired)
+                    }
+                    Verdict::Expired => Outcome::Unknown(Uncertainty::SessionExpired),
+                    Verdict::Stale => Outcome::Unknown(Uncertainty::Acknowledged),
+                    Verdict::BeyondWindow => Outcome::Unknown(Uncertainty::BeyondWindow),
+                };
+                self.finish_write(number, outcome);
+            }
+        }
+    }
+
+    /// Answers a request whose deadline has passed.
+    ///
+    /// A read is refused. A write is refused if it was never handed on to a leader, since it can
+    /// then never be carried out. Any other write may still be applied, so its client is told that
+    /// the outcome is unknown.
+    pub(crate) fn on_deadline(&mut self, number: u64) {
+        if let Some(read) = self.state.gateway.reads.get(&number) {
+            CoveragePoint::DeadlineOfRead.hit();
+            let client = read.client;
+            self.state.to_mut().gateway.reads.remove(&number);
+            self.reply(client, Outcome::Refused(Refusal::Deadline));
+            return;
+        }
+        let Some(write) = self.state.gateway.writes.get(&number) else {
+            return;
+        };
+        let outcome = if !write.handed_on {
+            CoveragePoint::DeadlineRefused.hit();
+            Outcome::Refused(Refusal::Deadline)
+        } else {
+            CoveragePoint::DeadlineUnknown.hit();
+            Outcome::Unknown(Uncertainty::Deadline)
+        };
+        self.finish_write(number, outcome);
+    }
+
+    /// Answers a waiting write and forgets it.
+    pub(crate) fn finish_write(&mut self, number: u64, outcome: OutcomeOf<S>) {
+        let gateway = &mut self.state.to_mut().gateway;
+        if let Some(write) = gateway.writes.remove(&number) {
+            if let Some((id, _)) = write.id {
+                gateway.named.remove(&(id, write.by_node));
+            }
+            self.out.cancel_timer(Timer::Deadline(number));
+            self.reply(write.client, outcome);
+        }
+        self.arm_flush_if_waiting();
+    }
+
+    fn answer(&mut self, client: Client, query: &S::Query) {
+        let (applied, answer) = (self.state.executor.applied, self.state.executor.machine.query(query));
+        self.reply(client, Outcome::Answer { applied, answer });
+    }
+
+    fn reply(&mut self, client: Client, outcome: OutcomeOf<S>) {
+        self.out.send(client.id, Message::Reply { number: client.number, outcome });
+    }
+}

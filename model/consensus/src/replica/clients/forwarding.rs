@@ -1,0 +1,277 @@
+//! How requests reach the leader. A node forwards its clients' requests to the leader that it
+//! follows, or to one peer if it cannot reach the leader directly: see [`crate::replica::flow`]. A follower
+//! that receives them relays them to its leader. No message is relayed twice, so none can
+//! circulate.
+
+use super::client_requests::{NodeSession, PendingWrite, ReadStage};
+use crate::coverage::CoveragePoint;
+use crate::machine::StateMachine;
+use crate::replica::flow::Flow;
+use crate::replica::message::{Message, ReadId};
+use crate::replica::operation::{Act, Operation, OperationId, fitting, operation_bytes};
+use crate::replica::{Handler, Role};
+use stateright::actor::Id;
+use std::sync::Arc;
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// Hands on the requests that wait, if this node knows a leader or leads itself.
+    pub(crate) fn flush_requests(&mut self) {
+        if self.state.following.is_none() || !self.state.gateway.waiting() {
+            return;
+        }
+        let leader = self.state.following.map(|leader| leader.node);
+        let Some(route) = self.forwarding_flow().map_or(leader, |flow| flow.route) else { return };
+        let operations = self.operations(false, usize::MAX);
+        let reads = self.read_rounds(false);
+        if let Role::Leading(_) = &self.state.role {
+            self.enqueue_own(operations, reads);
+        } else {
+            self.forward_to(route, operations, reads);
+        }
+    }
+
+    /// The most bytes of operations in a `Forward` or a proposal, unless it has only one.
+    pub(crate) fn batch_bytes(&self) -> usize {
+        let of_flow = self.replica.allowance.flow.and_then(|flow| flow.batch_bytes);
+        of_flow.unwrap_or(usize::MAX).min(self.replica.options.bytes_max)
+    }
+
+    /// The flow that limits forwarding. A leader's own requests cross no link.
+    fn forwarding_flow(&self) -> Option<Flow> {
+        self.replica.allowance.flow.filter(|_| !matches!(self.state.role, Role::Leading(_)))
+    }
+
+    /// Whether a resend tick repeats the request with this local number.
+    fn is_due(&self, number: u64) -> bool {
+        self.forwarding_flow().is_none_or(|flow| number < flow.requests_below)
+    }
+
+    /// Resends the unanswered requests of this node's clients. A leader puts them into its own
+    /// queue. Any other replica sends those that are due along the route of its [`Flow`]. Without
+    /// a flow, it sends the oldest [`crate::replica::Options::bytes_max`] bytes to all other members.
+    ///
+    /// A peer that relays is also sent a `Fetch` for decided entries, because this replica must
+    /// apply the log before it can answer its clients. Asking only the leader would not be enough:
+    /// the link may fail in one direction, so that heartbeats arrive here but no `Fetch` reaches
+    /// the leader.
+    pub(crate) fn resend_requests(&mut self) {
+        if self.state.gateway.idle() {
+            return;
+        }
+        if let Some(flow) = self.forwarding_flow() {
+            let Some(route) = flow.route else { return };
+            let (operations, reads) = (self.operations(true, usize::MAX), self.read_rounds(true));
+            self.forward_to(route, operations, reads);
+            if self.state.following.is_none_or(|leader| leader.node != route) {
+                self.fetch(route);
+            }
+            return;
+        }
+        let leads = matches!(self.state.role, Role::Leading(_));
+        let mut peers = self.members();
+        // This replica may lack the entry that added its leader.
+        peers.extend(self.state.following.map(|leader| leader.node));
+        peers.remove(&self.id);
+        if !leads && peers.is_empty() {
+            return;
+        }
+        let operations = self.operations(true, if leads { usize::MAX } else { self.replica.options.bytes_max });
+        let reads = self.read_rounds(true);
+        if leads {
+            self.enqueue_own(operations, reads);
+            return;
+        }
+        for peer in peers {
+            self.forward_to(peer, operations.clone(), reads.clone());
+            self.fetch(peer);
+        }
+    }
+
+    /// Sends operations and rounds of reads to `peer`, in as many messages as they need.
+    fn forward_to(&mut self, peer: Id, mut operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
+        while !operations.is_empty() {
+            let count = fitting(operations.iter().map(operation_bytes::<S>), self.batch_bytes());
+            let rest = operations.split_off(count);
+            if !rest.is_empty() {
+                CoveragePoint::ForwardFullOfBytes.hit();
+            }
+            self.out.send(peer, Message::Forward { operations: operations.into(), relayed: false });
+            operations = rest;
+        }
+        for read in reads {
+            self.out.send(peer, Message::ReadIndex { read, relayed: self.vouches(peer) });
+        }
+    }
+
+    /// Queues this node's own operations and reads, as the leader.
+    fn enqueue_own(&mut self, operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
+        for operation in operations {
+            self.enqueue(operation);
+        }
+        for read in reads {
+            self.enqueue_read(self.id, read);
+        }
+    }
+
+    /// Returns the client writes to forward to the leader, as operations, and marks them as sent
+    /// (`handed_on`). Returns those not sent yet and, if `again` is true, the unanswered ones that
+    /// are due. The returned list is cut off at `bytes_max` bytes, but its first operation may
+    /// be of any size.
+    ///
+    /// A write whose client has no session uses this node's session, and needs an operation id from
+    /// that session. It is left out until it has an id. If the session is not open yet, the list
+    /// begins with the operation that opens it.
+    fn operations(&mut self, again: bool, bytes_max: usize) -> Vec<Operation<S::Command>> {
+        self.number_acts();
+        let mut operations = Vec::new();
+        let gateway = &self.state.gateway;
+        if let Some(incarnation) = gateway.incarnation
+            && gateway.session == NodeSession::Opening
+            && (again || gateway.writes.values().any(|write| write.by_node && !write.handed_on))
+        {
+            operations.push((None, Operation::Open { node: self.id, incarnation }));
+        }
+        // The leader drops these acts until the members have answered it, and soon forgets the
+        // answers. They are small, so every tick repeats them.
+        let polls = |write: &PendingWrite<S>| matches!(write.act, Act::RaiseLevel(_) | Act::ChangeMembers { .. });
+        let repeats = |number: u64, write: &PendingWrite<S>| again && (self.is_due(number) || polls(write));
+        for (number, write) in gateway.writes.iter().filter(|(n, write)| repeats(**n, write) || !write.handed_on) {
+            if let Some((id, acknowledged_below)) = write.id {
+                let (by_node, act) = (write.by_node, write.act.clone());
+                operations.push((Some(*number), Operation::InSession { id, by_node, acknowledged_below, act }));
+            }
+        }
+        let count = fitting(operations.iter().map(|(_, operation)| operation_bytes::<S>(operation)), bytes_max);
+        if count < operations.len() {
+            CoveragePoint::ForwardAgainFullOfBytes.hit();
+        }
+        operations.truncate(count);
+        for number in operations.iter().filter_map(|(number, _)| *number) {
+            if let Some(write) = self.state.to_mut().gateway.writes.get_mut(&number) {
+                write.handed_on = true;
+            }
+        }
+        operations.into_iter().map(|(_, operation)| operation).collect()
+    }
+
+    /// Assigns operation ids in this node's session to the pending writes that have none. Stops
+    /// when `replies_max` sequence numbers are unacknowledged, because the session keeps no more
+    /// results than that. If the session is not open, assigns no ids and only marks the session as
+    /// opening; the caller then sends the operation that opens it.
+    fn number_acts(&mut self) {
+        let gateway = &self.state.gateway;
+        let unnamed: Vec<u64> =
+            gateway.writes.iter().filter(|(_, write)| write.id.is_none()).map(|(n, _)| *n).collect();
+        if unnamed.is_empty() {
+            return;
+        }
+        match gateway.session {
+            NodeSession::None => {
+                self.claim_incarnation();
+                self.state.to_mut().gateway.session = NodeSession::Opening;
+            }
+            NodeSession::Opening => {
+                if self.counted_further().is_some() {
+                    CoveragePoint::StoreReplaced.hit();
+                    self.state.to_mut().gateway.incarnation = None;
+                    self.claim_incarnation();
+                }
+            }
+            NodeSession::Open(session, mut next) => {
+                // Find the lowest sequence number that still waits for its result. This node has
+                // the results of all operations below it, so it can acknowledge them.
+                let from = (OperationId { session, sequence: 0 }, false);
+                let outstanding =
+                    gateway.named.range(from..).find(|((id, by_node), _)| id.session != session || *by_node);
+                let acknowledged_below = match outstanding {
+                    Some(((id, _), _)) if id.session == session => id.sequence,
+                    _ => next,
+                };
+                let replies_max = self.all_configurations().at(self.state.durable.decided).replies_max;
+                let gateway = &mut self.state.to_mut().gateway;
+                for number in unnamed {
+                    if next - acknowledged_below >= replies_max {
+                        CoveragePoint::SessionWindowFull.hit();
+                        break;
+                    }
+                    if let Some(write) = gateway.writes.get_mut(&number) {
+                        let id = OperationId { session, sequence: next };
+                        write.id = Some((id, acknowledged_below));
+                        gateway.named.insert((id, true), number);
+                        next += 1;
+                    }
+                }
+                gateway.session = NodeSession::Open(session, next);
+            }
+        }
+    }
+
+    /// Returns the rounds for which to request a read index from the leader. A round is a group of
+    /// reads that share one request. All reads that are not in a round yet form one new round. If
+    /// `again`, the earlier rounds that still have unanswered reads are returned too.
+    ///
+    /// Even a round that already has a read index is requested again, because its reads could
+    /// otherwise wait for ever. The leader that gave the index may have been deposed before it
+    /// decided every slot below the index, and an idle cluster may never fill those slots. The new
+    /// leader may give a lower index. Either index is safe, so the reads use the lower one.
+    fn read_rounds(&mut self, again: bool) -> Vec<ReadId> {
+        if self.state.gateway.reads.is_empty() {
+            return Vec::new();
+        }
+        self.claim_incarnation();
+        let incarnation = self.state.durable.incarnation;
+        let mut numbers = Vec::new();
+        if again {
+            let due = self.state.gateway.reads.iter().filter(|(number, _)| self.is_due(**number));
+            numbers.extend(due.filter_map(|(_, read)| match read.stage {
+                ReadStage::Asked(number) | ReadStage::From(number, _) => Some(number),
+                ReadStage::Waiting => None,
+            }));
+            numbers.dedup();
+        }
+        if self.state.gateway.reads.values().any(|read| read.stage == ReadStage::Waiting) {
+            let gateway = &mut self.state.to_mut().gateway;
+            gateway.read_rounds += 1;
+            let number = gateway.read_rounds;
+            for read in gateway.reads.values_mut().filter(|read| read.stage == ReadStage::Waiting) {
+                read.stage = ReadStage::Asked(number);
+            }
+            numbers.push(number);
+        }
+        numbers.into_iter().map(|number| ReadId { origin: self.id, incarnation, number }).collect()
+    }
+
+    /// Handles operations that another node has forwarded. A leader queues them. A follower relays
+    /// them to its leader, unless they were already `relayed` or came from that leader.
+    pub(crate) fn on_forward(&mut self, src: Id, operations: Arc<[Operation<S::Command>]>, relayed: bool) {
+        match (&self.state.role, self.state.following) {
+            (Role::Leading(_), _) => {
+                for operation in operations.iter() {
+                    self.enqueue(operation.clone());
+                }
+            }
+            (_, Some(leader)) if !relayed && leader.node != src => {
+                CoveragePoint::ForwardRelayed.hit();
+                self.out.send(leader.node, Message::Forward { operations, relayed: true });
+            }
+            (Role::Following | Role::Polling { .. } | Role::Preparing(_), _) => {}
+        }
+    }
+
+    /// Handles another node's request for a read index. A leader queues the request, and answers
+    /// once a quorum has confirmed its leadership. A follower relays the request to its leader,
+    /// unless it was already `relayed` or came from that leader.
+    pub(crate) fn on_read_index(&mut self, src: Id, read: ReadId, relayed: bool) {
+        if relayed && self.answers_at_once(src, read) {
+            return;
+        }
+        match (&self.state.role, self.state.following) {
+            (Role::Leading(_), _) => self.enqueue_read(src, read),
+            (_, Some(leader)) if !relayed && leader.node != src => {
+                CoveragePoint::ReadRelayed.hit();
+                self.out.send(leader.node, Message::ReadIndex { read, relayed: true });
+            }
+            (Role::Following | Role::Polling { .. } | Role::Preparing(_), _) => {}
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! What follows from a decision: the entry is applied, clients are answered, and it may be saved.
+
+use super::operation::Entry;
+use super::room::Allowance;
+use crate::coverage::CoveragePoint;
+use crate::machine::StateMachine;
+use crate::replica::Handler;
+use crate::replica::ballot::Slot;
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// Applies `entry`, which was just decided in `slot`. Then answers this node's clients whose
+    /// writes are in the entry or whose reads waited for this slot.
+    ///
+    /// A change of permissions is saved: a node that restarts without a quorum must not let in
+    /// those whom it has already locked out.
+    pub(crate) fn apply_decided(&mut self, slot: Slot, entry: Entry<S::Command>) {
+        let durable = self.durable_mut();
+        if durable.arriving.as_ref().is_some_and(|arriving| arriving.executor.applied <= slot + 1) {
+            CoveragePoint::ArrivingOvertaken.hit();
+            durable.arriving = None;
+            self.state.to_mut().source = None;
+        }
+        self.count_lag(slot, &entry);
+        let (ruling, _) = self.all_configurations().latest();
+        let permissions = self.replica.allowance.saves_permissions.then(|| self.permissions_version());
+        let verdicts = self.state.to_mut().executor.apply(slot, &entry, self.replica.configurations.at(slot));
+        self.take_snapshot();
+        if permissions.is_some_and(|before| before != self.permissions_version()) {
+            self.save();
+        }
+        self.forget_proposal(slot);
+        for (key, verdict) in verdicts {
+            self.complete(key, verdict);
+        }
+        self.serve_reads();
+        self.lead_new_members(ruling);
+    }
+
+    fn permissions_version(&self) -> u64 {
+        self.state.executor.machine.permissions_version()
+    }
+
+    /// Runs on each resend tick. A voter saves its decisions with its next vote. A replica that is
+    /// no voter casts none, and would lose everything since its start in a crash. A store that is
+    /// short of space cannot wait for a vote either.
+    pub(crate) fn save_decisions(&mut self) {
+        let Allowance { saves_decisions, is_full, .. } = self.replica.allowance;
+        let casts_no_vote = self.state.durable.decided > 0 && !self.knows_as_voter(self.id);
+        if (casts_no_vote || saves_decisions) && !is_full {
+            self.save();
+        }
+    }
+}

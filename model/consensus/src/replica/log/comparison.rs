@@ -1,0 +1,168 @@
+//! Finds a replica whose applied state has diverged from the others', for example through memory
+//! corruption.
+//!
+//! All replicas take snapshots at the same slots, so they can compare them. After each snapshot,
+//! the leader asks all members for a digest of one range of the snapshot's items. The next
+//! snapshot's comparison covers the next range.
+//!
+//! If a quorum agrees on a digest, any replica with a different digest stops. It ignores all
+//! further input, and its node reports the reason. Its earlier votes remain valid.
+//!
+//! A replica that no longer has, or does not yet have, a snapshot of that slot gives no answer.
+
+use super::executor::Executor;
+use super::snapshot_items::SnapshotKeyOf;
+use crate::coverage::CoveragePoint;
+use crate::machine::StateMachine;
+use crate::replica::ballot::Slot;
+use crate::replica::message::Message;
+use crate::replica::{Handler, Role};
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
+
+/// One digest covers snapshot items that total about this many bytes. A leader computes such a
+/// digest in a fraction of a millisecond.
+const COMPARED_BYTES: usize = 64 << 10;
+
+/// The comparison that a leader began last.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(bound = "S: StateMachine")]
+pub struct Comparison<S: StateMachine> {
+    /// The slot of the snapshots that are compared.
+    pub slot: Slot,
+    /// The key after which the compared items begin; `None` for the beginning.
+    pub after: Option<SnapshotKeyOf<S>>,
+    /// The key of the last compared item; `None` if the range reaches the end of the snapshot.
+    pub up_to: Option<SnapshotKeyOf<S>>,
+    /// The digest that each member gave.
+    pub digests: BTreeMap<Id, u64>,
+}
+
+/// Hashes the items of `state` that follow the key `after`, and stops once it has covered about
+/// `COMPARED_BYTES` bytes. Returns the digest and the key of the last item hashed, after which the
+/// next range begins. The key is `None` if the range reached the end of the state. The digest does
+/// not depend on the compiler, so nodes from different builds can compare theirs.
+fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>) -> (u64, Option<SnapshotKeyOf<S>>) {
+    let (mut hasher, mut bytes) = (Fnv::default(), 0);
+    let mut items = state.pieces(after).peekable();
+    while let Some((key, item)) = items.next() {
+        bytes += Executor::<S>::piece_bytes(&key, &item);
+        serde_json::to_writer(&mut hasher, &(&key, &item)).expect("every item has a form in JSON");
+        if bytes >= COMPARED_BYTES && items.peek().is_some() {
+            return (hasher.0, Some(key));
+        }
+    }
+    (hasher.0, None)
+}
+
+/// The hash FNV-1a. It need not resist an attack: members do not lie.
+struct Fnv(u64);
+
+impl Default for Fnv {
+    fn default() -> Self {
+        Fnv(0xcbf2_9ce4_8422_2325)
+    }
+}
+
+impl Write for Fnv {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 = bytes.iter().fold(self.0, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3));
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// Begins to compare the members' snapshots, if this replica leads and has not yet compared its
+    /// latest snapshot.
+    ///
+    /// Nothing is compared at feature level 0, where each node takes its settings from its own
+    /// configuration file. Different files can legitimately lead to different states.
+    pub(crate) fn compare_states(&mut self) {
+        let snapshot = &self.state.durable.snapshot;
+        let before = self.state.comparison.as_ref();
+        let leads = matches!(self.state.role, Role::Leading(_));
+        if !leads || snapshot.level() == 0 || before.is_some_and(|before| before.slot == snapshot.applied) {
+            return;
+        }
+        CoveragePoint::StatesCompared.hit();
+        let (slot, after) = (snapshot.applied, before.and_then(|before| before.up_to.clone()));
+        let (own, up_to) = digest(snapshot, after.as_ref());
+        let digests = BTreeMap::from([(self.id, own)]);
+        self.state.to_mut().comparison = Some(Comparison { slot, after: after.clone(), up_to, digests });
+        for member in self.all_configurations().clone().at(slot).members.keys().filter(|member| **member != self.id) {
+            self.out.send(*member, Message::Compare { slot, after: after.clone(), agreed: None });
+        }
+    }
+
+    /// Handles a leader's `Compare`, if this replica's snapshot is at `slot`. Computes the digest
+    /// of the range of snapshot items that follows the key `after`. If `agreed` is `None`, sends
+    /// that digest to the leader. Otherwise `agreed` is the digest that a quorum reported, and this
+    /// replica stops if its own differs.
+    pub(crate) fn on_compare(&mut self, src: Id, slot: Slot, after: Option<SnapshotKeyOf<S>>, agreed: Option<u64>) {
+        let snapshot = &self.state.durable.snapshot;
+        if snapshot.applied != slot {
+            CoveragePoint::ComparedAtOtherSlot.hit();
+            return;
+        }
+        let (digest, _) = digest(snapshot, after.as_ref());
+        match agreed {
+            None => self.out.send(src, Message::Compared { slot, after, digest }),
+            Some(agreed) if agreed != digest => self.state.to_mut().differs = Some(slot),
+            Some(_) => {}
+        }
+    }
+
+    /// Records a member's digest. Once a quorum agrees on a digest, the leader notifies the members
+    /// that sent a different one. It stops if its own digest differs.
+    pub(crate) fn on_compared(&mut self, src: Id, slot: Slot, after: Option<SnapshotKeyOf<S>>, digest: u64) {
+        let is_asked = |comparison: &Comparison<S>| comparison.slot == slot && comparison.after == after;
+        if !matches!(self.state.role, Role::Leading(_)) || !self.state.comparison.as_ref().is_some_and(is_asked) {
+            CoveragePoint::ComparedOutdated.hit();
+            return;
+        }
+        let Some(comparison) = &mut self.state.to_mut().comparison else { return };
+        comparison.digests.insert(src, digest);
+        let digests = comparison.digests.clone();
+        let given = |digest: u64| digests.iter().filter(move |(_, other)| **other == digest).map(|(node, _)| *node);
+        let configurations = self.all_configurations();
+        let configuration = configurations.at(slot);
+        let is_agreed = |digest: &&u64| configuration.is_quorum(&given(**digest).collect::<BTreeSet<Id>>());
+        let Some(agreed) = digests.values().find(is_agreed).copied() else { return };
+        for (node, _) in digests.iter().filter(|(_, digest)| **digest != agreed) {
+            if *node == self.id {
+                self.state.to_mut().differs = Some(slot);
+            } else {
+                self.out.send(*node, Message::Compare { slot, after: after.clone(), agreed: Some(agreed) });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::{Command, Kv, Put};
+
+    /// The digests are compared between programs, so they must never change.
+    #[test]
+    fn a_digest_covers_a_part_of_the_items_and_stays_what_it_is() {
+        let mut state = Executor::<Kv>::default();
+        let put = |key: u32| Put { key: format!("k{key:03}").into(), val: "v".repeat(1000).into(), ver: None };
+        state.machine.apply(&Command::Write { puts: (0..100).map(put).collect(), atomic: false });
+        let (first, up_to) = digest(&state, None);
+        let (second, end) = digest(&state, up_to.as_ref());
+        assert!(up_to.is_some() && end.is_none() && first != second);
+        assert_eq!(first, FIRST);
+        state.machine.apply(&Command::Write { puts: vec![put(99)], atomic: false });
+        assert_eq!(digest(&state, None).0, first, "a later item has changed");
+        assert_ne!(digest(&state, up_to.as_ref()).0, second);
+    }
+
+    const FIRST: u64 = 10_699_510_821_021_986_947;
+}

@@ -1,0 +1,274 @@
+//! The executor: it applies decided entries in order, and applies no operation twice (D. Ongaro's
+//! thesis, section 6.3).
+//!
+//! A client numbers its operations in a session. The session keeps the result of each operation
+//! until the client has acknowledged it. A retried operation can occur in the log more than once.
+//! If the session already has a result for the operation that is to be applied, the executor
+//! returns that result and does not apply the operation again. See `perform`.
+//!
+//! Everything here depends on the decided log alone. So at the same slot all replicas have the same
+//! sessions, and they agree on which operation is a duplicate and which session ends.
+
+use super::operation::{Act, Done, Entry, Operation, OperationId, OperationKey, SessionId};
+use crate::coverage::CoveragePoint;
+use crate::machine::StateMachine;
+use crate::replica::ballot::Slot;
+use crate::replica::configuration::Configuration;
+use crate::replica::settings::Settings;
+use imbl::OrdMap;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+/// A session: its results, and what is known of its client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Session<S: StateMachine> {
+    /// The id and incarnation number of the node that opened this session for itself, to write on
+    /// behalf of clients that have no session. `None` if a client opened the session.
+    pub owner: Option<(stateright::actor::Id, u64)>,
+    /// The slot of the latest operation in the session.
+    pub used: Slot,
+    /// The client has the results of all operations below this number.
+    pub acknowledged_below: u64,
+    /// The results of the applied operations that the client has not acknowledged, keyed by
+    /// sequence number. Operations may be applied in any order.
+    pub done: OrdMap<u64, Done<S::Reply>>,
+}
+
+/// The result of executing an operation from the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict<S: StateMachine> {
+    /// It was applied, now or earlier, with this result.
+    Done(Done<S::Reply>),
+    /// The operation was not applied, because its session is unknown, has ended, or is of the wrong
+    /// kind. The kind is wrong if a client used a node's session, or a node used a client's.
+    Expired,
+    /// It was not applied, because the client has already acknowledged it.
+    Stale,
+    /// It was not applied, because its number is too far above the acknowledged ones.
+    BeyondWindow,
+}
+
+/// The applied state. The effect of the next entry depends on this state and the configuration, and
+/// on nothing else.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Executor<S: StateMachine> {
+    /// All slots below this one are applied.
+    pub applied: Slot,
+    /// The state machine.
+    pub machine: S,
+    /// The open sessions.
+    pub sessions: OrdMap<SessionId, Session<S>>,
+    /// The feature level and the replicated settings. `None` at level 0, where each node uses its
+    /// configuration file.
+    pub settings: Option<Arc<Settings>>,
+}
+
+/// `imbl` hashes the elements of a map without their number, so the lengths are hashed here too.
+impl<S: StateMachine> Hash for Executor<S> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.applied.hash(state);
+        self.machine.hash(state);
+        state.write_usize(self.sessions.len());
+        for (id, session) in &self.sessions {
+            id.hash(state);
+            session.owner.hash(state);
+            session.used.hash(state);
+            session.acknowledged_below.hash(state);
+            state.write_usize(session.done.len());
+            session.done.hash(state);
+        }
+        self.settings.hash(state);
+    }
+}
+
+impl<S: StateMachine> Executor<S> {
+    /// Applies the entry of the next slot. Returns what became of each operation, in order.
+    ///
+    /// `rules` supplies the limits on sessions at feature level 0. At higher levels it is ignored,
+    /// and the limits come from the replicated settings as they were before this entry.
+    pub fn apply(
+        &mut self,
+        slot: Slot,
+        entry: &Entry<S::Command>,
+        rules: &Configuration,
+    ) -> Vec<(OperationKey, Verdict<S>)> {
+        assert_eq!(slot, self.applied, "entries are applied in order, each once");
+        self.applied = slot + 1;
+        let settings = self.settings.clone();
+        let rules = settings.as_ref().map_or(rules, |settings| settings.configurations.at(slot));
+        let operations = entry.operations().iter().zip(0..);
+        operations
+            .map(|(operation, position)| {
+                let here = SessionId { slot, position };
+                let verdict = match operation {
+                    Operation::Open { node, incarnation } => self.open_for_node(here, (*node, *incarnation), rules),
+                    Operation::InSession { id, by_node, acknowledged_below, act } => {
+                        if self.sessions.get(&id.session).is_some_and(|session| session.owner.is_some() == *by_node) {
+                            self.perform(here, *id, *acknowledged_below, act, rules)
+                        } else {
+                            CoveragePoint::SessionUnknown.hit();
+                            Verdict::Expired
+                        }
+                    }
+                };
+                (operation.key(), verdict)
+            })
+            .collect()
+    }
+
+    /// The result of an operation, if it was applied and its session still keeps the result.
+    /// `by_node` is true if the operation was sent in a node's own session, and false if in a
+    /// client's. Returns `None` if the session is of the other kind.
+    pub fn answer(&self, id: &OperationId, by_node: bool) -> Option<&Done<S::Reply>> {
+        let session = self.sessions.get(&id.session)?;
+        if session.owner.is_some() == by_node { session.done.get(&id.sequence) } else { None }
+    }
+
+    /// Whether the operation was applied already, so that it need not be proposed again.
+    pub fn has_answer(&self, key: &OperationKey) -> bool {
+        match key {
+            OperationKey::Open { node, incarnation } => {
+                self.session_of(*node).is_some_and(|(_, life)| life >= *incarnation)
+            }
+            OperationKey::InSession(id, by_node) => self.answer(id, *by_node).is_some(),
+        }
+    }
+
+    /// The session that `node` has opened for itself, and the incarnation that opened it.
+    pub(crate) fn session_of(&self, node: stateright::actor::Id) -> Option<(SessionId, u64)> {
+        self.sessions.iter().find_map(|(id, session)| match session.owner {
+            Some((owner, life)) if owner == node => Some((*id, life)),
+            _ => None,
+        })
+    }
+
+    /// Opens a session for `owner`, a node and its incarnation number. If an earlier incarnation of
+    /// that node has a session, that session ends. Opens nothing if the same incarnation or a later
+    /// one already has a session.
+    fn open_for_node(
+        &mut self,
+        here: SessionId,
+        owner: (stateright::actor::Id, u64),
+        rules: &Configuration,
+    ) -> Verdict<S> {
+        match self.session_of(owner.0) {
+            Some((id, life)) if life == owner.1 => {
+                CoveragePoint::SessionOpenedAgain.hit();
+                return Verdict::Done(Done::Opened(id));
+            }
+            Some((_, life)) if life > owner.1 => {
+                CoveragePoint::SessionOpenStale.hit();
+                return Verdict::Expired;
+            }
+            Some((earlier, _)) => {
+                CoveragePoint::SessionReplaced.hit();
+                self.sessions.remove(&earlier);
+            }
+            None => {}
+        }
+        Verdict::Done(self.open(here, Some(owner), rules))
+    }
+
+    /// Opens a session. If as many are open as the limit allows, the least recently used one ends.
+    fn open(
+        &mut self,
+        here: SessionId,
+        owner: Option<(stateright::actor::Id, u64)>,
+        rules: &Configuration,
+    ) -> Done<S::Reply> {
+        CoveragePoint::SessionOpened.hit();
+        if self.sessions.len() >= rules.sessions_max
+            && let Some(oldest) =
+                self.sessions.iter().min_by_key(|(id, session)| (session.used, **id)).map(|(id, _)| *id)
+        {
+            CoveragePoint::SessionEvicted.hit();
+            self.sessions.remove(&oldest);
+        }
+        let session = Session { owner, used: here.slot, acknowledged_below: 1, done: OrdMap::new() };
+        self.sessions.insert(here, session);
+        Done::Opened(here)
+    }
+
+    /// Applies the operation `id`, whose content is `act`, at most once. It is skipped as a
+    /// duplicate if its session already holds a result for its sequence number, or if the client
+    /// has already acknowledged that number. It is also skipped if its session is not open, or if
+    /// its number is beyond the window that `replies_max` allows.
+    fn perform(
+        &mut self,
+        here: SessionId,
+        id: OperationId,
+        acknowledged_below: u64,
+        act: &Act<S::Command>,
+        rules: &Configuration,
+    ) -> Verdict<S> {
+        let Some(session) = self.sessions.get_mut(&id.session) else { return Verdict::Expired };
+        session.used = here.slot;
+        if acknowledged_below > session.acknowledged_below {
+            session.acknowledged_below = acknowledged_below;
+            // Remove the acknowledged results one by one; usually there is only one. Splitting the
+            // map at `acknowledged_below` instead would cost as much as a full scan.
+            while let Some((first, _)) = session.done.get_min().filter(|(first, _)| *first < acknowledged_below) {
+                let first = *first;
+                session.done.remove(&first);
+            }
+        }
+        if let Some(done) = session.done.get(&id.sequence) {
+            CoveragePoint::DuplicateAnswered.hit();
+            return Verdict::Done(done.clone());
+        }
+        if id.sequence < session.acknowledged_below {
+            CoveragePoint::OperationStale.hit();
+            return Verdict::Stale;
+        }
+        if id.sequence - session.acknowledged_below >= rules.replies_max {
+            CoveragePoint::OperationBeyondWindow.hit();
+            return Verdict::BeyondWindow;
+        }
+        let done = match act {
+            Act::Apply(command) => Done::Applied(self.machine.apply(command)),
+            Act::OpenSession => self.open(here, None, rules),
+            Act::ExpireSession(target) => {
+                // A client cannot end a node's session.
+                if self.sessions.get(target).is_some_and(|session| session.owner.is_some()) {
+                    CoveragePoint::SessionNotClients.hit();
+                } else {
+                    CoveragePoint::SessionExpired.hit();
+                    self.sessions.remove(target);
+                }
+                Done::Expired
+            }
+            Act::ExpireUnused(since) => {
+                let unused = |session: &Session<S>| session.owner.is_none() && session.used < *since;
+                let ids = self.sessions.iter().filter(|(_, session)| unused(session)).map(|(id, _)| *id);
+                for id in ids.collect::<Vec<_>>() {
+                    CoveragePoint::UnusedSessionExpired.hit();
+                    self.sessions.remove(&id);
+                }
+                Done::Expired
+            }
+            Act::RaiseLevel(settings) => {
+                let allowed = self.raise_level(here.slot + 1, settings);
+                Done::Set { allowed, settings: self.settings.clone() }
+            }
+            Act::ChangeSettings(changes) => {
+                let allowed = self.change_settings(here.slot + 1, changes);
+                Done::Set { allowed, settings: self.settings.clone() }
+            }
+            Act::ChangeMembers { based_on, members } => {
+                let allowed = self.change_members(here.slot, *based_on, members);
+                Done::Set { allowed, settings: self.settings.clone() }
+            }
+            Act::Register { based_on, node, registration } => {
+                let allowed = self.register(here.slot, *based_on, *node, registration);
+                Done::Set { allowed, settings: self.settings.clone() }
+            }
+        };
+        if matches!(&done, Done::Applied(reply) if !S::is_final(reply)) {
+            return Verdict::Done(done);
+        }
+        if let Some(session) = self.sessions.get_mut(&id.session) {
+            session.done.insert(id.sequence, done.clone());
+        }
+        Verdict::Done(done)
+    }
+}

@@ -1,0 +1,87 @@
+//! Sends decided entries to a member that lacks them, and takes those that another one sends.
+
+use super::operation::{Entry, entry_bytes, fitting};
+use crate::coverage::CoveragePoint;
+use crate::machine::StateMachine;
+use crate::replica::ballot::Slot;
+use crate::replica::flow::Window;
+use crate::replica::leader::Leader;
+use crate::replica::message::{Arrived, Message};
+use crate::replica::{Handler, Role};
+use stateright::actor::Id;
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// Sends `dst` the decided entries from slot `from` on, as many as the [`Window`] allows. If
+    /// this replica has truncated slot `from` from its log, or if `dst` joins the cluster, sends a
+    /// chunk of a snapshot instead. `arriving` says how much of a snapshot `dst` has received.
+    pub(crate) fn send_decided(&mut self, dst: Id, from: Slot, arriving: Option<Arrived<S::Place>>) {
+        let window = self.window();
+        if dst == self.id || window.chunks == 0 {
+            return;
+        }
+        let (durable, mut from) = (&self.state.durable, from.max(window.next));
+        if from < self.first_for(dst) {
+            self.send_snapshot_chunk(dst, arriving);
+            return;
+        }
+        for _ in 0..window.chunks {
+            let end = durable.decided.min(from.saturating_add(self.replica.options.fetch_max));
+            if from >= end {
+                break;
+            }
+            let sizes = (from..end).map(|slot| entry_bytes::<S>(&durable.log[&slot]));
+            let count = fitting(sizes, window.chunk_bytes);
+            if (count as u64) < end - from {
+                CoveragePoint::DecidedFullOfBytes.hit();
+            }
+            let entries = (from..end).take(count).map(|slot| durable.log[&slot].clone()).collect();
+            self.out.send(dst, Message::Decided { from, entries });
+            from += count as u64;
+        }
+    }
+
+    /// The chunks that this step may send to a member that is behind.
+    pub(crate) fn window(&self) -> Window {
+        let one_chunk = Window { chunks: 1, chunk_bytes: self.replica.options.bytes_max, ..Window::default() };
+        self.replica.allowance.window.unwrap_or(one_chunk)
+    }
+
+    /// Learns decided entries that were missing here. As long as new ones arrive, fetches the next
+    /// ones.
+    ///
+    /// A leader that receives a decided entry which it did not propose has been deposed: a higher
+    /// ballot chose that entry. It must stop at once. Its followers would take its next heartbeat
+    /// as the news that *its own* proposal was decided in that slot.
+    pub(crate) fn on_decided(&mut self, src: Id, from: Slot, entries: Vec<Entry<S::Command>>) {
+        let (before, candidacy) = (self.state.durable.decided, self.candidacy());
+        if entries.len() > 1 {
+            CoveragePoint::DecidedOfSeveral.hit();
+        }
+        if from > before {
+            CoveragePoint::DecidedWithGap.hit();
+            if entries.is_empty() {
+                self.fetch(src);
+            }
+            return;
+        }
+        for (slot, entry) in (from..).zip(entries) {
+            if slot == self.state.durable.decided {
+                CoveragePoint::DecidedByFetch.hit();
+                let proposed = |leader: &Leader<_>| leader.proposals.get(&slot).is_some_and(|own| own.entry == entry);
+                if matches!(&self.state.role, Role::Leading(leader) if !proposed(leader)) {
+                    CoveragePoint::LeaderOverruled.hit();
+                    self.follow_nobody();
+                }
+                self.learn(slot, entry);
+            }
+        }
+        if self.state.durable.decided > before {
+            self.fetch_next(src);
+            self.renew_candidacy(candidacy);
+            self.lead_if_promised();
+            if self.decide_chosen() {
+                self.send_heartbeats();
+            }
+        }
+    }
+}

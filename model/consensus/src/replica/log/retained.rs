@@ -1,0 +1,45 @@
+//! Keeps local reads going after a commit has found no space.
+//!
+//! The replica then starts again from its store, which may lack decisions that local reads have
+//! shown. So it would serve no local read until a quorum has confirmed one, and full disks may keep
+//! a quorum from doing that. But the process has not crashed, and still has the applied state. That
+//! state holds only decided entries, and a decision is never undone.
+
+use super::executor::Executor;
+use crate::machine::StateMachine;
+use crate::replica::State;
+use crate::replica::message::{Outcome, OutcomeOf};
+
+/// The applied state from before the replica's restarts within one process.
+#[derive(Clone, Debug, Default, Hash)]
+pub struct Retained<S: StateMachine> {
+    /// Whether the replica has served local reads in this process.
+    has_served: bool,
+    /// `None` once the replica has applied as much again.
+    ahead: Option<Executor<S>>,
+}
+
+impl<S: StateMachine> Retained<S> {
+    /// Call this before the replica in `state` starts again from its store.
+    pub fn keep(&mut self, state: &State<S>) {
+        self.has_served |= state.gateway.current;
+        self.ahead = self.has_served.then(|| self.latest_state(state).clone());
+    }
+
+    /// Frees the retained state if the replica has caught up with it.
+    pub fn release(&mut self, state: &State<S>) {
+        self.ahead.take_if(|ahead| ahead.applied <= state.executor.applied);
+    }
+
+    /// The newest applied state that this process has.
+    pub fn latest_state<'a>(&'a self, state: &'a State<S>) -> &'a Executor<S> {
+        self.ahead.as_ref().filter(|ahead| ahead.applied > state.executor.applied).unwrap_or(&state.executor)
+    }
+
+    /// The answer to a local read; `None` if the replica is to answer it.
+    pub fn answer(&self, state: &State<S>, query: &S::Query) -> Option<OutcomeOf<S>> {
+        let Executor { applied, machine, .. } = self.latest_state(state);
+        let is_waiting = self.has_served && !state.gateway.current;
+        is_waiting.then(|| Outcome::Answer { applied: *applied, answer: machine.query(query) })
+    }
+}

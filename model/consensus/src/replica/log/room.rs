@@ -1,0 +1,306 @@
+//! Keeps full disks from blocking the log, by credit-based flow control.
+//!
+//! A leader cannot withdraw a proposal, and all later slots wait for it. So a value that no quorum
+//! can store would block the very deletes that free space. Three rules prevent that:
+//!
+//! 1. Each node grants a [`Credit`]: bytes of entries for which it holds space back. It sends the
+//!    credit in a [`Report`] with its votes and acknowledgements.
+//! 2. The leader proposes a value only within the credit of a quorum ([`Reports::credit`]). Entries
+//!    without values need none.
+//! 3. A node stores what it has granted credit for, even if its disk has filled up since
+//!    ([`Grant::owed`]).
+//!
+//! A credit names the slot from which it counts. So a late report, or that of a node which lags or
+//! has failed, is used up by the entries since, and needs no clock.
+//!
+//! Only progress depends on these rules. No vote or decision does.
+
+use super::durable::Durable;
+use super::operation::{Act, Entry, Operation, entry_bytes, operation_bytes};
+use crate::machine::StateMachine;
+use crate::replica::ballot::{Ballot, Slot};
+use crate::replica::configuration::Configuration;
+use crate::replica::flow::{Flow, Window};
+use crate::replica::message::{Message, MessageOf};
+use crate::replica::{Handler, Replica, Role, State};
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a store says about its space, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Room {
+    /// The entries that it can take even if another program fills its disk.
+    pub held: u64,
+    /// The most that `held` can have been before a restart.
+    pub held_max: u64,
+    /// The values that fit once it has dropped its history and its log. 0 if it is full.
+    pub free: u64,
+    /// Whether it needs that space back now.
+    pub is_tight: bool,
+}
+
+/// A node can store `bytes` bytes of entries in the slots from `from` on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Credit {
+    /// The first slot that the node had not stored as decided.
+    pub from: Slot,
+    /// The size of the entries, as [`entry_bytes`] counts it.
+    pub bytes: u64,
+}
+
+impl Credit {
+    /// What the entries that `value` has below slot `end` leave of this credit.
+    fn left<S: StateMachine>(self, value: &Durable<S>, end: Slot) -> Option<u64> {
+        let mut entries = value.log.range(self.from..end.max(self.from));
+        entries.try_fold(self.bytes, |left, (_, entry)| left.checked_sub(entry_bytes::<S>(entry) as u64))
+    }
+
+    /// Whether a leader may have proposed the entry that `value` has in `slot` on this credit.
+    pub fn covers<S: StateMachine>(self, value: &Durable<S>, slot: Slot) -> bool {
+        slot >= self.from && self.left(value, slot + 1).is_some()
+    }
+}
+
+/// What a node tells its peers about its space. The layout is append-only.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Report {
+    /// Its present credit.
+    pub credit: Credit,
+    /// See [`Room::free`].
+    pub free: u64,
+    /// From a leader: the [`Reports::free`] of its quorum.
+    pub free_at_quorum: u64,
+}
+
+impl Report {
+    /// Stands in for the report of a node that sends none, such as one of an earlier release.
+    pub const UNLIMITED: Report =
+        Report { credit: Credit { from: Slot::MAX, bytes: u64::MAX }, free: u64::MAX, free_at_quorum: u64::MAX };
+
+    /// Whether a report travels with `message`.
+    pub fn goes_with<S: StateMachine>(message: &MessageOf<S>) -> bool {
+        use Message::{Accepted, Heartbeat, HeartbeatAck, Promise};
+        matches!(message, Promise { .. } | Accepted { .. } | Heartbeat { .. } | HeartbeatAck { .. })
+    }
+}
+
+/// A node's own side: what it reports, and what it owes for its reports so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Grant {
+    /// The report for the messages that leave now.
+    pub report: Report,
+    /// The store must take what this covers, from the space that it has held back.
+    pub owed: Credit,
+}
+
+impl Grant {
+    /// The grant of a node that starts with `stored`. It has forgotten what it granted before, so
+    /// it owes the most that this can have been.
+    pub fn at_start<S: StateMachine>(stored: &Durable<S>, room: Room) -> Grant {
+        let mut grant = Grant { owed: Credit { from: stored.decided, bytes: room.held_max }, ..Grant::default() };
+        grant.offer(room);
+        grant
+    }
+
+    /// Call this after each commit of `stored`, before the messages leave that waited for it.
+    pub fn renew<S: StateMachine>(&mut self, stored: &Durable<S>, room: Room) {
+        let (from, owed) = (stored.decided, self.owed);
+        // A leader may still use an earlier credit, unless a snapshot has replaced its slots.
+        let may_be_more = owed.bytes > room.held && stored.first() <= owed.from;
+        let left = may_be_more.then(|| owed.left(stored, from)).flatten();
+        self.owed = Credit { from, bytes: left.unwrap_or(0) };
+        self.offer(room);
+    }
+
+    /// Call this when the space of the store has changed without a commit.
+    pub fn offer(&mut self, room: Room) {
+        self.owed.bytes = self.owed.bytes.max(room.held);
+        self.report = Report { credit: Credit { bytes: room.held, ..self.owed }, free: room.free, ..self.report };
+    }
+}
+
+/// What the next step of a replica may do. Without [`Replica::allow`] there is no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Allowance {
+    /// The result of [`Reports::credit`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credit: Option<u64>,
+    /// Whether the replica saves its decisions on each resend tick. A store frees the space of a
+    /// deleted key only once it knows that the delete is decided.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub saves_decisions: bool,
+    /// Whether the replica saves a decision that changes permissions before it answers anybody.
+    /// Releases up to 0.3.0 don't, and a node with a full disk can't.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub saves_permissions: bool,
+    /// Whether a commit has found no space. The replica then saves no decision and no snapshot by
+    /// itself: see [`super::catching_up`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_full: bool,
+    /// Whether the replica takes a snapshot on a resend tick, to free memory. Its log and its last
+    /// snapshot keep the values that were replaced or deleted since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_snapshot: bool,
+    /// Whether the node is out of memory. As the leader it then proposes no values, which other
+    /// nodes go on forwarding. It keeps a whole old state for a silent member only as long as that
+    /// member would wait for it: [`crate::replica::Options::source_patience`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_memory: bool,
+    /// Whether the replica takes the shortcuts of `shortcuts.rs`. Releases up to 0.3.0 take none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_shortcuts: bool,
+    /// Replaces [`crate::replica::Options::tail`]. The same writes take more slots while batches overlap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tail: Option<u64>,
+    /// Replaces [`crate::replica::Options::tail_bytes`]. A tail need not be larger than the snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tail_bytes: Option<usize>,
+    /// What a flush or a resend tick sends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flow: Option<Flow>,
+    /// What a member that is behind is sent. Without a window, it is sent one chunk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<Window>,
+}
+
+/// The latest report of each node that was heard lately, this one included.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Reports {
+    latest: BTreeMap<Id, Report>,
+    /// The nodes that have reported since the last call of [`Reports::age`].
+    heard: BTreeSet<Id>,
+    /// The sizes of the last entries. Each is needed many times, and may outlive the log.
+    sizes: BTreeMap<Slot, u64>,
+    /// The ballot in which the replica has led when it noted them.
+    ballot: Ballot,
+}
+
+impl Reports {
+    /// Notes the report of `node`. Call this before the replica gets the message that brought it.
+    pub fn note(&mut self, node: Id, report: Report) {
+        self.latest.insert(node, report);
+        self.heard.insert(node);
+    }
+
+    /// Forgets the nodes that have been silent since the last call. Call this whenever the
+    /// election timer fires.
+    pub fn age(&mut self) {
+        let heard = std::mem::take(&mut self.heard);
+        self.latest.retain(|node, _| heard.contains(node));
+    }
+
+    /// Call this after each flush. A snapshot may replace a proposal as soon as it is decided.
+    pub fn note_proposals<S: StateMachine>(&mut self, state: &State<S>) {
+        let Role::Leading(leader) = &state.role else { return };
+        self.sizes.extend(leader.proposals.iter().map(|(slot, proposal)| (*slot, proposal.bytes as u64)));
+    }
+
+    /// The bytes of entries for which a quorum has credit left, if the replica leads.
+    pub fn credit<S: StateMachine>(&mut self, replica: &Replica<S>, state: &State<S>) -> Option<u64> {
+        let Role::Leading(leader) = &state.role else { return None };
+        let Durable { decided, log, .. } = &*state.durable;
+        if std::mem::replace(&mut self.ballot, leader.ballot) != leader.ballot {
+            self.sizes.clear();
+        }
+        // A node that is further behind cannot vote.
+        let oldest = decided.saturating_sub(state.executor.horizon(&replica.options));
+        self.sizes = self.sizes.split_off(&oldest);
+        let undecided: u64 = leader.proposals.values().map(|proposal| proposal.bytes as u64).sum();
+        let Reports { latest, sizes, .. } = self;
+        let mut size = |slot: Slot| {
+            let size = sizes.get(&slot).copied().or_else(|| Some(entry_bytes::<S>(log.get(&slot)?) as u64))?;
+            sizes.insert(slot, size);
+            Some(size)
+        };
+        let mut left = |Credit { from, bytes }: Credit| {
+            let spent: Option<u64> = if from < oldest { None } else { (from..*decided).map(&mut size).sum() };
+            spent.map_or(0, |spent| bytes.saturating_sub(spent + undecided))
+        };
+        let voters = state.executor.configurations(&replica.configurations).at(leader.next);
+        Some(of_quorum(voters, |node| Some(left(latest.get(&node)?.credit))).unwrap_or(0))
+    }
+
+    /// The largest value that a quorum has space for, as far as this node knows. The node refuses
+    /// larger ones at once, so that their clients know that they were not written.
+    pub fn free<S: StateMachine>(&self, replica: &Replica<S>, state: &State<S>) -> u64 {
+        let known = match (&state.role, state.following) {
+            (Role::Leading(leader), _) => {
+                let voters = state.executor.configurations(&replica.configurations).at(leader.next);
+                of_quorum(voters, |node| Some(self.latest.get(&node)?.free))
+            }
+            (_, leader) => leader.and_then(|leader| Some(self.latest.get(&leader.node)?.free_at_quorum)),
+        };
+        known.unwrap_or(u64::MAX)
+    }
+}
+
+/// The most that each voter of some quorum has. `None` if too few have an `amount`.
+fn of_quorum(voters: &Configuration, mut amount: impl FnMut(Id) -> Option<u64>) -> Option<u64> {
+    let mut amounts: Vec<(u64, Id)> = voters.voters().filter_map(|node| Some((amount(node)?, node))).collect();
+    amounts.sort_unstable();
+    let mut richest = BTreeSet::new();
+    amounts.into_iter().rev().find_map(|(amount, node)| {
+        richest.insert(node);
+        voters.is_quorum(&richest).then_some(amount)
+    })
+}
+
+fn adds_data<S: StateMachine>(operation: &Operation<S::Command>) -> bool {
+    matches!(operation, Operation::InSession { act: Act::Apply(command), .. } if S::adds_data(command))
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Sets what the following steps may do.
+    #[doc(hidden)]
+    pub fn allow(&mut self, allowance: Allowance) {
+        self.allowance = allowance;
+    }
+
+    /// What the next step may do.
+    #[doc(hidden)]
+    pub fn allowance(&self) -> Allowance {
+        self.allowance
+    }
+}
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// How many of the first `count` queued operations need no more than `credit`. `None` if the
+    /// first one needs more.
+    pub(crate) fn within_credit(&self, count: usize, credit: Option<u64>) -> Option<usize> {
+        let (Role::Leading(leader), Some(credit)) = (&self.state.role, credit) else { return Some(count) };
+        // A batch has at most `bytes_max` bytes, unless it is one operation.
+        if count > 1 && credit >= self.replica.options.bytes_max as u64 {
+            return Some(count);
+        }
+        let (mut bytes, mut has_values) = (0, false);
+        let fits = |operation: &&Operation<S::Command>| {
+            bytes += operation_bytes::<S>(operation) as u64;
+            has_values |= adds_data::<S>(operation);
+            bytes <= credit || !has_values
+        };
+        Some(leader.queue.iter().take(count).take_while(fits).count()).filter(|count| *count > 0)
+    }
+
+    /// The first queued operation is a value that no quorum has credit for.
+    ///
+    /// Each vote brings a new credit. So the leader waits for the open proposals, and then proposes
+    /// a no-op. If that brings too little, it drops the queued values: deletes must not wait behind
+    /// them. Their nodes send them again until their deadlines.
+    pub(crate) fn ask_for_credit(&mut self) {
+        let Durable { log, decided, .. } = &*self.state.durable;
+        // A snapshot may have replaced the no-op.
+        let has_asked = log.get(&decided.saturating_sub(1)).is_none_or(|last| *last == Entry::Noop);
+        let leader = self.leader_mut();
+        if !leader.proposals.is_empty() {
+            return;
+        }
+        if has_asked {
+            for dropped in leader.queue.iter().filter(|operation| adds_data::<S>(operation)) {
+                leader.known.remove(&dropped.key());
+            }
+            leader.queue.retain(|operation| !adds_data::<S>(operation));
+        }
+        self.propose(Entry::Noop);
+    }
+}

@@ -1,0 +1,512 @@
+//! Snapshots: they let a replica truncate its log, and let a replica that is far behind catch up.
+//!
+//! A snapshot is the applied state at one slot. Each replica takes one at every multiple of
+//! [`Options::snapshot_every`], so all replicas take the same ones. One that is short of
+//! memory takes others in between.
+//!
+//! A replica that needs entries which the others have truncated receives a snapshot instead, and so
+//! does a node that joins the cluster:
+//!
+//! 1. It asks for the entries with a `Fetch`, and is sent the first chunk of a snapshot in a
+//!    `Part`.
+//! 2. It saves each chunk and asks for more. The sender keeps a [`Window`] of chunks under way.
+//! 3. With the last chunk, the snapshot takes the place of its applied state and of its log up to
+//!    that slot, in one step (`install`).
+//! 4. It fetches the entries after the snapshot.
+//!
+//! The sender keeps the snapshot, and the log after it, until the receiver has caught up or stops
+//! making progress. If the sender fails, any replica with the same snapshot can continue. (D.
+//! Ongaro's thesis, section 5, has the same transfer, but there a new leader starts over.)
+
+pub use crate::released_names::snapshot::Serving;
+
+use super::executor::{Executor, Verdict};
+use super::operation::{Done, Entry, OperationId, OperationKey, entry_bytes};
+use super::room::Allowance;
+use super::snapshot_items::{SnapshotItemOf, SnapshotKeyOf};
+use crate::coverage::CoveragePoint;
+use crate::machine::StateMachine;
+use crate::replica::ballot::Slot;
+use crate::replica::client_requests::NodeSession;
+use crate::replica::flow::Window;
+use crate::replica::message::{Arrived, Message, MessageOf, Outcome, Uncertainty};
+use crate::replica::{Handler, Options, Role, State};
+use serde::{Deserialize, Serialize};
+use stateright::actor::{Command, Id};
+use std::ops::Range;
+
+/// The part of a snapshot that has arrived.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(bound = "S: StateMachine")]
+pub struct Arriving<S: StateMachine> {
+    /// The items that have arrived. Its `applied` is the slot of the complete snapshot.
+    pub executor: Executor<S>,
+    /// The key of the last item that has arrived.
+    pub after: Option<SnapshotKeyOf<S>>,
+}
+
+/// The sender's state of a transfer to one member, including the snapshot while that is being sent.
+/// A transfer is needed when the member lacks entries that this replica has truncated.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(bound = "S: StateMachine")]
+pub struct OutgoingTransfer<S: StateMachine> {
+    /// The data that the member is being sent.
+    pub sent: Sent<S>,
+    /// The number of resend ticks since the member last showed progress by asking for new data. A
+    /// *resend tick* is one firing of the resend timer.
+    pub silent: u32,
+    /// The last chunk is sent again only after `silent` has reached this number.
+    pub again: u32,
+    /// The bytes of log that the member will need after it has installed the snapshot. The sender
+    /// does not truncate these entries.
+    pub behind: usize,
+    /// The bytes of snapshot items that the member has received so far.
+    ///
+    /// Each received byte lets the member fall one more byte behind in the log. So a snapshot of
+    /// any size can be transferred, if it is sent at least as fast as the log grows. The member is
+    /// too far behind, and its transfer is abandoned, if `behind` exceeds the option `kept_bytes`
+    /// plus `given`.
+    pub given: usize,
+}
+
+/// The data that a member is being sent.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(bound = "S: StateMachine")]
+pub enum Sent<S: StateMachine> {
+    /// A snapshot. The member has all items up to this key, or none yet.
+    Parts(Executor<S>, Option<SnapshotKeyOf<S>>),
+    /// The log from this slot on.
+    Entries(Slot),
+}
+
+/// The size of the snapshot items after the key `after`, up to and including the key `to`, in
+/// bytes.
+fn bytes_between<S: StateMachine>(
+    snapshot: &Executor<S>,
+    after: Option<&SnapshotKeyOf<S>>,
+    to: Option<&SnapshotKeyOf<S>>,
+) -> usize {
+    let pieces = snapshot.pieces(after).take_while(|(key, _)| to.is_some_and(|to| key <= to));
+    pieces.map(|(key, item)| Executor::<S>::piece_bytes(&key, &item)).fold(0, usize::saturating_add)
+}
+
+/// The chunks of `snapshot` that `window` allows, for a member that has the items up to `received`.
+fn chunks_of<S: StateMachine>(
+    snapshot: &Executor<S>,
+    received: Option<&SnapshotKeyOf<S>>,
+    window: Window,
+) -> Vec<MessageOf<S>> {
+    let mut rest = snapshot.pieces(received).peekable();
+    let under_way = if window.snapshot == snapshot.applied { window.items } else { 0 };
+    let mut sent = rest.by_ref().take(under_way).last().map(|(key, _)| key).or_else(|| received.cloned());
+    let (mut chunks, mut last) = (Vec::new(), under_way > 0 && rest.peek().is_none());
+    while !last && chunks.len() < window.chunks {
+        let (mut pieces, mut bytes) = (Vec::new(), 0usize);
+        while let Some((key, item)) = rest.peek() {
+            bytes = bytes.saturating_add(Executor::<S>::piece_bytes(key, item));
+            if !pieces.is_empty() && bytes > window.chunk_bytes {
+                CoveragePoint::PartFullOfBytes.hit();
+                break;
+            }
+            pieces.extend(rest.next());
+        }
+        last = rest.peek().is_none();
+        let after = std::mem::replace(&mut sent, pieces.last().map(|(key, _)| key.clone()));
+        chunks.push(Message::Part { slot: snapshot.applied, after, pieces, last });
+    }
+    chunks
+}
+
+/// The pause before a chunk is sent again doubles up to this many resend ticks.
+const AGAIN_MAX: u32 = 16;
+
+impl<S: StateMachine> OutgoingTransfer<S> {
+    /// The first slot whose entry the member will need.
+    pub fn needs(&self) -> Slot {
+        match &self.sent {
+            Sent::Parts(snapshot, _) => snapshot.applied,
+            Sent::Entries(from) => *from,
+        }
+    }
+}
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// Takes a snapshot and truncates the log, if the number of applied slots is a multiple of
+    /// [`Options::snapshot_every`].
+    ///
+    /// This does not trigger a save. If the node crashes before its next save, it rebuilds the
+    /// applied state from the previous snapshot and the log, which are still on disk.
+    pub(crate) fn take_snapshot(&mut self) {
+        let (every, applied) = (self.state.executor.snapshot_every(&self.replica.options), self.state.executor.applied);
+        if every != 0 && applied.is_multiple_of(every) {
+            self.replace_snapshot();
+        }
+    }
+
+    /// Runs on each resend tick: see [`super::room::Allowance::takes_snapshot`]. The save makes the
+    /// store let go of the old snapshot, too.
+    pub(crate) fn take_early_snapshot(&mut self) {
+        let Allowance { takes_snapshot, is_full, .. } = self.replica.allowance;
+        if takes_snapshot && !is_full && self.state.durable.snapshot.applied < self.state.executor.applied {
+            self.replace_snapshot();
+            self.save();
+        }
+    }
+
+    fn replace_snapshot(&mut self) {
+        CoveragePoint::SnapshotTaken.hit();
+        let snapshot = self.state.executor.clone();
+        self.durable_mut().snapshot = snapshot;
+        self.end_transfers_far_behind();
+        let needed = self.state.serving.values().map(OutgoingTransfer::needs).min();
+        let slots_max = self.replica.allowance.tail.unwrap_or(self.replica.options.tail);
+        let bytes_max = self.replica.allowance.tail_bytes.unwrap_or(self.replica.options.tail_bytes);
+        let tail = self.tail_start(slots_max, bytes_max);
+        if needed.is_some_and(|slot| slot < tail) {
+            CoveragePoint::LogKeptForOther.hit();
+        }
+        let durable = self.durable_mut();
+        for slot in durable.first()..needed.map_or(tail, |slot| slot.min(tail)) {
+            CoveragePoint::LogTruncated.hit();
+            durable.log.remove(&slot);
+        }
+    }
+
+    /// Ends the transfers to members that need too much of the log: more than
+    /// [`Options::kept_bytes`] plus the bytes of the snapshot that they have received.
+    fn end_transfers_far_behind(&mut self) {
+        let kept = self.replica.options.kept_bytes;
+        let is_left = |served: &OutgoingTransfer<S>| served.behind > kept.saturating_add(served.given);
+        if self.state.serving.values().any(is_left) {
+            CoveragePoint::ServedTooFarBehind.hit();
+            self.state.to_mut().serving.retain(|_, served| !is_left(served));
+        }
+    }
+
+    /// Accounts for a newly decided slot in the outgoing transfers. Adds the entry's size in bytes
+    /// to `behind` in each transfer whose receiver will need the entry.
+    pub(crate) fn count_lag(&mut self, slot: Slot, entry: &Entry<S::Command>) {
+        if !self.state.serving.is_empty() {
+            let bytes = entry_bytes::<S>(entry);
+            for served in self.state.to_mut().serving.values_mut().filter(|served| served.needs() <= slot) {
+                served.behind = served.behind.saturating_add(bytes);
+            }
+        }
+    }
+
+    /// The size of the entries in `slots`, in bytes.
+    fn log_bytes(&self, slots: Range<Slot>) -> usize {
+        let entries = self.state.durable.log.range(slots);
+        entries.map(|(_, entry)| entry_bytes::<S>(entry)).fold(0, usize::saturating_add)
+    }
+
+    /// Returns the first slot of the tail: the last entries before the snapshot, which truncation
+    /// keeps. The tail has at most `slots_max` slots and `bytes_max` bytes.
+    fn tail_start(&self, slots_max: u64, bytes_max: usize) -> Slot {
+        let durable = &self.state.durable;
+        let slot = durable.snapshot.applied;
+        let entries = durable.log.range(slot.saturating_sub(slots_max)..slot).rev();
+        let mut bytes = 0usize;
+        let fits = |(_, entry): &(&Slot, &_)| {
+            bytes = bytes.saturating_add(entry_bytes::<S>(entry));
+            bytes <= bytes_max
+        };
+        entries.take_while(fits).last().map_or(slot, |(slot, _)| *slot)
+    }
+
+    /// Asks `dst` for the decided entries that are missing here. Sets `fetching`: while that flag
+    /// is set, heartbeats do not make this replica ask again. The next resend tick clears it.
+    pub(crate) fn fetch(&mut self, dst: Id) {
+        self.state.to_mut().fetching = true;
+        self.send_fetch(dst);
+    }
+
+    /// Asks `src` for further entries, after `src` has sent new entries or the end of a snapshot.
+    /// Unlike `fetch`, this clears `fetching`, so the next heartbeat that shows missing entries
+    /// triggers another `Fetch` at once. This replica must not wait for an answer here, because
+    /// `src` sends none if it has no more entries.
+    pub(crate) fn fetch_next(&mut self, src: Id) {
+        self.state.to_mut().fetching = false;
+        self.send_fetch(src);
+    }
+
+    /// Sends `dst` a `Fetch` with this replica's first undecided slot and its progress in any
+    /// incoming snapshot. One step may call this several times, so an identical `Fetch` that the
+    /// step has already sent to `dst` is not repeated.
+    pub(crate) fn send_fetch(&mut self, dst: Id) {
+        let durable = &self.state.durable;
+        let arriving = durable.arriving.as_ref();
+        let arriving =
+            arriving.map(|arriving| Arrived { slot: arriving.executor.applied, after: arriving.after.clone() });
+        let message = Message::Fetch { from: durable.decided, arriving };
+        let mut outputs = self.out.iter();
+        let is_sent = outputs.any(|output| matches!(output, Command::Send(to, sent) if *to == dst && *sent == message));
+        if !is_sent {
+            self.out.send(dst, message);
+        }
+    }
+
+    /// Asks for the entries that a leader's heartbeat shows to be missing here.
+    ///
+    /// If a snapshot is arriving from a node other than the leader, requests alternate between that
+    /// sender and the leader with each resend tick. The sender is asked because it may be the only
+    /// node that still has this snapshot, and the leader because the sender may be down. After
+    /// `source_patience` ticks without a chunk, only the leader is asked.
+    pub(crate) fn fetch_from_leader(&mut self, leader: Id) {
+        let State { source, stalled, .. } = &**self.state;
+        let waits = *stalled < self.replica.options.source_patience && !stalled.is_multiple_of(2);
+        let source = source.filter(|source| waits && *source != leader);
+        if source.is_some() {
+            CoveragePoint::SourceAskedAgain.hit();
+        }
+        self.fetch(source.unwrap_or(leader));
+    }
+
+    /// Runs on each resend tick, and counts the tick for the incoming and all outgoing snapshot
+    /// transfers. Ends an outgoing transfer whose receiver has made no progress for more than
+    /// `patience` ticks. Also clears `fetching`, so that a lost `Fetch` can be repeated.
+    pub(crate) fn age_transfers(&mut self) {
+        let Options { patience, source_patience, .. } = self.replica.options;
+        let patience = if self.replica.allowance.lacks_memory { patience.min(source_patience) } else { patience };
+        if self.state.fetching {
+            self.state.to_mut().fetching = false;
+        }
+        if self.replica.allowance.flow.is_some_and(|flow| flow.awaits_chunk) {
+            return;
+        }
+        if self.state.durable.arriving.is_some() && self.state.stalled < self.replica.options.source_patience {
+            self.state.to_mut().stalled += 1;
+        }
+        if !self.state.serving.is_empty() {
+            let serving = &mut self.state.to_mut().serving;
+            let before = serving.len();
+            serving.retain(|_, served| {
+                served.silent += 1;
+                served.silent <= patience
+            });
+            if serving.len() < before {
+                CoveragePoint::ServedNoMore.hit();
+            }
+        }
+    }
+
+    /// Answers a member's `Fetch` with the decided entries from slot `from` on, or with a snapshot
+    /// chunk if they are truncated. If a transfer to the member is under way, first records the
+    /// member's progress, and ends the transfer if the member has caught up.
+    pub(crate) fn on_fetch(&mut self, src: Id, from: Slot, arriving: Option<Arrived<S::Place>>) {
+        if let Some(served) = self.state.serving.get(&src) {
+            let durable = &self.state.durable;
+            // The member now needs the log from slot `from` on, so `behind`, the size of the log
+            // that is kept for it, must be adjusted. `from` may be above or below the slot that it
+            // needed before.
+            if from >= durable.decided {
+                self.state.to_mut().serving.remove(&src);
+            } else if from >= self.first_for(src) {
+                let sent = Sent::Entries(from);
+                let needed = served.needs();
+                let passed = self.log_bytes(needed..from.max(needed));
+                let behind = (served.behind + self.log_bytes(from..needed.max(from))).saturating_sub(passed);
+                let served = match served.sent {
+                    // The member has made no progress, so `silent` is not reset. `from` can even
+                    // decrease: a member that restarts may have saved fewer entries than it had
+                    // learned, and then needs some of them a second time.
+                    Sent::Entries(before) if from <= before => OutgoingTransfer { sent, behind, ..served.clone() },
+                    Sent::Entries(_) => OutgoingTransfer { sent, silent: 0, again: 1, behind, ..*served },
+                    Sent::Parts(..) => {
+                        CoveragePoint::ServedFromLogAgain.hit();
+                        OutgoingTransfer { sent, silent: 0, again: 1, behind, ..*served }
+                    }
+                };
+                self.state.to_mut().serving.insert(src, served);
+            }
+        }
+        self.send_decided(src, from, arriving);
+    }
+
+    /// Sends `dst` a chunk of a snapshot: the items after the last one that `dst` has received.
+    ///
+    /// The chunk comes from the snapshot that the transfer to `dst` is already sending. It comes
+    /// from this replica's latest snapshot instead if no snapshot is being sent to `dst`, or if
+    /// `dst` already has a part of the latest one.
+    ///
+    /// A chunk that was sent before may still be on its way. The [`Window`] knows that. Without
+    /// one, it is sent again after pauses that double, up to [`AGAIN_MAX`] resend ticks.
+    pub(crate) fn send_snapshot_chunk(&mut self, dst: Id, arriving: Option<Arrived<S::Place>>) {
+        let latest = self.snapshot_for(dst);
+        let has_latest = arriving.as_ref().is_some_and(|arrived| arrived.slot == latest.applied);
+        let kept = self.state.serving.get(&dst).and_then(|served| match &served.sent {
+            Sent::Parts(snapshot, _) if has_latest && snapshot.applied != latest.applied => None,
+            Sent::Parts(snapshot, after) => Some((snapshot, after, served)),
+            Sent::Entries(_) => None,
+        });
+        let snapshot = kept.map_or(latest, |(snapshot, ..)| snapshot);
+        let after = arriving.filter(|arrived| arrived.slot == snapshot.applied).and_then(|arrived| arrived.after);
+        let sent_before = kept.filter(|(_, before, _)| after <= **before);
+        let has_window = self.replica.allowance.window.is_some();
+        if !has_window && sent_before.is_some_and(|(.., served)| served.silent < served.again) {
+            CoveragePoint::PartSentBefore.hit();
+            return;
+        }
+        let chunks = chunks_of(snapshot, after.as_ref(), self.window());
+        let served = match sent_before {
+            Some((.., served)) => {
+                OutgoingTransfer { again: served.silent + served.silent.min(AGAIN_MAX), ..served.clone() }
+            }
+            None => {
+                let sent = Sent::Parts(snapshot.clone(), after.clone());
+                let to = after.as_ref();
+                let (behind, given) = match kept {
+                    Some((_, had, served)) => (served.behind, served.given + bytes_between(snapshot, had.as_ref(), to)),
+                    // The member may have received these items from another node.
+                    None => {
+                        let decided = self.state.durable.decided;
+                        (self.log_bytes(snapshot.applied..decided), bytes_between(snapshot, None, to))
+                    }
+                };
+                OutgoingTransfer { sent, silent: 0, again: 1, behind, given }
+            }
+        };
+        self.state.to_mut().serving.insert(dst, served);
+        chunks.into_iter().for_each(|chunk| self.out.send(dst, chunk));
+    }
+
+    /// Saves a received snapshot chunk and asks for the next one. After the last chunk, installs
+    /// the snapshot, which covers the slots below `slot`. It replaces this replica's applied state,
+    /// as well as the entries and votes in those slots.
+    ///
+    /// Ignores the chunk if this replica has already decided all slots that the snapshot covers, or
+    /// if the chunk is not the next one expected.
+    ///
+    /// A follower repeats a lost `Fetch` when it hears a heartbeat, but a leader hears none. Its
+    /// followers answer its heartbeats with the first chunk, so it asks for the rest then.
+    pub(crate) fn on_snapshot_chunk(
+        &mut self,
+        src: Id,
+        slot: Slot,
+        after: Option<SnapshotKeyOf<S>>,
+        pieces: Vec<(SnapshotKeyOf<S>, SnapshotItemOf<S>)>,
+        last: bool,
+    ) {
+        let durable = &self.state.durable;
+        if slot <= durable.decided {
+            CoveragePoint::PartOutdated.hit();
+            return;
+        }
+        let arriving = durable.arriving.as_ref();
+        let same = arriving.is_some_and(|arriving| arriving.executor.applied == slot);
+        let next = same && arriving.is_some_and(|arriving| arriving.after == after);
+        // The first chunk of a different snapshot replaces a partly received one in two cases:
+        // - `replaced`: the new snapshot is later, and the partial one came from the same sender or
+        //   its sender is unknown.
+        // - `silent`: the partial one has not grown for `source_patience` resend ticks.
+        // Without this restriction, two senders could replace each other's snapshots for ever, and
+        // neither transfer would finish.
+        let later = arriving.is_some_and(|arriving| arriving.executor.applied < slot);
+        let replaced = later && self.state.source.is_none_or(|source| source == src);
+        let silent = self.state.stalled >= self.replica.options.source_patience;
+        let idle = arriving.is_none() || !same && (replaced || silent);
+        let begins = idle && after.is_none();
+        if !next && !begins {
+            CoveragePoint::PartNotNext.hit();
+            if same && matches!(self.state.role, Role::Leading(_)) && !self.state.fetching {
+                self.fetch(src);
+            }
+            return;
+        }
+        if arriving.is_some() && !same {
+            CoveragePoint::PartOfAnother.hit();
+        }
+        let before = self.candidacy();
+        let state = self.state.to_mut();
+        state.stalled = 0;
+        state.source = Some(src);
+        let durable = self.durable_mut();
+        let mut arriving = durable
+            .arriving
+            .take()
+            .filter(|_| same)
+            .unwrap_or_else(|| Arriving { executor: Executor { applied: slot, ..Executor::default() }, after: None });
+        for (key, item) in pieces {
+            arriving.after = Some(key.clone());
+            arriving.executor.put(key, item);
+        }
+        if last {
+            self.install(arriving.executor);
+        } else {
+            CoveragePoint::PartTaken.hit();
+            durable.arriving = Some(arriving);
+        }
+        if !self.replica.allowance.is_full {
+            self.save();
+        }
+        if last {
+            self.fetch_next(src);
+            self.renew_candidacy(before);
+            self.lead_if_promised();
+        } else {
+            self.fetch(src);
+        }
+    }
+
+    /// Replaces the applied state with a completely received snapshot. All slots that the snapshot
+    /// covers become decided, and their entries and votes are dropped.
+    ///
+    /// If this replica leads, it steps down. In those slots a higher ballot may have chosen entries
+    /// other than this leader's proposals. Its next heartbeat would announce the slots as decided,
+    /// and followers would wrongly conclude that its proposals were chosen.
+    fn install(&mut self, executor: Executor<S>) {
+        CoveragePoint::SnapshotInstalled.hit();
+        let slot = executor.applied;
+        if matches!(self.state.role, Role::Leading(_)) {
+            CoveragePoint::LeaderInstalls.hit();
+            self.follow_nobody();
+        }
+        let durable = self.durable_mut();
+        durable.accepted = durable.accepted.split(&(slot - 1)).1;
+        durable.log = durable.log.split(&(slot - 1)).1;
+        durable.decided = slot;
+        durable.snapshot = executor.clone();
+        let state = self.state.to_mut();
+        state.executor = executor;
+        state.source = None;
+        state.serving.retain(|_, served| served.needs() >= slot);
+        self.answer_passed_over();
+        self.serve_reads();
+    }
+
+    /// Answers clients whose operations were applied in slots that the snapshot covers. The
+    /// sessions in the snapshot have the results.
+    ///
+    /// If this node's own session was opened in those slots, the node begins to use it. If the
+    /// session ended in those slots, the snapshot has none of its results. Writes of that session
+    /// that the node has already sent to the leader may or may not have been applied, so the node
+    /// tells their clients that the outcome is unknown.
+    fn answer_passed_over(&mut self) {
+        let (executor, gateway) = (&self.state.executor, &self.state.gateway);
+        let mut settled = Vec::new();
+        if let (Some((session, life)), NodeSession::Opening) = (executor.session_of(self.id), gateway.session)
+            && gateway.incarnation == Some(life)
+        {
+            CoveragePoint::OpeningPassedOver.hit();
+            let key = OperationKey::Open { node: self.id, incarnation: life };
+            settled.push((key, Verdict::Done(Done::Opened(session))));
+        }
+        for (id, by_node) in gateway.named.keys() {
+            if let Some(done) = executor.answer(id, *by_node) {
+                CoveragePoint::OperationPassedOver.hit();
+                settled.push((OperationKey::InSession(*id, *by_node), Verdict::Done(done.clone())));
+            }
+        }
+        let gone = |id: &OperationId| !executor.sessions.contains_key(&id.session);
+        let named = gateway.named.iter();
+        let lost = named.filter(|((id, by_node), number)| *by_node && gone(id) && gateway.writes[number].handed_on);
+        let lost: Vec<u64> = lost.map(|(_, number)| *number).collect();
+        for (key, verdict) in settled {
+            self.complete(key, verdict);
+        }
+        for number in lost {
+            CoveragePoint::OperationLostSight.hit();
+            self.finish_write(number, Outcome::Unknown(Uncertainty::SessionExpired));
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Between a node that joined the cluster and a node that knows only its configuration file.
+//!
+//! Feature level 0 has no members and no limits in the log, so each side lacks something:
+//!
+//! - A node that joins has no file. It cannot apply the entries of level 0, whose effect depends on
+//!   the limits in the file, and a recovered cluster has its settings in no entry at all
+//!   ([`super::recovery`]). So a node that joins begins with a snapshot that has the settings.
+//! - A replica at level 0 may have missed that the level was raised, or may have forgotten it in a
+//!   crash. The only other voters that are left may then be nodes that its file does not list as
+//!   voters. It promises them nothing, but asks them for the log. It takes from them what brings it
+//!   to level 1, and knows the members from then on.
+
+use super::level::raises_above;
+use crate::machine::StateMachine;
+use crate::replica::Handler;
+use crate::replica::ballot::Slot;
+use crate::replica::executor::Executor;
+use crate::replica::message::{Message, MessageOf};
+use crate::replica::snapshot_items::SnapshotKey;
+use stateright::actor::Id;
+
+/// Whether a message can bring a replica at level 0 to level 1. The settings are the last item of a
+/// snapshot, so only the last chunk tells.
+pub(crate) fn leads_to_settings<S: StateMachine>(message: &MessageOf<S>) -> bool {
+    match message {
+        Message::Decided { entries, .. } => entries.iter().any(|entry| raises_above(0, entry)),
+        Message::Part { pieces, last, .. } => !last || pieces.iter().any(|(key, _)| *key == SnapshotKey::Settings),
+        _ => false,
+    }
+}
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// Whether `node` may lack the file with which the cluster began.
+    fn has_joined(&self, node: Id) -> bool {
+        self.state.executor.level() > 0 && !self.replica.configurations.at(0).members.contains_key(&node)
+    }
+
+    /// The first slot whose entry `dst` may be sent. Below it, `dst` is sent a snapshot.
+    pub(crate) fn first_for(&self, dst: Id) -> Slot {
+        let durable = &self.state.durable;
+        let first = durable.first();
+        if first == 0 && durable.decided > 0 && self.has_joined(dst) { 1 } else { first }
+    }
+
+    /// The snapshot with which a new transfer to `dst` begins: the latest one. If that would leave
+    /// a node that joins without settings, it is the applied state.
+    pub(crate) fn snapshot_for(&self, dst: Id) -> &Executor<S> {
+        let snapshot = &self.state.durable.snapshot;
+        let has_settings = snapshot.applied > 0 && snapshot.settings.is_some();
+        if !has_settings && self.has_joined(dst) { &self.state.executor } else { snapshot }
+    }
+
+    /// Asks a leader or candidate for the log, if the file does not list it as a voter and this
+    /// replica has no leader to learn from. This does not set `fetching`, so that a node which
+    /// never answers cannot hold back the fetches from others.
+    pub(crate) fn ask_unlisted_voter(&mut self, src: Id, message: &MessageOf<S>) {
+        let calls = matches!(message, Message::PreVote { .. } | Message::Prepare { .. } | Message::Heartbeat { .. });
+        if calls && !self.may_be_voter(src) && self.state.following.is_none() {
+            self.send_fetch(src);
+        }
+    }
+}

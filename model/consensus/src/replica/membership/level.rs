@@ -1,0 +1,115 @@
+//! How the feature level is raised. [`super::settings`] says what a level is.
+//!
+//! A client asks for a higher level with [`Act::RaiseLevel`]. The leader proposes that operation
+//! only once every member has recently confirmed that it supports the level. Until then it drops
+//! the operation and asks the members that have not confirmed. The node that took the client's
+//! request forwards the operation again when its resend timer fires.
+//!
+//! A member may be downgraded to an older release after it has confirmed. It then ignores every
+//! entry and every snapshot that it cannot apply, and catches up once it runs the newer release
+//! again.
+
+use super::settings::Settings;
+use crate::coverage::CoveragePoint;
+use crate::machine::{StateMachine, Value};
+use crate::replica::ballot::{Ballot, Slot};
+use crate::replica::message::{Message, MessageOf, Payload};
+use crate::replica::operation::{Act, Entry, Operation};
+use crate::replica::snapshot_items::SnapshotItem;
+use crate::replica::{Handler, Role};
+use stateright::actor::Id;
+
+/// Whether an entry raises the level above `supported`.
+pub(crate) fn raises_above<C: Value>(supported: u32, entry: &Entry<C>) -> bool {
+    let raises = |operation: &Operation<C>| match operation {
+        Operation::InSession { act: Act::RaiseLevel(settings), .. } => settings.level > supported,
+        Operation::InSession { .. } | Operation::Open { .. } => false,
+    };
+    entry.operations().iter().any(raises)
+}
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// Whether a message brings an entry or a snapshot of a feature level that this replica does
+    /// not support.
+    pub(crate) fn is_of_unknown_level(&self, message: &MessageOf<S>) -> bool {
+        let supported = self.replica.level;
+        let is_above = |entry| raises_above(supported, entry);
+        match message.properties().payload {
+            Payload::Entries(entries) => entries.iter().any(is_above),
+            Payload::Votes(votes) => votes.iter().any(|vote| is_above(&vote.entry)),
+            Payload::Chunk(_, pieces) => pieces
+                .iter()
+                .any(|(_, item)| matches!(item, SnapshotItem::Settings(settings) if settings.level > supported)),
+            Payload::Numbers | Payload::Request(_) | Payload::Outcome | Payload::Operations(_) | Payload::Key(_) => {
+                false
+            }
+        }
+    }
+
+    /// Whether this leader may propose an operation at the present feature level.
+    pub(crate) fn level_allows(&mut self, operation: &Operation<S::Command>) -> bool {
+        match operation {
+            Operation::InSession { act: Act::RaiseLevel(settings), .. } => self.is_supported_by_all(settings),
+            Operation::InSession { act: Act::Apply(command), .. } => {
+                S::command_level(command) <= self.state.executor.level()
+            }
+            Operation::InSession { act: Act::ChangeMembers { members, .. }, .. } => {
+                self.state.executor.level() > 0 && self.have_caught_up(members)
+            }
+            Operation::InSession { .. } | Operation::Open { .. } => operation.level() <= self.state.executor.level(),
+        }
+    }
+
+    /// Whether every member has said that it supports the level of `settings`. Asks those that have
+    /// not. Above level 1, the members are those that `settings` name: the executor refuses the
+    /// raise if there are others by then.
+    fn is_supported_by_all(&mut self, settings: &Settings) -> bool {
+        let Role::Leading(leader) = &self.state.role else { return false };
+        let level = settings.level;
+        if level <= self.state.executor.level() {
+            return true;
+        }
+        let mut is_supported = level <= self.replica.level;
+        let members = match level {
+            1 => self.all_configurations().at(leader.next).members.keys().copied().collect(),
+            _ => settings.members_from(0),
+        };
+        for member in members.iter().filter(|member| **member != self.id) {
+            if leader.levels.get(member).is_none_or(|supported| *supported < level) {
+                is_supported = false;
+                self.out.send(*member, Message::AskLevel { ballot: leader.ballot });
+            }
+        }
+        is_supported
+    }
+
+    /// Answers a leader's `AskLevel` with the highest feature level that this replica supports. A
+    /// replica that is not a voter also reports its first undecided slot, so that the leader can
+    /// tell whether it has caught up.
+    pub(crate) fn on_ask_level(&mut self, src: Id, ballot: Ballot) {
+        let decided = (!self.is_voter()).then_some(self.state.durable.decided);
+        let level = self.replica.level;
+        self.out.send(src, Message::KnownLevel { ballot, level, decided });
+    }
+
+    /// Notes what a member has said of itself.
+    pub(crate) fn on_known_level(&mut self, src: Id, ballot: Ballot, level: u32, decided: Option<Slot>) {
+        match &self.state.role {
+            Role::Leading(leader) if leader.ballot == ballot => {
+                let horizon = self.state.executor.horizon(&self.replica.options);
+                let is_near = decided.is_some_and(|decided| decided.saturating_add(horizon) >= leader.next);
+                // A learner of an older release cannot apply the log, however near it is.
+                let is_near = is_near && level >= self.state.executor.level();
+                let is_news = is_near && !leader.caught_up.contains(&src);
+                if leader.levels.get(&src) != Some(&level) || is_news {
+                    let leader = self.leader_mut();
+                    leader.levels.insert(src, level);
+                    if is_near {
+                        leader.caught_up.insert(src);
+                    }
+                }
+            }
+            _ => CoveragePoint::KnownLevelOutdated.hit(),
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! How the members change while the cluster serves (L. Lamport and others, *Reconfiguring a State
+//! Machine*).
+//!
+//! Membership changes are entries in the log. A change takes effect after a delay, so that replicas
+//! know the members of a slot before they vote in it. The delay comes from the setting `horizon`,
+//! which limits how far an acceptor may vote ahead of its decided slots.
+//!
+//! A change in slot s takes effect at slot s + `horizon` + 1. So a replica whose first undecided
+//! slot is d knows the members of all slots up to and including d + `horizon`. As an acceptor, it
+//! votes only in slots below d + `horizon`. Take a candidate that has decided at least as many
+//! slots as the acceptors that promised its ballot. It knows the members of every slot in which
+//! they voted, and of the slot after the last of those.
+//!
+//! The rules for a change:
+//!
+//! - A leader that learns of a membership change begins a new ballot, and a candidate needs a
+//!   quorum of both the old and the new members. So a leader has promises from the members of every
+//!   slot in which it may propose.
+//! - A candidate that learns of a membership change begins a new ballot, too. A voter may have been
+//!   demoted, given a new disk and promoted again, and the new disk keeps no earlier promise.
+//! - A removed node may be switched off once the change is *complete*: the new members have decided
+//!   their first `horizon` slots. To vote in the last of these slots, an acceptor must have decided
+//!   every slot of the old configuration. So by then a quorum of the new members has stored all the
+//!   old slots.
+//! - An idle cluster completes the change with no-ops.
+//! - The next change is refused until the one before is complete.
+//! - A node joins as a learner, and must catch up before it becomes a voter.
+//! - A node number is never used again. So a replica knows which nodes were removed: those whose
+//!   number was given out and that are not members now.
+//! - A non-voter that hears no leader tells the voters how far it has decided, and fetches any
+//!   later entries from them. Either side may have missed a membership change, and this exchange
+//!   lets the side that is behind catch up.
+
+use super::configuration::{Configuration, Role as MemberRole};
+use super::settings::Settings;
+use crate::coverage::CoveragePoint;
+use crate::machine::StateMachine;
+use crate::replica::ballot::{Ballot, Slot};
+use crate::replica::message::Message;
+use crate::replica::operation::Entry;
+use crate::replica::{Handler, Role, State};
+use stateright::actor::Id;
+
+/// Node numbers are lower than this.
+const NODE_MAX: usize = 1 << 16;
+
+impl Settings {
+    /// The latest membership change is complete once all slots below this one are decided.
+    pub fn complete_at(&self) -> Slot {
+        let (ruling, _) = self.configurations.latest();
+        if ruling == 0 { 0 } else { ruling + self.horizon }
+    }
+
+    /// Whether `node` is or was a member.
+    pub fn has_had(&self, node: Id) -> bool {
+        usize::from(node) < self.next_number
+    }
+
+    /// Returns the settings that result when the entry in `slot` changes the membership to
+    /// `members`. Returns `None` if the change is refused, for example because:
+    ///
+    /// - the change was requested for other settings than the current ones (`based_on` differs from
+    ///   `self.since`);
+    /// - the previous change is not complete;
+    /// - `members` reuses the number of a removed node;
+    /// - a new voter was not a learner first.
+    pub(crate) fn with_members(&self, slot: Slot, based_on: Slot, members: &[(Id, MemberRole)]) -> Option<Settings> {
+        let latest = self.latest();
+        let is_new = |node: &Id| !latest.members.contains_key(node);
+        // A node begins as a learner, under a number that no other had.
+        let is_free =
+            |(node, role): &(Id, MemberRole)| !is_new(node) || *role == MemberRole::Learner && !self.has_had(*node);
+        let configuration = Configuration { members: members.iter().copied().collect(), ..latest.clone() };
+        let is_allowed = based_on == self.since
+            && self.complete_at() <= slot
+            && configuration.members.len() == members.len()
+            && configuration.voters().next().is_some()
+            && members.iter().all(is_free)
+            && members.iter().all(|(node, _)| usize::from(*node) < NODE_MAX);
+        let above = members.iter().map(|(node, _)| usize::from(*node) + 1).max();
+        is_allowed.then(|| {
+            let configurations = self.configurations.followed_by(slot, slot + 1 + self.horizon, configuration);
+            let is_member = |node: &Id| configurations.iter().any(|(_, all)| all.members.contains_key(node));
+            Settings {
+                since: slot + 1,
+                next_number: above.unwrap_or(0).max(self.next_number),
+                registered: self.registered.iter().filter(|(node, _)| is_member(node)).cloned().collect(),
+                configurations,
+                ..self.clone()
+            }
+        })
+    }
+}
+
+impl<S: StateMachine> State<S> {
+    /// Whether this replica, node `id`, was removed, and the change is complete. Its node may be
+    /// switched off.
+    pub fn has_left(&self, id: Id) -> bool {
+        let settings = self.executor.settings.as_ref();
+        settings.is_some_and(|settings| {
+            let was_removed = settings.has_had(id) && !settings.latest().members.contains_key(&id);
+            was_removed && self.durable.decided >= settings.complete_at()
+        })
+    }
+}
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// Whether this replica may lead: it is a voter, at present or in a coming slot.
+    pub(crate) fn is_voter(&self) -> bool {
+        self.knows_as_voter(self.id)
+    }
+
+    /// Whether `node` is a voter of some undecided slot, by the entries that this replica has.
+    pub(crate) fn knows_as_voter(&self, node: Id) -> bool {
+        let slots = self.open_slots();
+        self.all_configurations().over(slots).any(|configuration| configuration.is_voter(node))
+    }
+
+    /// Whether this replica, if it is no voter, may have been demoted: it has given a promise, the
+    /// members have changed, and it is still one of them.
+    pub(crate) fn may_be_demoted(&self) -> bool {
+        let (ruling, latest) = self.all_configurations().latest();
+        self.state.durable.promised > Ballot::default() && ruling > 0 && latest.members.contains_key(&self.id)
+    }
+
+    /// Whether to accept messages from `node` as coming from a member.
+    ///
+    /// At feature level 0 the membership is fixed, so `node` must be in the configuration file. The
+    /// exception is a replica that is joining and knows no members yet: it accepts every node.
+    ///
+    /// From level 1 on the membership can change, and every node is accepted: this replica may lack
+    /// the entry that added the node, and a removed node must be able to learn of its removal.
+    pub(crate) fn may_be_member(&self, node: Id) -> bool {
+        let file = &self.replica.configurations.at(0).members;
+        self.state.executor.level() > 0 || file.is_empty() || file.contains_key(&node)
+    }
+
+    /// Whether `node` may vote or lead, as far as this replica can know.
+    pub(crate) fn may_be_voter(&self, node: Id) -> bool {
+        let file = self.replica.configurations.at(0);
+        self.state.executor.level() > 0 || file.members.is_empty() || file.is_voter(node)
+    }
+
+    /// Whether `node` was removed, and the members without it rule.
+    pub(crate) fn is_removed(&self, node: Id) -> bool {
+        let Some(settings) = &self.state.executor.settings else { return false };
+        let (ruling, latest) = settings.configurations.latest();
+        settings.has_had(node) && !latest.members.contains_key(&node) && ruling <= self.state.durable.decided
+    }
+
+    /// Returns whether every learner that `members` would promote to voter has caught up with this
+    /// leader. Sends an `AskLevel` to each one that has not yet reported so, to ask for its
+    /// progress.
+    ///
+    /// A node that is no learner here may be one by a change that this leader has not applied. The
+    /// leader drops its queue when it applies that change. So it can propose the promotion only
+    /// within a window of the change, where that is not complete and the promotion is refused.
+    pub(crate) fn have_caught_up(&mut self, members: &[(Id, MemberRole)]) -> bool {
+        let Role::Leading(leader) = &self.state.role else { return false };
+        let present = self.all_configurations().latest().1.clone();
+        let mut all = true;
+        for (node, _) in members.iter().filter(|(_, role)| *role == MemberRole::Voter) {
+            let was_learner = present.members.get(node) == Some(&MemberRole::Learner);
+            if was_learner && *node != self.id && !leader.caught_up.contains(node) {
+                all = false;
+                self.out.send(*node, Message::AskLevel { ballot: leader.ballot });
+            }
+        }
+        if !all {
+            CoveragePoint::VoterBehind.hit();
+        }
+        all
+    }
+
+    /// After a slot was applied: if it named other members, this leader needs their promises, too.
+    pub(crate) fn lead_new_members(&mut self, before: Slot) {
+        let (ruling, _) = self.all_configurations().latest();
+        if !matches!(self.state.role, Role::Leading(_)) {
+            return;
+        }
+        if ruling > before {
+            CoveragePoint::MembersNamed.hit();
+            self.prepare();
+        } else if self.awaits_members() {
+            self.arm_flush_if_waiting();
+        }
+    }
+
+    /// If this replica is a candidate: its ballot, and the slot from which the latest members rule.
+    /// Every change raises that slot, even if a later one restores the same members.
+    pub(crate) fn candidacy(&self) -> Option<(Ballot, Slot)> {
+        let Role::Preparing(proposer) = &self.state.role else { return None };
+        Some((proposer.ballot, self.all_configurations().latest().0))
+    }
+
+    /// After entries or a snapshot were applied: if the members have changed since the candidacy
+    /// was as `before`, its promises are void. A replica that is still a voter begins a new ballot.
+    pub(crate) fn renew_candidacy(&mut self, before: Option<(Ballot, Slot)>) {
+        if before.is_none() || before == self.candidacy() {
+            return;
+        }
+        if self.is_voter() {
+            self.prepare();
+        } else {
+            self.follow_nobody();
+        }
+    }
+
+    /// Whether this replica leads, and the latest change of the members is not complete.
+    pub(crate) fn awaits_members(&self) -> bool {
+        matches!(self.state.role, Role::Leading(_)) && self.complete_at() > self.state.durable.decided
+    }
+
+    fn complete_at(&self) -> Slot {
+        self.state.executor.settings.as_ref().map_or(0, |settings| settings.complete_at())
+    }
+
+    /// Proposes no-ops while the leader's queue is empty and a membership change is incomplete. A
+    /// change completes only after enough further slots are decided, and an idle cluster would
+    /// otherwise never fill those slots.
+    pub(crate) fn fill_up(&mut self) {
+        while let Role::Leading(leader) = &self.state.role
+            && leader.queue.is_empty()
+            && leader.next < self.complete_at()
+            && leader.next < self.state.durable.decided + self.state.executor.window(&self.replica.options)
+        {
+            CoveragePoint::FilledUp.hit();
+            self.propose(Entry::Noop);
+        }
+    }
+
+    /// On a resend tick: a leader that will not vote any more hands over.
+    pub(crate) fn hand_over_if_removed(&mut self) {
+        let leads = matches!(self.state.role, Role::Leading(_));
+        if leads && self.state.executor.level() > 0 && !self.all_configurations().latest().1.is_voter(self.id) {
+            CoveragePoint::LeaderLeaves.hit();
+            self.on_hand_over(None);
+        }
+    }
+
+    /// Runs on each resend tick. If this replica is a non-voter and hears no leader, it sends each
+    /// voter its first undecided slot and asks for the decided entries from that slot on. Does
+    /// nothing at feature level 0, or once this replica has left the cluster.
+    pub(crate) fn ask_voters(&mut self) {
+        let hears_leader = self.state.following.is_some() || matches!(self.state.role, Role::Leading(_));
+        if hears_leader || self.state.executor.level() == 0 || self.state.has_left(self.id) || self.is_voter() {
+            return;
+        }
+        CoveragePoint::HearsNoLeader.hit();
+        for voter in self.all_configurations().clone().latest().1.voters() {
+            self.out.send(voter, Message::Decided { from: self.state.durable.decided, entries: Vec::new() });
+            self.fetch(voter);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::Options;
+
+    /// Voters 0 and 1, and perhaps others.
+    fn named(others: &[(usize, MemberRole)]) -> Vec<(Id, MemberRole)> {
+        let first = [(0, MemberRole::Voter), (1, MemberRole::Voter)];
+        first.iter().chain(others).map(|(node, role)| (Id::from(*node), *role)).collect()
+    }
+
+    #[test]
+    fn members_rule_after_the_horizon_and_are_changed_one_step_at_a_time() {
+        use MemberRole::{Learner, Voter};
+        let settings = Settings::of_file(&Configuration::of_voters(2), &Options::default());
+        let changed = settings.with_members(10, 0, &named(&[(2, Learner)])).expect("a learner is added");
+        assert_eq!((changed.since, changed.next_number), (11, 3));
+        let ruling = 11 + settings.horizon;
+        let count = |slot| changed.configurations.at(slot).members.len();
+        assert_eq!((count(ruling - 1), count(ruling)), (2, 3));
+        let complete = changed.complete_at();
+        assert_eq!(complete, ruling + settings.horizon);
+        assert_eq!(changed.with_members(complete - 1, 11, &named(&[(2, Voter)])), None, "it is not complete");
+        let voting = changed.with_members(complete, 11, &named(&[(2, Voter)])).expect("the learner votes");
+        let gone = voting.with_members(2 * complete, complete + 1, &named(&[])).expect("it is removed");
+        let mut refused = vec![
+            settings.with_members(10, 0, &named(&[(2, Voter)])),
+            settings.with_members(10, 1, &named(&[(2, Learner)])),
+            settings.with_members(10, 0, &named(&[(1, Voter)])),
+            settings.with_members(10, 0, &[(Id::from(0), Learner)]),
+            settings.with_members(10, 0, &named(&[(NODE_MAX, Learner)])),
+        ];
+        refused.push(gone.with_members(4 * complete, gone.since, &named(&[(2, Learner)])));
+        assert!(refused.iter().all(Option::is_none), "{refused:?}");
+        assert!(gone.with_members(4 * complete, gone.since, &named(&[(3, Learner)])).is_some());
+    }
+}

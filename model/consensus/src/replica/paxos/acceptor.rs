@@ -1,0 +1,149 @@
+//! The acceptor: it promises ballots and votes for entries (*Paxos Made Simple*, section 2.2,
+//! phases 1b and 2b). How votes become decisions is left to [`super::learner`].
+//!
+//! Invariants:
+//!
+//! - The promised ballot only rises, and a vote is replaced only by one in a higher ballot.
+//! - A promise or a vote is saved in the step that sends it.
+//! - In one ballot, an acceptor votes for at most one entry in a slot.
+
+use super::ballot::{Ballot, Slot};
+use crate::coverage::CoveragePoint;
+use crate::machine::StateMachine;
+use crate::replica::Handler;
+use crate::replica::message::{Message, Vote};
+use crate::replica::operation::{Entry, entry_bytes};
+use stateright::actor::Id;
+
+/// An acceptor whose undecided votes have this many bytes votes for an entry that is larger than a
+/// batch only in its first undecided slot. So a promise, which reports them all, fits in a message.
+#[doc(hidden)]
+pub const VOTES_BYTES_MAX: usize = 24 << 20;
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// Phase 1b: answers a `Prepare`.
+    ///
+    /// - For a ballot above its promise, the acceptor saves the new promise and then reports its
+    ///   votes. The report begins at its first undecided slot. The candidate must fetch the decided
+    ///   entries below that slot before it proposes anything.
+    /// - For the ballot that it has promised, it sends the same answer again, without a save. If
+    ///   the answer would now differ, because the acceptor has voted in that ballot or decided a
+    ///   slot, it sends none. That does no harm: if the ballot's owner already leads, it no longer
+    ///   needs the promise. If it is still a candidate and lacks promises, it begins a new ballot.
+    /// - For a lower ballot, it sends no answer.
+    pub(crate) fn on_prepare(&mut self, src: Id, ballot: Ballot) {
+        let promised = self.state.durable.promised;
+        if ballot < promised {
+            CoveragePoint::PrepareBelowPromise.hit();
+            return;
+        }
+        if ballot > promised {
+            CoveragePoint::PromiseRaised.hit();
+            self.promise(ballot);
+        } else if self.has_changed_since_promise() {
+            CoveragePoint::PrepareOutdated.hit();
+            return;
+        } else {
+            CoveragePoint::PrepareRepeated.hit();
+        }
+        let message = Message::Promise { ballot, first: self.state.durable.decided, votes: self.votes() };
+        self.out.send(src, message);
+    }
+
+    /// Whether this acceptor has decided a slot, or voted in the promised ballot, since it made the
+    /// promise.
+    fn has_changed_since_promise(&self) -> bool {
+        let durable = &self.state.durable;
+        durable.decided != durable.promised_at || durable.accepted.values().any(|ballot| *ballot == durable.promised)
+    }
+
+    /// Phase 2b: answers an `Accept` with a vote, unless a higher ballot is promised. A repeated
+    /// `Accept` gets the same answer without a save.
+    pub(crate) fn on_accept(&mut self, src: Id, ballot: Ballot, slot: Slot, entry: Entry<S::Command>) {
+        let durable = &self.state.durable;
+        if ballot < durable.promised {
+            CoveragePoint::AcceptBelowPromise.hit();
+            return;
+        }
+        let voted = durable.accepted.get(&slot).copied();
+        if !self.has_room_for_vote(slot, &entry, voted == Some(ballot)) {
+            return;
+        }
+        if voted == Some(ballot) {
+            CoveragePoint::AcceptRepeated.hit();
+        } else {
+            self.vote(ballot, slot, entry);
+        }
+        self.out.send(src, Message::Accepted { ballot, slot });
+    }
+
+    /// Saves a vote. It is a promise of its ballot, too.
+    fn vote(&mut self, ballot: Ballot, slot: Slot, entry: Entry<S::Command>) {
+        let durable = &self.state.durable;
+        if durable.accepted.contains_key(&slot) {
+            CoveragePoint::VoteReplaced.hit();
+        }
+        if ballot > durable.promised {
+            CoveragePoint::AcceptAbovePromise.hit();
+            self.promise(ballot);
+        }
+        let durable = self.durable_mut();
+        durable.accepted.insert(slot, ballot);
+        durable.log.insert(slot, entry);
+        self.save();
+    }
+
+    /// An acceptor may always ignore a proposal. This one does so in three cases:
+    ///
+    /// - The slot is already decided here. If the leader does not know that yet, its next heartbeat
+    ///   is answered with the decided entries.
+    /// - The slot is beyond the horizon: too far ahead of this replica's first undecided slot. This
+    ///   replica must catch up first, and the leader sends the `Accept` again.
+    /// - The entry is large, and the undecided votes would exceed [`VOTES_BYTES_MAX`]. The leader
+    ///   sends it again, too.
+    fn has_room_for_vote(&self, slot: Slot, entry: &Entry<S::Command>, is_repeated: bool) -> bool {
+        let durable = &self.state.durable;
+        if slot < durable.decided {
+            CoveragePoint::AcceptOfDecided.hit();
+            return false;
+        }
+        if !self.is_near(slot) {
+            CoveragePoint::AcceptBeyondHorizon.hit();
+            return false;
+        }
+        is_repeated || !(slot > durable.decided && self.overfills_promise(entry))
+    }
+
+    fn overfills_promise(&self, entry: &Entry<S::Command>) -> bool {
+        let (durable, bytes) = (&self.state.durable, entry_bytes::<S>(entry));
+        let voted = || durable.accepted.keys().map(|slot| entry_bytes::<S>(&durable.log[slot])).sum::<usize>();
+        bytes > self.replica.options.bytes_max && bytes + voted() > VOTES_BYTES_MAX
+    }
+
+    /// Whether a slot is within the horizon: close enough to the first undecided slot for this
+    /// replica to vote in it.
+    pub(crate) fn is_near(&self, slot: Slot) -> bool {
+        slot < self.state.durable.decided.saturating_add(self.state.executor.horizon(&self.replica.options))
+    }
+
+    /// Promises `ballot` and saves the promise. From now on this replica neither leads in a lower
+    /// ballot nor follows the leader of one.
+    pub(crate) fn promise(&mut self, ballot: Ballot) {
+        assert!(ballot > self.state.durable.promised, "a promise only rises");
+        let durable = self.durable_mut();
+        durable.promised = ballot;
+        durable.promised_at = durable.decided;
+        self.save();
+        if self.state.following != Some(ballot) {
+            self.follow_nobody();
+        }
+    }
+
+    /// The latest vote in each slot that is not decided here, in slot order.
+    pub(crate) fn votes(&self) -> Vec<Vote<S::Command>> {
+        let durable = &self.state.durable;
+        let vote =
+            |(slot, ballot): (&Slot, &Ballot)| Vote { slot: *slot, ballot: *ballot, entry: durable.log[slot].clone() };
+        durable.accepted.iter().map(vote).collect()
+    }
+}

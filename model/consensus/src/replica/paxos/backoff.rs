@@ -1,0 +1,44 @@
+//! Exponential backoff for the election timeout.
+//!
+//! If a round of messages takes longer than the timeout, every ballot is abandoned before it can
+//! succeed. So the timeout doubles whenever it makes a replica give up a ballot: as its candidate,
+//! as its leader, as a follower, or as an acceptor that has promised it. Unanswered pre-votes give
+//! up nothing, so a long partition does not leave a long timeout.
+//!
+//! A [`Backoff`] is kept beside the replica's state, by whoever runs its timers.
+
+use super::ballot::Ballot;
+use crate::machine::StateMachine;
+use crate::replica::{Replica, Role, State};
+use stateright::actor::Id;
+use std::time::Duration;
+
+/// How far the election timeout of one replica has grown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Backoff {
+    doublings: u32,
+    /// The replica's promise when its election timer last fired.
+    promised: Ballot,
+}
+
+impl Backoff {
+    /// Call this when the election timer of node `id` fires, with the state before that step.
+    pub fn on_timeout<S: StateMachine>(&mut self, replica: &Replica<S>, id: Id, state: &State<S>) {
+        let gives_up = match &state.role {
+            Role::Leading(leader) => !leader.heard_quorum(id, state.executor.configurations(&replica.configurations)),
+            _ => state.following.is_some() || state.durable.promised > self.promised,
+        };
+        self.promised = state.durable.promised;
+        self.doublings = self.doublings.saturating_add(u32::from(gives_up));
+    }
+
+    /// Call this when the replica has had the same leader for several timeouts.
+    pub fn on_stable(&mut self) {
+        self.doublings /= 2;
+    }
+
+    /// The timeout in force. It begins at `first`, and grows up to `cap`.
+    pub fn timeout(&self, first: Duration, cap: Duration) -> Duration {
+        first.saturating_mul(2u32.saturating_pow(self.doublings)).min(cap).max(first)
+    }
+}

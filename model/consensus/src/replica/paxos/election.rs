@@ -1,0 +1,171 @@
+//! Elections: when a replica tries to lead, and when a leader stops.
+//!
+//! A replica that hears no leader for its election timeout asks a quorum whether it would promise
+//! the replica's next ballot (pre-votes: D. Ongaro's thesis, section 9.6). It begins that ballot
+//! only if the quorum agrees. So a node that returns from a partition does not depose a working
+//! leader. A leader that hears no quorum for an election timeout steps down, so that its followers
+//! look for another leader.
+//!
+//! A replica may have promised a ballot above the leader's, to a candidate that then failed. It can
+//! neither follow that leader nor vote for its proposals, so its election timer fires. Its pre-vote
+//! requests carry the promised ballot. A leader that receives such a request begins a still higher
+//! ballot, in which the replica can vote again. Other receivers remember the promised ballot and
+//! choose their next ballot above it.
+
+use super::ballot::Ballot;
+use crate::coverage::CoveragePoint;
+use crate::machine::StateMachine;
+use crate::replica::message::{Message, MessageOf};
+use crate::replica::{Handler, Role, Timer};
+use stateright::actor::Id;
+use std::collections::BTreeSet;
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// The election timer fired. A leader steps down if it has not heard a quorum since the timer
+    /// fired before. Any other voter tries to lead, or tries again. A learner stops following its
+    /// leader. If it may have been a voter, it tells the voters its promise, which may be what
+    /// keeps it from following.
+    pub(crate) fn on_election_timeout(&mut self) {
+        self.arm_election();
+        if !self.is_voter() {
+            CoveragePoint::LearnerWaits.hit();
+            self.follow_nobody();
+            if self.may_be_demoted() {
+                self.send_to_other_voters(self.promise_as_pre_vote());
+            }
+            return;
+        }
+        if let Role::Leading(leader) = &self.state.role {
+            if leader.heard_quorum(self.id, self.all_configurations()) {
+                CoveragePoint::LeaderKept.hit();
+                self.leader_mut().contacts.clear();
+                let leader = self.leader_mut();
+                leader.levels.clear();
+                leader.caught_up.clear();
+            } else {
+                CoveragePoint::LeaderLostQuorum.hit();
+                self.follow_nobody();
+            }
+            return;
+        }
+        if matches!(self.state.role, Role::Preparing(_)) {
+            CoveragePoint::CandidateRetries.hit();
+        }
+        if self.replica.options.pre_vote {
+            self.poll();
+        } else {
+            self.prepare();
+        }
+    }
+
+    /// Asks the other voters for pre-votes for this node's next ballot.
+    fn poll(&mut self) {
+        let ballot = self.next_ballot();
+        self.follow_nobody();
+        self.state.to_mut().role = Role::Polling { ballot, granted: BTreeSet::from([self.id]) };
+        self.send_pre_votes();
+        self.prepare_if_polled();
+    }
+
+    pub(crate) fn send_pre_votes(&mut self) {
+        if let Role::Polling { ballot, .. } = &self.state.role {
+            let message = Message::PreVote { ballot: *ballot, promised: self.state.durable.promised };
+            self.send_to_other_voters(message);
+        }
+    }
+
+    /// Grants a pre-vote if this replica follows no leader and `ballot` is above its own promise.
+    ///
+    /// `promised` is the ballot that the sender has promised. A leader grants no pre-vote, but if
+    /// `promised` is above the leader's ballot, the sender cannot vote for its proposals. The
+    /// leader then begins a ballot above `promised`, in which the sender can vote again.
+    ///
+    /// A sender that was removed from the cluster is only told how far the log is decided, so that
+    /// it catches up and learns of its removal.
+    pub(crate) fn on_pre_vote(&mut self, src: Id, ballot: Ballot, promised: Ballot) {
+        if self.is_removed(src) {
+            CoveragePoint::PreVoteOfRemoved.hit();
+            self.out.send(src, Message::Decided { from: self.state.durable.decided, entries: Vec::new() });
+            return;
+        }
+        if promised > self.state.durable.promised.max(self.state.outbid) {
+            CoveragePoint::Outbid.hit();
+            self.state.to_mut().outbid = promised;
+        }
+        match &self.state.role {
+            Role::Leading(leader) => {
+                if promised > leader.ballot {
+                    CoveragePoint::LeaderOutbid.hit();
+                    self.prepare();
+                }
+            }
+            _ if self.state.following.is_some() => CoveragePoint::PreVoteWhileFollowing.hit(),
+            _ if ballot <= self.state.durable.promised => {
+                CoveragePoint::PreVoteBelowPromise.hit();
+                self.tell_promise(src);
+            }
+            Role::Following | Role::Polling { .. } | Role::Preparing(_) => {
+                CoveragePoint::PreVoteGranted.hit();
+                self.out.send(src, Message::PreVoted { ballot });
+            }
+        }
+    }
+
+    /// Tells `candidate` which ballot this replica has promised, so that it can choose a higher
+    /// one. Called when this replica refuses it a pre-vote because its ballot is too low.
+    ///
+    /// Sends nothing if this replica knows both itself and the candidate as voters: its election
+    /// timer then makes it ask the candidate for a pre-vote. Otherwise that may never happen,
+    /// although both may be voters by entries that this replica lacks.
+    fn tell_promise(&mut self, candidate: Id) {
+        if !(self.is_voter() && self.knows_as_voter(candidate)) {
+            CoveragePoint::PromiseTold.hit();
+            self.out.send(candidate, self.promise_as_pre_vote());
+        }
+    }
+
+    /// A message that tells this replica's promise. It is a `PreVote` request, since those carry
+    /// the sender's promised ballot.
+    fn promise_as_pre_vote(&self) -> MessageOf<S> {
+        Message::PreVote { ballot: self.next_ballot(), promised: self.state.durable.promised }
+    }
+
+    /// Counts a pre-vote, once for each voter.
+    pub(crate) fn on_pre_voted(&mut self, src: Id, granted_for: Ballot) {
+        match &self.state.role {
+            Role::Polling { ballot, granted } if *ballot == granted_for && !granted.contains(&src) => {}
+            _ => {
+                CoveragePoint::PreVotedOutdated.hit();
+                return;
+            }
+        }
+        if let Role::Polling { granted, .. } = &mut self.state.to_mut().role {
+            granted.insert(src);
+        }
+        self.prepare_if_polled();
+    }
+
+    /// Begins the ballot if a quorum has given its pre-votes.
+    fn prepare_if_polled(&mut self) {
+        if let Role::Polling { granted, .. } = &self.state.role
+            && self.all_configurations().is_quorum_over(self.open_slots(), granted)
+        {
+            CoveragePoint::PreVoteWon.hit();
+            self.prepare();
+        }
+    }
+
+    /// Stops leading, trying to lead, and following a leader.
+    pub(crate) fn follow_nobody(&mut self) {
+        if self.state.following.is_some() || !matches!(self.state.role, Role::Following) {
+            let state = self.state.to_mut();
+            state.following = None;
+            state.role = Role::Following;
+        }
+        self.arm_election();
+    }
+
+    pub(crate) fn arm_election(&mut self) {
+        self.out.set_timer(Timer::Election, self.replica.options.election.clone());
+    }
+}

@@ -1,0 +1,129 @@
+//! The learner: how every replica finds out which entries are decided (*Paxos Made Simple*,
+//! section 2.3).
+//!
+//! The leader counts the votes, and its heartbeats say how far the log is decided. If a replica
+//! voted in a decided slot in the leader's ballot, it already has that slot's entry. It fetches the
+//! other entries. If the node that it asks has truncated them from its log, the replica receives a
+//! [snapshot](crate::replica::snapshot) instead.
+
+use super::ballot::{Ballot, Slot};
+use super::leader::Proposal;
+use crate::coverage::CoveragePoint;
+use crate::machine::StateMachine;
+use crate::replica::message::Message;
+use crate::replica::operation::Entry;
+use crate::replica::{Handler, Role};
+use stateright::actor::Id;
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// Counts a vote, once for each voter, and decides the entries that have a quorum.
+    pub(crate) fn on_accepted(&mut self, src: Id, ballot: Ballot, slot: Slot) {
+        let Role::Leading(leader) = &self.state.role else {
+            return self.on_shared_vote(src, ballot, slot);
+        };
+        if leader.ballot != ballot {
+            CoveragePoint::VoteOutdated.hit();
+            return;
+        }
+        let counts = leader.proposals.get(&slot).is_some_and(|proposal| !proposal.votes.contains(&src));
+        if counts || !leader.contacts.contains(&src) {
+            let leader = self.leader_mut();
+            leader.contacts.insert(src);
+            if counts && let Some(proposal) = leader.proposals.get_mut(&slot) {
+                proposal.votes.insert(src);
+            }
+        }
+        if counts && self.decide_chosen() {
+            self.send_heartbeats();
+        } else if counts && src == self.id {
+            self.share_vote(ballot, slot);
+        }
+    }
+
+    /// The decision: decides the entries that a quorum has voted for, in slot order, up to the
+    /// first one without a quorum. Returns true if it decided any entry; the caller must then send
+    /// heartbeats to announce the decisions.
+    ///
+    /// One exception: a decided entry may change the membership, which makes this replica begin a
+    /// new ballot. The result is then false, because the replica sends heartbeats when it starts to
+    /// lead in that ballot.
+    pub(crate) fn decide_chosen(&mut self) -> bool {
+        let (ballot, mut any) = (self.state.durable.promised, false);
+        while let Role::Leading(leader) = &self.state.role {
+            let chosen =
+                |slot: Slot, proposal: &Proposal<_>| self.all_configurations().at(slot).is_quorum(&proposal.votes);
+            let slot = self.state.durable.decided;
+            match leader.proposals.get(&slot) {
+                Some(proposal) if chosen(slot, proposal) => {
+                    let entry = proposal.entry.clone();
+                    self.learn(slot, entry);
+                    any = true;
+                }
+                _ => {
+                    if leader.proposals.iter().any(|(slot, proposal)| chosen(*slot, proposal)) {
+                        CoveragePoint::DecidedOutOfOrder.hit();
+                    }
+                    break;
+                }
+            }
+        }
+        any && self.state.durable.promised == ballot
+    }
+
+    /// Records `entry` as decided in `slot`, which must be the first undecided slot. That need not
+    /// be saved, because it can be recovered from the votes that a quorum has saved.
+    pub(crate) fn learn(&mut self, slot: Slot, entry: Entry<S::Command>) {
+        assert_eq!(slot, self.state.durable.decided, "slots are decided in order");
+        assert_eq!(slot, self.state.executor.applied, "whatever is decided is applied");
+        let durable = self.durable_mut();
+        durable.accepted.remove(&slot);
+        durable.log.insert(slot, entry.clone());
+        durable.decided = slot + 1;
+        self.apply_decided(slot, entry);
+    }
+
+    /// Follows the leader that sends a heartbeat, and acknowledges it, unless a higher ballot is
+    /// promised. The sender must then hear of that promise, which this replica tells only to the
+    /// voters that it knows. So it fetches the entries that made the sender a voter.
+    ///
+    /// All slots below `decided` are decided. If this replica voted in such a slot **in the
+    /// leader's ballot**, the entry that it voted for is the decided one. A vote in another ballot
+    /// may be for another entry, so the replica must fetch the decided entry. If this replica has
+    /// decided more slots than the leader, it sends the leader the missing entries.
+    pub(crate) fn on_heartbeat(&mut self, src: Id, ballot: Ballot, decided: Slot, round: u64) {
+        if ballot < self.state.durable.promised {
+            CoveragePoint::HeartbeatBelowPromise.hit();
+            if decided > self.state.durable.decided && !self.knows_as_voter(src) {
+                self.send_fetch(src);
+            }
+            return;
+        }
+        if self.state.following != Some(ballot) {
+            if !matches!(self.state.role, Role::Following) {
+                CoveragePoint::HeartbeatEndsCandidacy.hit();
+            }
+            let state = self.state.to_mut();
+            state.role = Role::Following;
+            state.following = Some(ballot);
+            self.arm_flush_if_waiting();
+        }
+        self.arm_election();
+        self.out.send(src, Message::HeartbeatAck { ballot, round });
+        while self.state.durable.decided < decided
+            && self.state.durable.accepted.get(&self.state.durable.decided) == Some(&ballot)
+        {
+            CoveragePoint::DecidedByHeartbeat.hit();
+            let slot = self.state.durable.decided;
+            let entry = self.state.durable.log[&slot].clone();
+            self.learn(slot, entry);
+        }
+        if self.state.durable.decided < decided && !self.state.fetching {
+            CoveragePoint::FetchAfterHeartbeat.hit();
+            self.fetch_from_leader(src);
+        }
+        if self.state.durable.decided > decided {
+            CoveragePoint::LeaderBehind.hit();
+            self.send_decided(src, decided, None);
+        }
+    }
+}

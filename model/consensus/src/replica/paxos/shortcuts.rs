@@ -1,0 +1,85 @@
+//! Two shortcuts by which a follower answers in one round trip. Both need the follower and its
+//! leader to be a quorum, as they are among three voters.
+//!
+//! **A write.** The leader sends the follower its own vote. With the follower's vote in the same
+//! ballot that makes a quorum, so the follower decides without waiting for a heartbeat.
+//!
+//! - The proposal is no evidence of the leader's vote: it leaves before that vote is synced.
+//! - The follower's vote may not be synced either, and a node shows applied state without waiting
+//!   for its disk. So the follower passes the leader's vote on to itself, and decides when that
+//!   message returns. No message leaves before the saves that precede it are synced.
+//!
+//! **A read.** A round of heartbeats shows that a quorum had promised no higher ballot when the
+//! read began. A follower says that of itself with its request: it *vouches* for the leader. It
+//! follows a ballot of the receiver, so it has promised no higher one. The receiver's ballots only
+//! rise, so the request need not name the ballot. Only the leader judges whether the two are a
+//! quorum, because the follower may have missed a change of the members.
+//!
+//! A follower can thus be ahead of its leader. So every read waits for all that the leader has
+//! proposed, not only for what it has decided.
+
+use super::ballot::{Ballot, Slot};
+use super::leader::Leader;
+use crate::machine::StateMachine;
+use crate::replica::message::{Message, ReadId};
+use crate::replica::operation::{Act, Operation};
+use crate::replica::{Handler, Role};
+use stateright::actor::Id;
+
+impl<S: StateMachine> Handler<'_, '_, S> {
+    /// The leader's own vote in `slot` is synced. Sends it to the voters that can decide with it.
+    pub(crate) fn share_vote(&mut self, ballot: Ballot, slot: Slot) {
+        if self.steady_leader().is_none() {
+            return;
+        }
+        for voter in self.all_configurations().clone().at(slot).voters() {
+            if voter != self.id && self.is_quorum_with(voter, slot) {
+                self.out.send(voter, Message::Accepted { ballot, slot });
+            }
+        }
+    }
+
+    /// Handles the vote of the leader of `ballot`. It comes first from there, then from this node.
+    pub(crate) fn on_shared_vote(&mut self, src: Id, ballot: Ballot, slot: Slot) {
+        let follows = self.replica.allowance.takes_shortcuts && self.state.following == Some(ballot);
+        let has_voted = self.state.durable.accepted.get(&slot) == Some(&ballot);
+        if !(follows && has_voted && self.is_quorum_with(ballot.node, slot)) {
+            return;
+        }
+        if src == ballot.node {
+            self.out.send(self.id, Message::Accepted { ballot, slot });
+        } else if src == self.id && slot == self.state.durable.decided {
+            self.learn(slot, self.state.durable.log[&slot].clone());
+        }
+    }
+
+    /// Whether this node vouches for `peer` with the reads that it sends there.
+    pub(crate) fn vouches(&self, peer: Id) -> bool {
+        self.replica.allowance.takes_shortcuts && self.state.following.is_some_and(|leader| leader.node == peer)
+    }
+
+    /// Sends the read index for a `read` with which `src` vouches for this leader, unless that
+    /// takes a round of heartbeats. Returns whether it has.
+    pub(crate) fn answers_at_once(&mut self, src: Id, read: ReadId) -> bool {
+        let Some(slot) = self.steady_leader().map(|leader| leader.next) else { return false };
+        let is_confirmed = src == read.origin && self.is_quorum_with(src, slot);
+        if is_confirmed {
+            self.out.send(src, Message::ReadSlot { read, slot });
+        }
+        is_confirmed
+    }
+
+    fn is_quorum_with(&self, peer: Id, slot: Slot) -> bool {
+        self.all_configurations().at(slot).is_quorum(&[self.id, peer].into())
+    }
+
+    /// This replica as a leader that takes shortcuts. It takes none while the members change: a
+    /// node that knows of a removal before the leader does would stop listening to it, or be
+    /// switched off.
+    fn steady_leader(&self) -> Option<&Leader<S::Command>> {
+        let Role::Leading(leader) = &self.state.role else { return None };
+        let mut proposed = leader.proposals.values().flat_map(|proposal| proposal.entry.operations());
+        let is_change = |it: &Operation<_>| matches!(it, Operation::InSession { act: Act::ChangeMembers { .. }, .. });
+        (self.replica.allowance.takes_shortcuts && !self.awaits_members() && !proposed.any(is_change)).then_some(leader)
+    }
+}
