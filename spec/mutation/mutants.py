@@ -170,7 +170,7 @@ def operations(node: Node) -> Iterator[Mutant]:
 
 
 def deletions(node: Node) -> Iterator[Mutant]:
-    is_statement = node.type == "call_expression" and result_type(node) == "" and "CoveragePoint::" not in text(node)
+    is_statement = node.type == "call_expression" and result_type(node) == ""
     # The parser takes the range `..=end` and the closure `|x| _ = f(x)` for assignments.
     is_assignment = node.type in ("assignment_expression", "compound_assignment_expr")
     is_assignment &= not text(node).startswith(("..=", "|"))
@@ -202,7 +202,7 @@ def results(function: Node) -> Iterator[Mutant]:
 def expressions(node: Node) -> Iterator[Node]:
     """What is evaluated below `node`, the outer before the inner."""
     for index, child in enumerate(node.children):
-        if child.type.endswith("comment"):
+        if child.type.endswith("comment") or re.match(r"\w+Point::\w+\s*\.hit", text(child)):
             continue
         name = node.field_name_for_child(index)
         is_pattern = name == "pattern" and child.type != "match_pattern"

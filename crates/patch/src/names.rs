@@ -20,6 +20,21 @@ const MOVES: [(&str, &str); 5] = [
     ("model/src/", "model/consensus/src/"),
 ];
 
+/// Up to 0.4.0, this folder had all files of the replica side by side.
+const REPLICA: &str = "model/consensus/src/replica";
+
+/// What those files wrote in another way: then, and now.
+const SORTED: [(&str, &str); 8] = [
+    ("pub(super) fn", "pub(crate) fn"),
+    ("super::IMMEDIATELY", "crate::replica::IMMEDIATELY"),
+    ("allowance.takes_shortcuts", "mode.takes_shortcuts"),
+    ("self.replica.allowance.flow", "self.flow()"),
+    ("self.replica.allowance.window", "self.replica.window()"),
+    ("allowance.flow", "self.flow()"),
+    ("allowance", "measured"),
+    ("Allowance", "Measurements"),
+];
+
 /// How the store named other modules as a part of that one crate, and how it names them now.
 const STORE_PATHS: [(&str, &str); 4] = [
     ("crate::mvcc::", "crate::"),
@@ -96,7 +111,10 @@ pub(super) fn present_file(file: &Path, root: &Path) -> PathBuf {
         return file;
     }
     let moved = MOVES.iter().find_map(|(old, new)| Some(format!("{new}{}", file.to_str()?.strip_prefix(old)?)));
-    moved.map_or(file, PathBuf::from)
+    let file = moved.map_or(file, PathBuf::from);
+    let sorted = |folder: &str| Some(Path::new(REPLICA).join(folder).join(file.strip_prefix(REPLICA).ok()?));
+    let mut places = ["", "paxos", "log", "membership", "clients"].into_iter().filter_map(sorted);
+    places.find(|place| root.join(place).exists()).unwrap_or(file)
 }
 
 /// The path of `file` after the renames of [`FILES`].
@@ -108,6 +126,14 @@ pub(super) fn renamed_file(file: &Path) -> PathBuf {
 /// A line of `file` with the present names in place of the old ones. `file` is the path before the
 /// moves of [`MOVES`]: a patch that has a later path has the present names too.
 pub(super) fn present_line(line: &str, file: &Path) -> String {
+    let line = line_of_two_crates(line, file);
+    if ![REPLICA, "model/src/replica"].iter().any(|folder| file.parent() == Some(Path::new(folder))) {
+        return line;
+    }
+    SORTED.iter().fold(line, |line, (old, new)| line.replace(old, new))
+}
+
+fn line_of_two_crates(line: &str, file: &Path) -> String {
     // The store of feature level 2 never had the old names, and uses some of these words itself.
     if file.starts_with("model/src/mvcc") {
         return STORE_PATHS.iter().fold(line.to_string(), |line, (old, new)| line.replace(old, new));

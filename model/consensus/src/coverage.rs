@@ -8,28 +8,64 @@
 //! change what a handler does.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-macro_rules! marks {
-    ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
-        /// A point in the replica's code that the check must have reached. `check` prints the
-        /// description of each point that it did not reach.
+mod later;
+
+#[doc(hidden)]
+pub use later::LaterPoint;
+
+/// Declares an enum of coverage points, each with its description.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! coverage_points {
+    ($(#[$meta:meta])* pub enum $points:ident; $($(#[doc = $doc:literal])+ $name:ident,)+) => {
+        $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum CoveragePoint { $($(#[doc = $doc])+ $name,)+ }
+        pub enum $points { $($(#[doc = $doc])+ $name,)+ }
 
-        impl CoveragePoint {
+        static REACHED: [std::sync::atomic::AtomicBool; $points::ALL.len()] =
+            [const { std::sync::atomic::AtomicBool::new(false) }; $points::ALL.len()];
+
+        impl $points {
             /// Every coverage point, in the order of declaration.
-            pub const ALL: &[CoveragePoint] = &[$(CoveragePoint::$name,)+];
+            pub const ALL: &[$points] = &[$($points::$name,)+];
 
-            /// What happens in the replica at this point.
+            /// What happens at this point.
             pub fn meaning(self) -> &'static str {
-                match self { $(CoveragePoint::$name => concat!($($doc,)+),)+ }
+                match self { $($points::$name => concat!($($doc,)+),)+ }
+            }
+
+            /// Records that this point was reached.
+            #[inline]
+            pub fn hit(self) {
+                if !self.reached() && $crate::coverage::is_seen() {
+                    REACHED[self as usize].store(true, std::sync::atomic::Ordering::Relaxed);
+                }
+            }
+
+            /// The same for a rule that is a condition, and has no branch of its own.
+            #[doc(hidden)]
+            #[inline]
+            pub fn hit_if(self, applies: bool) {
+                if applies {
+                    self.hit();
+                }
+            }
+
+            /// Whether this point was reached since the process started.
+            #[inline]
+            pub fn reached(self) -> bool {
+                REACHED[self as usize].load(std::sync::atomic::Ordering::Relaxed)
             }
         }
     };
 }
 
-marks! {
+coverage_points! {
+    /// A point in the replica's code that the check must have reached. `check` prints the
+    /// description of each point that it did not reach.
+    pub enum CoveragePoint;
+
     /// A replica ignores a message from a node that is not a member.
     NotAMember,
     /// An acceptor does not answer a prepare below its promise.
@@ -305,8 +341,6 @@ marks! {
     StoreReplaced,
 }
 
-static REACHED: [AtomicU64; 2] = [AtomicU64::new(0), AtomicU64::new(0)];
-
 thread_local! {
     static UNSEEN: Cell<bool> = const { Cell::new(false) };
 }
@@ -321,20 +355,7 @@ pub fn unseen<T>(run: impl FnOnce() -> T) -> T {
     done
 }
 
-impl CoveragePoint {
-    /// Records that this point was reached.
-    #[inline]
-    pub fn hit(self) {
-        let (word, bit) = (self as usize / 64, 1 << (self as usize % 64));
-        if REACHED[word].load(Ordering::Relaxed) & bit == 0 && !UNSEEN.get() {
-            REACHED[word].fetch_or(bit, Ordering::Relaxed);
-        }
-    }
-
-    /// Whether this point was reached since the process started.
-    pub fn reached(self) -> bool {
-        REACHED[self as usize / 64].load(Ordering::Relaxed) >> (self as usize % 64) & 1 == 1
-    }
+#[doc(hidden)]
+pub fn is_seen() -> bool {
+    !UNSEEN.get()
 }
-
-const _: () = assert!(CoveragePoint::ALL.len() <= 128);

@@ -3,6 +3,7 @@
 
 use super::record::Revision;
 use super::{Maintenance, Mvcc};
+use crate::coverage::StorePoint;
 use std::collections::VecDeque;
 
 /// The time between two compactions by the number of revisions, in milliseconds.
@@ -34,6 +35,7 @@ impl AutoCompaction {
 
     /// The oldest revision that the operator wants to be readable, as far as the samples tell.
     pub fn oldest_wanted(&self, now_ms: u64, store: &Mvcc) -> Revision {
+        StorePoint::OldestWanted.hit();
         match self.kept {
             Kept::Time(ms) => self.samples.iter().rfind(|(at, _)| now_ms - at >= ms).map_or(0, |sample| sample.1),
             Kept::Revisions(count) => store.revision().saturating_sub_unsigned(count),

@@ -4,6 +4,7 @@
 //! serves all reads that arrived before then, and no later one: a write may have been answered
 //! between its beginning and that read. A later read waits for the next barrier.
 
+use crate::coverage::StorePoint;
 use std::collections::BTreeMap;
 
 /// The reads that wait for a barrier. Several barriers may be under way, and end in any order.
@@ -40,6 +41,7 @@ impl<R> Barriers<R> {
 
     /// Call this once when a barrier has passed or failed. Returns the reads that get its result.
     pub fn end(&mut self, number: u64) -> Vec<R> {
+        StorePoint::ThirdBarrier.hit_if(self.under_way.len() >= 3);
         self.under_way.remove(&number).unwrap_or_default()
     }
 }

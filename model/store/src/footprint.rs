@@ -5,6 +5,7 @@
 
 use super::keyspace::weight;
 use super::{Mvcc, Record};
+use crate::coverage::StorePoint;
 
 /// The memory of a lease, in bytes.
 const LEASE_BYTES: u64 = 448;
@@ -20,6 +21,7 @@ const WORKING_BYTES: u64 = 128 << 20;
 
 /// The memory that the deletion of `key` takes beyond that of a short one, in bytes.
 pub fn long_key_bytes(key: &[u8]) -> u64 {
+    StorePoint::LongKey.hit_if(key.len() > SHORT_KEY_BYTES);
     KEY_COPIES * key.len().saturating_sub(SHORT_KEY_BYTES) as u64
 }
 
@@ -48,6 +50,7 @@ impl Footprint {
     /// receives a snapshot. It is lower if the keys could otherwise not be deleted at once.
     pub fn data_max(self, quota: u64) -> u64 {
         let working = WORKING_BYTES.min(quota.saturating_mul(3) / 8);
+        StorePoint::DeletionLimitsData.hit_if((quota - working).saturating_sub(self.deletion) < quota / 2);
         (quota / 2).min((quota - working).saturating_sub(self.deletion))
     }
 
@@ -67,6 +70,7 @@ impl Footprint {
     pub fn history_max(self, quota: u64, has_retention: bool) -> u64 {
         let unused = if has_retention { (quota / 2).saturating_sub(self.data) } else { 0 };
         let beside_deletion = quota.saturating_sub(self.data + self.deletion);
+        StorePoint::RetentionTakesUnused.hit_if(unused > quota / 4);
         (quota / 4).max(unused).min(beside_deletion).max(Footprint::history_min(quota))
     }
 

@@ -14,6 +14,7 @@ use super::footprint::long_key_bytes;
 use super::history::{History, Shared, Version};
 use super::record::{KeyRange, LeaseId, Position, Record, Revision};
 use super::{Bytes, limits};
+use crate::coverage::StorePoint;
 use imbl::{OrdMap, OrdSet};
 use paxos_consensus::kv::{FLOOR_MAX, Kv, Versioned};
 use serde::{Deserialize, Serialize};
@@ -425,6 +426,7 @@ impl Keyspace {
     }
 
     pub(super) fn compacted_revision_bytes(&self) -> u64 {
+        StorePoint::CompactedRevisionCounted.hit();
         let first = Position { revision: self.marks.compacted, index: 0 };
         let versions = self.history.since(first).take_while(|it| it.position().revision == first.revision);
         versions.map(|version| self.freed_by(version)).sum()

@@ -9,6 +9,7 @@
 use super::lease::Lease;
 use super::lease_timers::{Contact, LeaseTimers};
 use super::{LEVEL_3, Maintenance, Mvcc};
+use crate::coverage::StorePoint;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -112,6 +113,7 @@ impl LeaseTimers {
     /// A report ages on its way. Without the allowance, slow nodes would answer for ever. But one
     /// stall inflates the allowance, and nobody reports twice, so the answer follows when it falls.
     pub(super) fn answer_unless_excused(&mut self) {
+        StorePoint::LagExcused.hit_if(self.exchange.excused_ms.is_some_and(|ms| ms < self.allowance_ms));
         self.exchange.must_report |= self.exchange.excused_ms.take_if(|ms| *ms >= self.allowance_ms).is_some();
     }
 

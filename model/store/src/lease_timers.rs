@@ -17,6 +17,7 @@ use super::lease::{Expiry, Lease};
 use super::lease_ages::Exchange;
 use super::limits::LEASE_BATCH_MAX;
 use super::record::LeaseId;
+use crate::coverage::StorePoint;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use paxos_consensus::replica::ballot::Slot;
@@ -89,6 +90,7 @@ impl LeaseTimers {
     /// such reading. It counts only if the node `has_quorum`, since nobody can renew without one.
     pub fn tick(&mut self, elapsed_ms: u64, has_quorum: bool, store: &Mvcc) {
         if has_quorum {
+            StorePoint::LongTickCounts.hit_if(elapsed_ms > TICK_MS_MAX && self.allowance_ms > 0);
             self.now = self.now.saturating_add(elapsed_ms.min(TICK_MS_MAX + self.allowance_ms));
         }
         // The applied state goes back when the disk is full. Its timers must not begin again.
@@ -115,6 +117,7 @@ impl LeaseTimers {
         } else {
             let before = self.now;
             let has_quorum = contact != Contact::NoLeader && silence_ms <= SILENCE_MS_MAX + self.allowance_ms;
+            StorePoint::LongSilenceCounts.hit_if(has_quorum && silence_ms > SILENCE_MS_MAX);
             self.tick(silence_ms, has_quorum, &state.machine);
             self.exchange_ages(silence_ms - (self.now - before), contact, &state.machine);
         }
@@ -142,6 +145,7 @@ impl LeaseTimers {
 
     /// The expiries that this node proposes now. They stay due until they are applied.
     pub fn due(&self, leads: bool) -> Vec<Expiry> {
+        StorePoint::ExpiryDelayed.hit_if(self.allowance_ms > 0 && !self.deadlines.is_empty());
         // A renewal that was sent in time may still be on its way to the leader.
         let delay = self.allowance_ms / 2 + if leads { 0 } else { FOLLOWER_DELAY_MS };
         let due = self.by_deadline.iter().take_while(|(deadline, _)| deadline.saturating_add(delay) <= self.now);

@@ -22,6 +22,7 @@ mod auto_compaction;
 mod barriers;
 mod bytes;
 mod command;
+mod coverage;
 #[doc(hidden)]
 pub mod dispatcher;
 mod draft;
@@ -66,6 +67,8 @@ pub use auto_compaction::{AutoCompaction, Kept};
 pub use barriers::Barriers;
 pub use bytes::Bytes;
 pub use command::{Answer, Command, Maintenance, Query, Reply};
+#[doc(hidden)]
+pub use coverage::StorePoint;
 pub use error::Error;
 #[doc(hidden)]
 pub use footprint::{Footprint, long_key_bytes};
@@ -614,6 +617,7 @@ impl StateMachine for Mvcc {
     /// client of a lost cluster then finds no lease under its ID in the one that replaces it.
     fn seed(&mut self, cluster_id: u64) {
         if self.head.level >= LEVEL_4 {
+            StorePoint::SerialsSeeded.hit();
             // The IDs of a new cluster keep to 14 digits, which JSON preserves even in Lua.
             self.head.last_serial = self.head.last_serial.saturating_add(cluster_id % (1 << 46));
         }

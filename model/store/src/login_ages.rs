@@ -5,6 +5,7 @@
 //! its entry, and older than one that did. Wall clocks only choose an age between these bounds.
 
 use super::LoginLifetime;
+use crate::coverage::StorePoint;
 use paxos_consensus::replica::ballot::Slot;
 use std::collections::VecDeque;
 
@@ -27,6 +28,7 @@ impl LoginAges {
     /// Notes the next `barrier`. Of those that are older than the `lifetime`, one is enough.
     pub fn note(&mut self, barrier: TimedBarrier, lifetime: LoginLifetime) {
         let expired = self.0.partition_point(|old| !lifetime.admits(barrier.passed - old.passed, None));
+        StorePoint::OldBarriersDropped.hit_if(expired > 1);
         self.0.drain(..expired.saturating_sub(1));
         self.0.push_back(barrier);
     }
@@ -36,6 +38,8 @@ impl LoginAges {
         let earlier = self.0.partition_point(|barrier| barrier.applied < slot);
         let least = self.0.get(earlier).map_or(0, |next| now - next.passed);
         let most = earlier.checked_sub(1).map_or(u64::MAX, |last| now - self.0[last].began);
+        StorePoint::LoginOlderThanClocks.hit_if(by_wall_clocks < least);
+        StorePoint::LoginYoungerThanClocks.hit_if(by_wall_clocks > most);
         by_wall_clocks.min(most).max(least)
     }
 }

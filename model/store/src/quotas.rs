@@ -8,6 +8,7 @@
 
 use super::limits::{OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, REQUEST_BYTES_MAX};
 use super::{LEVEL_3, Mvcc};
+use crate::coverage::StorePoint;
 use paxos_consensus::replica::executor::Executor;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -129,6 +130,7 @@ impl Mvcc {
     pub fn memory_quota(state: &Executor<Mvcc>) -> Option<u64> {
         let mut quotas = Vec::from_iter(voters(state).map(|node| state.machine.memory_of(node)));
         quotas.sort_unstable();
+        StorePoint::QuotaOfQuorum.hit_if(quotas.first() != quotas.last());
         quotas.get(state.settings.as_ref()?.latest().may_fail()).copied().filter(|quota| *quota < u64::MAX)
     }
 
@@ -136,6 +138,7 @@ impl Mvcc {
     #[doc(hidden)]
     pub fn has_outgrown(state: &Executor<Mvcc>, node: u64) -> bool {
         let own = state.machine.memory_of(node);
+        StorePoint::MemberFilled.hit_if(state.machine.footprint().data >= own / 2);
         state.machine.footprint().fills(own) && Mvcc::memory_quota(state).is_none_or(|quota| own < quota)
     }
 
@@ -145,12 +148,14 @@ impl Mvcc {
     pub fn may_promote(state: &Executor<Mvcc>, learner: u64) -> bool {
         let will_declare = !state.machine.is_upgraded() && Mvcc::memory_quota(state).is_some();
         let is_unknown = will_declare && state.machine.memory_of(learner) == u64::MAX;
+        StorePoint::LearnerUndeclared.hit_if(is_unknown);
         !is_unknown && !Mvcc::has_outgrown(state, learner)
     }
 
     /// The voters to which `leader` may hand over when it has used up its memory `quota`.
     #[doc(hidden)]
     pub fn larger_voters(state: &Executor<Mvcc>, leader: u64, quota: u64) -> Vec<u64> {
+        StorePoint::LargerVotersSought.hit();
         voters(state).filter(|node| *node != leader && state.machine.memory_of(*node) > quota).collect()
     }
 

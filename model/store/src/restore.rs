@@ -17,6 +17,7 @@ use super::roles::Roles;
 use super::txn::check_key;
 use super::users::Account;
 use super::{Bytes, LEVEL_3, Mvcc};
+use crate::coverage::StorePoint;
 use paxos_consensus::kv::{Entry, VERSION_MAX};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::durable::Durable;
@@ -197,11 +198,14 @@ impl RevisionJump {
 
     /// The fields of [`Restore::Begin`] for data of the revision `known`, at the time `clock`.
     pub fn operands(self, known: Revision, clock: i64) -> (Revision, i64) {
+        StorePoint::JumpFromFloor.hit_if(self.floor > known);
         let (known, short) = (known.max(self.floor), Self::short_clock(clock));
         // Data may be ahead of the clock, as after `--bump-revision`. An offset of whole gaps keeps
         // the target rising with the time, except when that offset shrinks.
         let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / GAP + 2 };
         let target = short + gaps * GAP;
+        StorePoint::ShortJumpAhead.hit_if(self.is_short && gaps > 0);
+        StorePoint::ShortJumpTooHigh.hit_if(self.is_short && target >= Self::SHORT_END);
         // With the revision 0, every feature level jumps exactly to the target.
         if self.is_short && target < Self::SHORT_END { (0, target) } else { (known, clock) }
     }
@@ -242,6 +246,7 @@ impl Mvcc {
         machine.jump(beyond(known, target));
         // The serial numbers start at the clock, unless that is wrong or short.
         if machine.last_serial() != clock.unsigned_abs() {
+            StorePoint::RecoverySeeded.hit();
             machine.seed(cluster_id);
         }
     }

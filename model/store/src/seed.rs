@@ -5,6 +5,7 @@ use super::error::Error;
 use super::permission::Caller;
 use super::request::Request;
 use super::restore::Restore;
+use crate::coverage::StorePoint;
 
 /// What the WAL of etcd beside a snapshot says.
 #[derive(Clone, Debug, Default)]
@@ -53,6 +54,7 @@ impl EtcdDirectory {
     /// Whether the `db` has every write that its cluster has acknowledged. A `db` that is ahead of
     /// the WAL belongs to another WAL.
     pub fn has_all_writes(&self) -> bool {
+        StorePoint::EtcdLacksWrites.hit_if(self.applied < self.last_write);
         self.is_of_only_member() && (self.last_write..=self.last).contains(&self.applied)
     }
 }

@@ -1,4 +1,4 @@
-//! The core result: **at most one value is chosen in a slot.**
+//! The core result: **at most one value is chosen in a slot, and replicas decide only that one.**
 //!
 //! This file puts the replica that nodes run into stateright's own [`ActorModel`]. It uses nothing
 //! else of `spec/`, so it can be audited alone. `cargo run --bin agreement` runs
@@ -11,14 +11,15 @@ use paxos_consensus::kv::{Command, Kv, Put};
 use paxos_consensus::replica::ballot::{Ballot, Slot};
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::message::{Act, Entry, Message, MessageOf, Operation, OperationId, SessionId};
-use paxos_consensus::replica::{Options, Replica, Role, State, Timer};
+use paxos_consensus::replica::{Mode, Options, Replica, Role, State, Timer};
 use stateright::Expectation::{Always, Sometimes};
 use stateright::actor::{Actor, ActorModel, Command as Output, Envelope, Id, Network, Out, model_timeout};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// The name of the property.
+/// The names of the properties.
 pub const AGREEMENT: &str = "agreement";
+pub const DECIDED_IS_CHOSEN: &str = "what is decided is chosen";
 
 /// What makes the model finite.
 #[derive(Clone, Copy, Debug)]
@@ -31,13 +32,15 @@ pub struct Bounds {
     pub crashes: usize,
     /// Whether votes reach their leader, which then decides. A value is chosen in any case.
     pub decides: bool,
+    /// The replicas that get a leader's heartbeats and its own vote, and so decide, too.
+    pub followers: &'static [usize],
 }
 
 /// The model, with its properties.
 pub fn model(bounds: Bounds) -> ActorModel<Bounded, Bounds, History> {
     let options = Options { pre_vote: false, pipeline: bounds.slots, ..Options::default() };
-    let replica = Replica::new(Configuration::of_voters(bounds.elections.len()), options);
-    ActorModel::new(bounds, History::default())
+    let replica = Replica::new(Configuration::of_voters(bounds.elections.len()), options).in_mode(Mode::CURRENT);
+    let model = ActorModel::new(bounds, History::default())
         .actors(bounds.elections.iter().map(|_| Bounded { replica: replica.clone(), bounds }))
         .init_network(Network::new_unordered_nonduplicating([]))
         .max_crashes(bounds.crashes)
@@ -50,14 +53,26 @@ pub fn model(bounds: Bounds) -> ActorModel<Bounded, Bounds, History> {
             let chosen = state.history.chosen(model.actors.len());
             chosen.iter().all(|one| chosen.iter().all(|other| one.slot != other.slot || one.value == other.value))
         })
-        // Without these two, agreement might hold only because nothing happens.
+        .property(Always, DECIDED_IS_CHOSEN, |model, state| {
+            let chosen = state.history.chosen(model.actors.len());
+            let mut decided = state.actor_states.iter().flat_map(|it| it.durable.log.range(..it.durable.decided));
+            decided.all(|(slot, value)| chosen.iter().any(|it| it.slot == *slot && it.value == *value))
+        })
+        // Without the following, those two might hold only because nothing happens.
         .property(Sometimes, "rivals propose different values in a slot", |_, state| {
             let all = &state.history.proposals;
             all.iter().any(|one| all.iter().any(|other| one.slot == other.slot && one.value != other.value))
         })
         .property(Sometimes, "two ballots choose in a slot", |model, state| {
             state.history.chosen(model.actors.len()).windows(2).any(|pair| pair[0].slot == pair[1].slot)
-        })
+        });
+    if bounds.followers.is_empty() {
+        return model;
+    }
+    model.property(Sometimes, "a follower decides before its leader", |_, state| {
+        let decided = |node: Id| state.actor_states[usize::from(node)].durable.decided;
+        state.actor_states.iter().any(|it| it.following.is_some_and(|leader| decided(leader.node) < it.durable.decided))
+    })
 }
 
 /// What an `Accept` message asks for.
@@ -68,7 +83,7 @@ pub struct Proposal {
     pub value: Entry<Command>,
 }
 
-/// What was ever sent. The properties read only this, and believe no replica's state.
+/// What was ever sent. Only this says what is chosen, and no replica's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
     ballots: BTreeSet<Ballot>,
@@ -100,7 +115,7 @@ impl History {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Msg(pub MessageOf<Kv>);
 
-/// The replica without resends and heartbeats, and with a client that always has a value.
+/// The replica without resends, and with a client that always has a value.
 pub struct Bounded {
     replica: Replica<Kv>,
     bounds: Bounds,
@@ -114,22 +129,26 @@ impl Actor for Bounded {
     type Random = ();
 
     fn on_start(&self, id: Id, saved: &Option<Self::Storage>, out: &mut Out<Self>) -> State<Kv> {
-        filtered(out, |out| self.replica.on_start(id, saved, out))
+        if self.bounds.elections[usize::from(id)] > 0 {
+            out.set_timer(Timer::Election, model_timeout());
+        }
+        self.filtered(id, out, |out| self.replica.on_start(id, saved, out))
     }
 
     fn on_msg(&self, id: Id, state: &mut Cow<'_, State<Kv>>, src: Id, Msg(message): Msg, out: &mut Out<Self>) {
         if self.bounds.decides || !matches!(message, Message::Accepted { .. }) {
-            filtered(out, |out| self.replica.on_msg(id, state, src, message, out));
+            self.filtered(id, out, |out| self.replica.on_msg(id, state, src, message, out));
             self.offer_values(id, state, out);
         }
     }
 
     fn on_timeout(&self, id: Id, state: &mut Cow<'_, State<Kv>>, timer: &Timer, out: &mut Out<Self>) {
-        // Without heartbeats a leader would step down at any time. This model leaves that out.
+        out.set_timer(Timer::Election, model_timeout());
+        // Without acknowledgements a leader would step down at any time. This model leaves that out.
         if matches!(state.role, Role::Leading(_)) {
-            return out.set_timer(Timer::Election, model_timeout());
+            return;
         }
-        filtered(out, |out| self.replica.on_timeout(id, state, timer, out));
+        self.filtered(id, out, |out| self.replica.on_timeout(id, state, timer, out));
         self.offer_values(id, state, out);
     }
 }
@@ -148,24 +167,26 @@ impl Bounded {
                 act: Act::Apply(Command::Write { puts: vec![put], atomic: false }),
             };
             let request = Message::Forward { operations: [operation].into(), relayed: true };
-            filtered(out, |out| self.replica.on_msg(id, state, id, request, out));
-            filtered(out, |out| self.replica.on_timeout(id, state, &Timer::Flush, out));
+            self.filtered(id, out, |out| self.replica.on_msg(id, state, id, request, out));
+            self.filtered(id, out, |out| self.replica.on_timeout(id, state, &Timer::Flush, out));
         }
     }
-}
 
-/// Runs a handler. `ActorModel` fires every timer that is set, so only that of elections is kept.
-fn filtered<T>(out: &mut Out<Bounded>, handler: impl FnOnce(&mut Out<Replica<Kv>>) -> T) -> T {
-    let mut all = Out::new();
-    let result = handler(&mut all);
-    for output in all {
-        match output {
-            Output::Send(_, Message::Heartbeat { .. }) => {}
-            Output::Send(dst, message) => out.send(dst, Msg(message)),
-            Output::Save(durable) => out.save(durable),
-            Output::SetTimer(Timer::Election, time) => out.set_timer(Timer::Election, time),
-            _ => {}
+    /// Runs a handler, and drops its timers: an election may begin at any time anyway.
+    fn filtered<T>(&self, id: Id, out: &mut Out<Self>, handler: impl FnOnce(&mut Out<Replica<Kv>>) -> T) -> T {
+        let mut all = Out::new();
+        let result = handler(&mut all);
+        let is_deaf = |dst: Id| dst != id && !self.bounds.followers.contains(&dst.into());
+        for output in all {
+            match output {
+                Output::Send(_, Message::HeartbeatAck { .. }) => {}
+                Output::Send(dst, Message::Heartbeat { ballot, .. } | Message::Accepted { ballot, .. })
+                    if ballot.node == id && is_deaf(dst) => {}
+                Output::Send(dst, message) => out.send(dst, Msg(message)),
+                Output::Save(durable) => out.save(durable),
+                _ => {}
+            }
         }
+        result
     }
-    result
 }

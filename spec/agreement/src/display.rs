@@ -1,11 +1,12 @@
 //! Messages and steps in words, for counterexamples and for stateright's UI.
 
 use crate::actor_model::{Msg, Proposal};
-use paxos_consensus::kv::Command;
-use paxos_consensus::replica::Timer;
+use paxos_consensus::kv::{Command, Kv};
 use paxos_consensus::replica::message::{Act, Entry, Message, Operation, Vote};
+use paxos_consensus::replica::{State, Timer};
 use stateright::actor::{ActorModelAction, Id};
 use std::fmt::{self, Debug, Formatter};
+use std::sync::Arc;
 
 /// Stateright labels the arrows of its diagram with this, and clips a long label.
 impl Debug for Msg {
@@ -20,6 +21,7 @@ impl Debug for Msg {
             }
             Message::Accept { ballot, slot, entry } => write!(f, "accept({ballot}, slot {slot}, {})", value(entry)),
             Message::Accepted { ballot, slot } => write!(f, "accepted({ballot}, slot {slot})"),
+            Message::Heartbeat { ballot, decided, .. } => write!(f, "heartbeat({ballot}, {decided} decided)"),
             Message::Fetch { from, .. } => write!(f, "fetch(from slot {from})"),
             Message::Decided { from, entries } => write!(f, "decided(from slot {from}: {})", list(entries, value)),
             other => other.fmt(f),
@@ -27,7 +29,7 @@ impl Debug for Msg {
     }
 }
 
-pub(crate) fn step(action: &ActorModelAction<Msg, Timer, ()>) -> String {
+pub(crate) fn step<M: Debug>(action: &ActorModelAction<M, Timer, ()>) -> String {
     let node = |id: &Id| format!("node {}", usize::from(*id));
     match action {
         ActorModelAction::Deliver { src, dst, msg } => format!("{} receives {msg:?} from {}", node(dst), node(src)),
@@ -39,7 +41,19 @@ pub(crate) fn step(action: &ActorModelAction<Msg, Timer, ()>) -> String {
 }
 
 pub(crate) fn chosen(proposals: &[&Proposal]) -> String {
+    if proposals.is_empty() {
+        return "nothing was chosen".into();
+    }
     list(proposals, |it| format!("in slot {} `{}` was chosen at ballot {}", it.slot, value(&it.value), it.ballot))
+}
+
+pub(crate) fn decided(states: &[Arc<State<Kv>>]) -> String {
+    let mut all = Vec::new();
+    for (node, durable) in states.iter().map(|state| &state.durable).enumerate() {
+        let told = |(slot, entry)| format!("node {node} has decided `{}` in slot {slot}", value(entry));
+        all.extend(durable.log.range(..durable.decided).map(told));
+    }
+    all.join(", ")
 }
 
 /// Each value of the model writes a letter of its own.

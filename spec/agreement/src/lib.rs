@@ -1,13 +1,16 @@
 //! Checks that at most one value is chosen in a slot, with only the replica and stateright.
 //!
 //! `actor_model.rs` has the model and its properties, and `search.rs` runs stateright's checker on
-//! it. The binaries `agreement` and `check` both call that search. Nothing here is a stable API.
+//! it. The binaries `agreement` and `check` both call that search. `linearizable.rs` is a sibling
+//! with clients. Nothing here is a stable API.
 
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]
 pub mod actor_model;
 mod display;
+#[doc(hidden)]
+pub mod linearizable;
 #[doc(hidden)]
 pub mod scopes;
 #[doc(hidden)]

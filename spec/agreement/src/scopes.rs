@@ -1,47 +1,64 @@
 //! The bounds within which the model is searched.
 
 use crate::actor_model::Bounds;
+use crate::linearizable;
 
 /// The model with one choice of bounds.
 #[derive(Clone, Copy, Debug)]
-pub struct Scope {
+pub struct Scope<B = Bounds> {
     pub name: &'static str,
     /// The bounds in words.
     pub summary: &'static str,
     /// Whether `agreement` and `check` search it. The others need `check --full`.
     pub default: bool,
-    pub bounds: Bounds,
+    pub bounds: B,
 }
 
 pub const SCOPES: [Scope; 5] = [
     Scope {
         name: "actor-model",
-        summary: "3 replicas, 1 slot, 1+1+0 ballots, no restarts, no duplicates, heartbeats lost",
+        summary: "3 replicas, 1 slot, 1+1+0 ballots, no restarts, no duplicates, heartbeats to nodes 0 and 1 lost",
         default: true,
-        bounds: Bounds { elections: &[1, 1, 0], slots: 1, crashes: 0, decides: true },
+        bounds: Bounds { elections: &[1, 1, 0], slots: 1, crashes: 0, decides: true, followers: &[2] },
     },
     Scope {
         name: "actor-model-restarts",
         summary: "3 replicas, 1 slot, 1+1+0 ballots, any restarts, no duplicates, heartbeats and `Accepted` lost",
         default: true,
-        bounds: Bounds { elections: &[1, 1, 0], slots: 1, crashes: 1, decides: false },
+        bounds: Bounds { elections: &[1, 1, 0], slots: 1, crashes: 1, decides: false, followers: &[] },
     },
     Scope {
         name: "actor-model-three-ballots",
         summary: "3 replicas, 1 slot, 2+1+0 ballots, no restarts, no duplicates, heartbeats and `Accepted` lost",
         default: true,
-        bounds: Bounds { elections: &[2, 1, 0], slots: 1, crashes: 0, decides: false },
+        bounds: Bounds { elections: &[2, 1, 0], slots: 1, crashes: 0, decides: false, followers: &[] },
     },
     Scope {
         name: "actor-model-three-owners",
         summary: "3 replicas, 1 slot, 1+1+1 ballots, no restarts, no duplicates, heartbeats and `Accepted` lost",
         default: false,
-        bounds: Bounds { elections: &[1, 1, 1], slots: 1, crashes: 0, decides: false },
+        bounds: Bounds { elections: &[1, 1, 1], slots: 1, crashes: 0, decides: false, followers: &[] },
     },
     Scope {
         name: "actor-model-two-slots",
         summary: "3 replicas, 2 slots, 1+1+0 ballots, no restarts, no duplicates, heartbeats and `Accepted` lost",
         default: false,
-        bounds: Bounds { elections: &[1, 1, 0], slots: 2, crashes: 0, decides: false },
+        bounds: Bounds { elections: &[1, 1, 0], slots: 2, crashes: 0, decides: false, followers: &[] },
+    },
+];
+
+/// The scopes of the model with clients, which only `check` searches.
+pub const WITH_CLIENTS: [Scope<linearizable::Bounds>; 2] = [
+    Scope {
+        name: "actor-model-client",
+        summary: "3 replicas, 0+1+1 ballots, no restarts, 1 client, no duplicates, messages between nodes 1 and 2 lost",
+        default: true,
+        bounds: linearizable::Bounds { rivals: &[false, true, true], clients: 1, apart: Some([1, 2]) },
+    },
+    Scope {
+        name: "actor-model-two-clients",
+        summary: "3 replicas, 0+1+1 ballots, no restarts, 2 clients, no duplicates, messages between nodes 1 and 2 lost",
+        default: false,
+        bounds: linearizable::Bounds { rivals: &[false, true, true], clients: 2, apart: Some([1, 2]) },
     },
 ];

@@ -2,8 +2,10 @@
 
 #![allow(clippy::disallowed_methods, reason = "a search has a time limit; the model has no clock")]
 
-use crate::actor_model::{AGREEMENT, Bounded, Bounds, History, Msg, model};
+use crate::actor_model::{AGREEMENT, Bounded, Bounds, DECIDED_IS_CHOSEN, History, Msg, model};
 use crate::display;
+use crate::linearizable::{self, LINEARIZABLE};
+use stateright::actor::register::RegisterMsg;
 use stateright::actor::{ActorModel, Envelope, Network};
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 use std::iter::successors;
@@ -35,7 +37,7 @@ pub struct Outcome {
 pub enum Verdict {
     /// Every state was visited, and every property holds.
     Holds,
-    /// These steps lead to two chosen values, or to a panic.
+    /// These steps lead to a violation, or to a panic.
     Violated {
         steps: Vec<String>,
         reason: String,
@@ -58,24 +60,62 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
         catch_unwind(AssertUnwindSafe(|| builder.spawn_bfs().join())).ok()
     };
     let Some(checker) = check(usize::MAX) else {
-        let steps = steps_to_panic(&cluster, time_left()).unwrap_or_else(|| vec!["some run".into()]);
-        let verdict = Verdict::Violated { steps, reason: "the replica panics".into() };
-        return Outcome { unique_states: 0, generated_states: 0, depth: 0, verdict };
+        return panicked(steps_to_panic(&cluster, time_left()));
     };
     // With several threads, stateright's first path need not be a shortest one.
-    let shorter = |path: &Path| check(path.clone().into_vec().len())?.discovery(AGREEMENT);
-    let verdict = if let Some(path) = successors(checker.discovery(AGREEMENT), shorter).last() {
-        let reason = display::chosen(&path.last_state().history.chosen(bounds.elections.len()));
+    let violated = [AGREEMENT, DECIDED_IS_CHOSEN].into_iter().find(|name| checker.discovery(name).is_some());
+    let shorter = |path: &Path| check(path.clone().into_vec().len())?.discovery(violated?);
+    let verdict = if let Some(path) = successors(violated.and_then(|name| checker.discovery(name)), shorter).last() {
+        let mut reason = display::chosen(&path.last_state().history.chosen(bounds.elections.len()));
+        if violated == Some(DECIDED_IS_CHOSEN) {
+            reason = format!("{}, but {reason}", display::decided(&path.last_state().actor_states));
+        }
         Verdict::Violated { steps: path.into_actions().iter().map(display::step).collect(), reason }
     } else if time_left() == Some(Duration::ZERO) {
         Verdict::OutOfTime
     } else {
-        let mut names = checker.model().properties().into_iter().map(|property| property.name);
-        let missing = names.find(|name| *name != AGREEMENT && checker.discovery(name).is_none());
-        missing.map_or(Verdict::Holds, Verdict::NotWitnessed)
+        witnessed(&checker)
     };
+    outcome(&checker, verdict)
+}
+
+/// The same for the model with clients. It goes depth first, since its states are large.
+// Inlined, so that `agreement` does not compile what only `check` runs.
+#[inline]
+pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> Outcome {
+    let (began, in_flight) = (Instant::now(), options.in_flight.iter().cloned());
+    let in_flight = in_flight.map(|Envelope { src, dst, msg }| Envelope { src, dst, msg: RegisterMsg::Internal(msg) });
+    let builder = linearizable::model(bounds).init_network(Network::new_unordered_nonduplicating(in_flight)).checker();
+    let builder = builder.finish_when(HasDiscoveries::AnyFailures).threads(options.threads.max(2));
+    let builder = if let Some(time) = options.time_limit { builder.timeout(time) } else { builder };
+    let Ok(checker) = catch_unwind(AssertUnwindSafe(|| builder.spawn_dfs().join())) else { return panicked(None) };
+    let verdict = match checker.discovery(LINEARIZABLE) {
+        Some(path) => {
+            let steps = path.into_actions().iter().map(display::step).collect();
+            Verdict::Violated { steps, reason: "no order of the operations explains these answers".into() }
+        }
+        None if options.time_limit.is_some_and(|limit| began.elapsed() >= limit) => Verdict::OutOfTime,
+        None => witnessed(&checker),
+    };
+    outcome(&checker, verdict)
+}
+
+/// The verdict of a search that has ended without a violation.
+fn witnessed<M: Model<State: Clone + PartialEq, Action: Clone + PartialEq>>(checker: &impl Checker<M>) -> Verdict {
+    let (found, properties) = (checker.discoveries(), checker.model().properties());
+    let missing = properties.iter().find(|it| it.expectation == Expectation::Sometimes && !found.contains_key(it.name));
+    missing.map_or(Verdict::Holds, |property| Verdict::NotWitnessed(property.name))
+}
+
+fn outcome<M: Model>(checker: &impl Checker<M>, verdict: Verdict) -> Outcome {
     let (unique_states, generated_states) = (checker.unique_state_count(), checker.state_count());
     Outcome { unique_states, generated_states, depth: checker.max_depth(), verdict }
+}
+
+fn panicked(steps: Option<Vec<String>>) -> Outcome {
+    let steps = steps.unwrap_or_else(|| vec!["some run".into()]);
+    let verdict = Verdict::Violated { steps, reason: "the replica panics".into() };
+    Outcome { unique_states: 0, generated_states: 0, depth: 0, verdict }
 }
 
 /// A panic ends stateright's search without a path. So this repeats the search on one thread, and

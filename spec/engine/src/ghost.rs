@@ -56,6 +56,31 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         0
     }
 
+    /// The actors that may take any step of `node` in place of its own.
+    #[doc(hidden)]
+    fn variants(&self, node: usize) -> &[A] {
+        &[]
+    }
+
+    /// Like [`Self::breaks`], for a step that this one of the [`Self::variants`] has taken.
+    #[doc(hidden)]
+    fn breaks_as(&self, variant: Option<usize>, step: &StepView<'_, A>) -> u32 {
+        self.breaks(step)
+    }
+
+    /// What follows the name of a step of `node` to say which variant has taken it.
+    #[doc(hidden)]
+    fn tell_variant(&self, node: usize, variant: Option<usize>) -> String {
+        String::new()
+    }
+
+    /// Whether `message` may be removed if it is dead at `receiver`. `by_kind` is what
+    /// [`Settings::reducible`](crate::Settings::reducible) says, which knows no receiver.
+    #[doc(hidden)]
+    fn may_remove(&self, receiver: &Local<A>, message: &A::Msg, by_kind: bool) -> bool {
+        by_kind
+    }
+
     /// Whether a step is within bounds, and which allowance it uses up.
     fn cost(&self, step: &StepView<'_, A>) -> Cost {
         Cost::Free

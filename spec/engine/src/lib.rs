@@ -40,6 +40,7 @@ mod step;
 mod system;
 mod text;
 mod universe;
+mod variants;
 
 pub use arena::{Arena, stable_hash};
 pub use beginning::{Beginning, InitialNode};

@@ -77,8 +77,8 @@ pub(crate) fn record<A: Subject, G: Ghost<A>>(
     let step = universe.step(system.step_number(state, action));
     let timers = |numbers: &[u32]| numbers.iter().map(|timer| universe.timer(*timer).clone()).collect();
     let was_in_flight = |message: &u32| state.network.contains(message);
-    let delivered = |message: u32| action == Action::Deliver(message);
-    let consumed = matches!(action, Action::Deliver(message) if universe.envelope(message).once);
+    let delivered = |message: u32| action.plain() == Action::Deliver(message);
+    let consumed = matches!(action.plain(), Action::Deliver(message) if universe.envelope(message).once);
     let sent = step
         .sends_all
         .iter()

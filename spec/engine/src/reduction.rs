@@ -30,6 +30,7 @@
 
 use crate::cache::{self, CachedStep, Fate};
 use crate::state::State;
+use crate::step::Step;
 use crate::universe::{Numbers, RESTART, Universe};
 use crate::{Ghost, Subject, properties};
 use smallvec::SmallVec;
@@ -146,14 +147,21 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     #[inline]
     fn judge(&self, local: u32, message: u32) -> Verdict {
         let now = self.step(self.step_of(local, message));
-        if !self.envelope(message).reducible || now.next != local || now.breaks != 0 || now.panicked.is_some() {
+        let envelope = self.envelope(message);
+        let is_quiet = |step: &Step| {
+            (step.next, step.breaks) == (step.local, 0)
+                && step.panicked.is_none()
+                && self.ghost.may_remove(self.local(step.local), &envelope.msg, envelope.reducible)
+                && self.other_ways(step).is_empty()
+        };
+        if !is_quiet(now) {
             return Verdict::Live;
         }
         let mut outputs = now.sends.clone();
         if self.settings.may_restart(now.node) {
             let restart = self.step(self.step_of(local, RESTART));
             let then = self.step(self.step_of(restart.next, message));
-            if restart.panicked.is_some() || then.next != restart.next || then.breaks != 0 || then.panicked.is_some() {
+            if restart.panicked.is_some() || !is_quiet(then) {
                 return Verdict::Live;
             }
             outputs.extend_from_slice(&then.sends);

@@ -3,6 +3,7 @@
 
 use crate::arena::number;
 use crate::universe::{InputNumber, Numbers, RESTART, TIMER, Universe};
+use crate::variants::{VARIANT, variant_of};
 use crate::{Cost, Ghost, StepView, Subject};
 use actor_step::OutputOf;
 use smallvec::SmallVec;
@@ -48,6 +49,8 @@ pub(crate) struct Step {
     /// met this step. It meets a step that changes its node, or one that delivers a dead message,
     /// and no step is both.
     pub(crate) revives: OnceLock<bool>,
+    /// See [`Universe::other_ways`].
+    pub(crate) other_ways: OnceLock<Box<[InputNumber]>>,
 }
 
 impl<A: Subject, G: Ghost<A>> Universe<A, G> {
@@ -69,13 +72,16 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         let (running, stored) = (before.filter(|_| !restart), before.map_or(&None, |before| &before.stored));
         let (state, given) = (running.map(|running| &running.state), self.input(input));
         let mut step = Step { node, input, local: local.unwrap_or_default(), touched: restart, ..Step::default() };
-        let run = || actor_step::step(&self.actors[node], Id::from(node), state, stored, &given);
+        let variant = variant_of(input);
+        let actor = variant.map_or(&self.actors[node], |variant| &self.ghost.variants(node)[variant]);
+        let run = || actor_step::step(actor, Id::from(node), state, stored, &given);
         let taken = match catch_unwind(AssertUnwindSafe(run)) {
             Ok(taken) => taken,
             Err(said) => return Step { next: step.local, panicked: Some(panic_text(&*said)), ..step },
         };
         let timers_before = running.map_or(&[][..], |running| &running.timer_numbers);
-        let mut timers: Numbers = timers_before.iter().copied().filter(|timer| TIMER | timer != input).collect();
+        let mut timers: Numbers =
+            timers_before.iter().copied().filter(|timer| TIMER | timer != input & !VARIANT).collect();
         let saved = self.sort_outputs(&mut step, &mut timers, taken.outputs);
         (step.touched, step.saved) = (taken.state.is_some(), saved.is_some());
         step.next = if !step.touched && !step.saved && timers[..] == *timers_before {
@@ -100,7 +106,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             first: local.is_none(),
         };
         let effect = self.ghost.effect(&view).map(|effect| self.effects.intern(effect));
-        Step { effect, breaks: self.ghost.breaks(&view), cost: self.ghost.cost(&view), ..step }
+        Step { effect, breaks: self.ghost.breaks_as(variant, &view), cost: self.ghost.cost(&view), ..step }
     }
 
     /// Notes the outputs of a handler in `step` and in the node's `timers`. Returns what it saved.

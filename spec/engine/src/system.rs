@@ -6,6 +6,7 @@ use crate::properties::{BEYOND_BIT, DEAD_BIT, DEAD_STAYS_DEAD, NO_PANIC, PANIC_B
 use crate::reduction::Expansion;
 use crate::state::{Action, Key, State};
 use crate::universe::{RESTART, TIMER, Universe};
+use crate::variants::VARIANT;
 use crate::{Cost, Ghost, Predicate, Rule, Settings, Subject, path, text};
 use smallvec::SmallVec;
 use stateright::{Expectation, Model, Path, Property};
@@ -267,7 +268,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     #[inline]
     pub(crate) fn step_number(&self, state: &State, action: Action) -> u32 {
         let (node, input) = match action {
-            Action::Deliver(message) => (usize::from(self.universe.envelope(message).dst), message),
+            Action::Deliver(message) => (self.universe.destination(message & !VARIANT), message),
             Action::Timeout(node, timer) => (node as usize, TIMER | timer),
             Action::Restart(node) => (node as usize, RESTART),
         };
@@ -278,6 +279,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// process.
     #[inline]
     pub(crate) fn list(&self, state: &State, actions: &mut Vec<Action>) {
+        let first = actions.len();
         actions.extend(state.network.iter().map(|message| Action::Deliver(*message)));
         for (node, local) in state.locals.iter().enumerate() {
             let timers = &self.universe.local(*local).timer_numbers;
@@ -288,17 +290,20 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             let nodes = (0..state.locals.len()).filter(|node| settings.may_restart(*node));
             actions.extend(nodes.map(|node| Action::Restart(node as u32)));
         }
+        if self.universe.has_variants {
+            self.list_variants(state, actions, first);
+        }
     }
 
     /// Whether [`System::list`] lists an action.
     #[inline]
     pub(crate) fn possible(&self, state: &State, action: Action) -> bool {
         match action {
-            Action::Deliver(message) => state.network.contains(&message),
-            Action::Timeout(node, timer) => {
+            Action::Deliver(message) if message & VARIANT == 0 => state.network.contains(&message),
+            Action::Timeout(node, timer) if timer & VARIANT == 0 => {
                 self.universe.local(state.locals[node as usize]).timer_numbers.contains(&timer)
             }
-            Action::Restart(_) => {
+            _ => {
                 let mut actions = Vec::new();
                 self.list(state, &mut actions);
                 actions.contains(&action)
@@ -333,7 +338,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             _ => None,
         };
         let number = number.unwrap_or_else(|| self.step_number(state, action));
-        let step = universe.step(number);
+        let (step, action) = (universe.step(number), action.plain());
         let (ghost, mut broken) = universe.observe(state.ghost, step.effect);
         broken |= step.breaks;
         if step.panicked.is_some() {

@@ -59,10 +59,12 @@ fn flight<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, message: u32) -> S
 
 /// An action in one line.
 pub(crate) fn action<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, action: &Action) -> String {
-    match *action {
-        Action::Deliver(message) => flight(universe, message),
+    let variant = |node: usize| universe.ghost.tell_variant(node, action.variant());
+    match action.plain() {
+        Action::Deliver(message) => flight(universe, message) + &variant(universe.destination(message)),
         Action::Timeout(node, timer) => {
             format!("{}: {} timer", who(universe, node as usize), universe.ghost.tell_timer(universe.timer(timer)))
+                + &variant(node as usize)
         }
         Action::Restart(node) => format!("{}: crash and restart", who(universe, node as usize)),
     }

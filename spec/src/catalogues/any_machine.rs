@@ -6,6 +6,7 @@ use super::own::{self, Own};
 use super::single::Single;
 use crate::cli::{Bounds, Catalogue, Events};
 use crate::properties::specified::Checkable;
+use paxos_model::replica::Mode;
 use paxos_rules::scopes::{for_machine, laws};
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
@@ -32,13 +33,14 @@ impl<M: Checkable> Collection for ScopesOf<M> {
     const IS_OF_STORE: bool = false;
 
     fn all() -> impl Iterator<Item = Box<dyn Catalogue>> {
-        let of_replicas = for_machine().into_iter().chain(M::scopes());
+        let standard = for_machine().into_iter().map(|scope| scope.in_mode(Mode::CURRENT));
+        let of_replicas = standard.chain(M::scopes().into_iter().map(|scope| scope.in_mode(M::mode_of_scopes())));
         boxed([laws::scope::<M>()]).chain(boxed(of_replicas.map(|scope| Single { scope, search: |scope| scope })))
     }
 
     fn user_defined(bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {
         match own::scope::<M>(bounds, events)? {
-            Own::Replicas(scope) => Ok(Box::new(Single { scope: *scope, search: |scope| scope })),
+            Own::Replicas(scope) => Ok(Box::new(Single { scope: scope.in_mode(Mode::CURRENT), search: |scope| scope })),
             Own::Identity(_) => {
                 Err("a wiped voter is checked with the key-value store, and not with this machine".into())
             }

@@ -4,7 +4,8 @@ use super::collection::{Collection, boxed};
 use super::own::{self, Own};
 use super::single::Single;
 use crate::cli::{Bounds, Catalogue, Events};
-use paxos_rules::scopes::run::compiled;
+use paxos_model::replica::Mode;
+use paxos_rules::scopes::run::compiled_in_mode;
 use paxos_rules::scopes::{catalogue, identity, level_2, standalone};
 use paxos_rules::store::messages;
 
@@ -17,10 +18,10 @@ impl Collection for Scopes {
 
     fn all() -> impl Iterator<Item = Box<dyn Catalogue>> {
         // The core result comes first.
-        let (core, others): (Vec<_>, Vec<_>) =
-            standalone::all().into_iter().partition(|scope| scope.name.starts_with("actor-model"));
+        let mut core = standalone::all();
+        let others = core.split_off(standalone::PLAIN_COUNT);
         boxed(core)
-            .chain(boxed(catalogue::scopes().into_iter().map(|scope| Single { scope, search: compiled })))
+            .chain(boxed(catalogue::in_modes().into_iter().map(|scope| Single { scope, search: compiled_in_mode })))
             .chain(boxed(identity::scopes()))
             .chain(boxed(identity::replacement::scopes()))
             .chain(boxed(level_2::scopes()))
@@ -30,7 +31,7 @@ impl Collection for Scopes {
 
     fn user_defined(bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {
         Ok(match own::scope(bounds, events)? {
-            Own::Replicas(scope) => Box::new(Single { scope: *scope, search: compiled }),
+            Own::Replicas(scope) => Box::new(Single { scope: scope.in_mode(Mode::CURRENT), search: compiled_in_mode }),
             Own::Identity(scope) => Box::new(scope),
         })
     }

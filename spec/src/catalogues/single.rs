@@ -3,27 +3,27 @@
 use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::stateright_page::BesideStateright;
 use crate::explorer::{self, source::Source};
+use crate::report::Counterexample;
 use crate::report::progress::Observer;
 use crate::report::violations::Violation;
-use crate::report::{Counterexample, OWN};
 use paxos_rules::properties::specified::Specified;
-use paxos_rules::scopes::ScopeOf;
 use paxos_rules::scopes::prefix::BEGINNING;
 use paxos_rules::scopes::run::Search;
 use paxos_rules::scopes::standalone::Alone;
+use paxos_rules::scopes::{ScopeInMode, ScopeOf};
 use std::path::Path;
 use std::time::Duration;
 
 /// A catalogue of one scope with replicas.
 pub(super) struct Single<M: Specified> {
-    pub(super) scope: ScopeOf<M>,
+    pub(super) scope: ScopeInMode<M>,
     /// Gives the searches of the scope. They must be compiled in an optimised crate.
-    pub(super) search: fn(&ScopeOf<M>) -> &dyn Search,
+    pub(super) search: fn(&ScopeInMode<M>) -> &dyn Search,
 }
 
 impl<M: Specified> Catalogue for Single<M> {
     fn scopes(&self) -> Vec<ScopeInfo> {
-        let ScopeOf { name, description, default, small, .. } = self.scope;
+        let ScopeOf { name, description, default, small, .. } = *self.scope;
         vec![ScopeInfo { name: name.into(), description: description.into(), default, small }]
     }
 
@@ -67,8 +67,8 @@ impl<M: Specified> Catalogue for Single<M> {
 
     fn hints(&self, _: &str) -> Vec<String> {
         let mut hints = self.scope.hints();
-        if self.scope.name == OWN && !self.scope.prefix.is_empty() {
-            // A change of members and a wiped disk need these.
+        if !self.scope.prefix.is_empty() {
+            // A script, such as that for a change of members, needs these.
             hints.retain(|hint| !["--slots", "--lose", "--values 0"].iter().any(|option| hint.contains(option)));
         }
         hints

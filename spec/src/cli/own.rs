@@ -8,14 +8,11 @@ use crate::report::OWN;
 
 pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut Console<'_>) -> Result<u8, String> {
     let OwnArguments { mut bounds, events, address, threads, seconds, memory_mib, property, json, .. } = given;
-    // Bare `run` suggests `--explore`, which must then show the same scope.
-    let has_options = [threads.is_some(), seconds.is_some(), memory_mib.is_some(), property.is_some(), json.is_some()]
-        .contains(&true);
     // A search with the default bounds takes minutes, which is too long for a first try.
-    if bounds == Bounds::default() && events == Events::default() && !has_options {
+    if bounds == Bounds::default() && events == Events::default() {
         bounds.lose = Some("heartbeats".into());
         let _ =
-            writeln!(console.err, "Without options, this is `run --lose heartbeats`; `run --help` lists the bounds.");
+            writeln!(console.err, "Without bounds, this is `run --lose heartbeats`; `run --help` lists the bounds.");
     }
     let own = catalogue.own_with(&bounds, &events)?;
     let is_unchecked = events.rejoin == Some(Rejoin::Unchecked);

@@ -6,7 +6,7 @@ use crate::report::folding::{Cause, fold};
 use crate::report::{
     Counterexample, StepKind, StoryStep, exact_steps::Replay, files, story, svg, violations::Violation,
 };
-use crate::scopes::ScopeOf;
+use crate::scopes::ScopeInMode;
 use serde::Serialize;
 use serde_json::Value;
 use std::path::Path;
@@ -14,11 +14,11 @@ use std::path::Path;
 /// Saves a counterexample with replicas. The JSON has it as it is, so that it can be repeated.
 pub(crate) fn write_folded<M: Specified>(
     directory: &Path,
-    scope: &ScopeOf<M>,
+    scope: &ScopeInMode<M>,
     exact: &Counterexample,
 ) -> Result<Violation, String> {
     let data = super::data_of(scope, exact);
-    let files = write(directory, exact, Replay::of_scope(scope, exact), data.as_ref())?;
+    let files = write(directory, exact, Replay::in_mode(scope, exact), data.as_ref())?;
     let (words, cause, mut example) = (Vocabulary::new(scope), Cause::of(exact), exact.clone());
     example.explanation = words.explain(&exact.explanation);
     let is_exact = cause.needs_exact_messages() || words.needs_ids(&exact.explanation);

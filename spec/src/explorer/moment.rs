@@ -7,7 +7,7 @@ use crate::properties::participants::{MsgOf, ParticipantStateOf, Stored};
 use crate::properties::record::RecordOf;
 use crate::properties::specified::Specified;
 use crate::report::{Counterexample, StepKind, StoryStep};
-use crate::scopes::{ScopeOf, display as states};
+use crate::scopes::{ScopeInMode, display as states};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Role as Membership;
 use paxos_model::replica::message::Entry;
@@ -56,7 +56,7 @@ pub(crate) fn replica<S: display::Words>(state: &Replica<S>) -> Value {
 
 /// The nodes of one state, and the values that are chosen in it.
 pub(super) fn state<M: Specified>(
-    scope: &ScopeOf<M>,
+    scope: &ScopeInMode<M>,
     words: &Vocabulary<M>,
     parties: &[Party<'_, M>],
     record: &RecordOf<M>,
@@ -83,7 +83,7 @@ pub(super) fn state<M: Specified>(
 }
 
 /// What `node` is in the next slot of the replica that is furthest. The node itself may not know.
-fn member<M: Specified>(scope: &ScopeOf<M>, parties: &[Party<'_, M>], node: usize) -> &'static str {
+fn member<M: Specified>(scope: &ScopeInMode<M>, parties: &[Party<'_, M>], node: usize) -> &'static str {
     let executors = parties.iter().filter_map(|(state, ..)| Some(&state.replica()?.executor));
     let furthest = executors.max_by_key(|executor| executor.applied);
     let ruling = furthest.and_then(|executor| Some(executor.settings.as_ref()?.configurations.at(executor.applied)));
@@ -127,7 +127,7 @@ pub(super) fn add_step<'a, M: Specified>(
 }
 
 /// The name and the bounds of a scope, the names of its `nodes`, and the legend of its values.
-pub(super) fn about<M: Specified>(scope: &ScopeOf<M>, words: &Vocabulary<M>, nodes: Vec<String>) -> Value {
+pub(super) fn about<M: Specified>(scope: &ScopeInMode<M>, words: &Vocabulary<M>, nodes: Vec<String>) -> Value {
     // Systematic mutation writes thousands of pages that nobody reads, and saves the digest's time.
     let built = std::env::var_os("CHECK_NO_PAGE_DIGEST").is_none().then(crate::record::built::digests);
     let sources = built.and_then(Result::ok).map(|built| built.fingerprint.digest[..12].to_owned());

@@ -13,7 +13,7 @@ use crate::properties::judge::Rule;
 use crate::properties::specified::Specified;
 use crate::report::Counterexample;
 use crate::scopes::prefix::{self, BEGINNING, Beginning, Broken};
-use crate::scopes::{ScopeOf, story};
+use crate::scopes::{ScopeInMode, story};
 use paxos_model::trace::Input;
 use serde_json::{Value, json};
 use stateright::actor::Actor;
@@ -31,14 +31,14 @@ pub(super) struct Script<M: Specified> {
 impl<M: Specified> Script<M> {
     /// The whole script of `scope`, with a badge for each of the properties `names`. A script that
     /// cannot be played has no moments.
-    pub(super) fn of(scope: &ScopeOf<M>, names: &[&str]) -> Self {
+    pub(super) fn of(scope: &ScopeInMode<M>, names: &[&str]) -> Self {
         let steps = scope.begin(Some(BEGINNING)).ok().map(|beginning| beginning.steps);
         let script = steps.and_then(|steps| Self::played(scope, &Broken { properties: Vec::new(), steps }, names));
         script.unwrap_or_else(|| Script { moments: Vec::new(), asked: 0, words: Vocabulary::new(scope) })
     }
 
     /// The steps of `played`, the last of which breaks its properties.
-    fn played(scope: &ScopeOf<M>, played: &Broken<M>, names: &[&str]) -> Option<Self> {
+    fn played(scope: &ScopeInMode<M>, played: &Broken<M>, names: &[&str]) -> Option<Self> {
         let (parties, judge) = (scope.parties(), scope.judge());
         let mut now = prefix::play(&parties, &judge, Some(BEGINNING), &[]).ok()?;
         let mut words = Vocabulary::new(scope);
@@ -91,7 +91,7 @@ impl<M: Specified> Script<M> {
 
 /// The data of a violation in the script, which comes before the first state of the search. `None`
 /// if playing the script of `scope` does not lead to it.
-pub(super) fn of_example<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Option<Value> {
+pub(super) fn of_example<M: Specified>(scope: &ScopeInMode<M>, example: &Counterexample) -> Option<Value> {
     let parties = scope.parties();
     // The run that found the violation asked for all properties, or for this one alone.
     let mut violations = [None, Some(example.property.as_str())].into_iter().filter_map(|it| scope.begin(it).err());

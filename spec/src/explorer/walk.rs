@@ -17,7 +17,7 @@ use crate::properties::participants::{MsgOf, ParticipantOf};
 use crate::properties::specified::Specified;
 use crate::report::{Counterexample, StoryStep};
 use crate::scopes::referee::Referee;
-use crate::scopes::{ScopeOf, SystemOf, story};
+use crate::scopes::{ScopeInMode, ScopeOf, SystemOf, story};
 use paxos_model::kv::Kv;
 use paxos_model::replica::Timer;
 use paxos_model::trace::{Input, step};
@@ -31,7 +31,7 @@ const STEPS_MAX: usize = 2000;
 /// Walks through the states of one scope.
 pub struct Walk<M: Specified = Kv> {
     /// Boxed, as is `script`, so that a `Walk` is `Unpin` for every machine, as released.
-    scope: Box<ScopeOf<M>>,
+    scope: Box<ScopeInMode<M>>,
     system: SystemOf<M>,
     /// What the page shows of the scope as a whole.
     about: Value,
@@ -54,6 +54,7 @@ fn asked_by<M: Specified>(step: &StepRecord<ParticipantOf<M>>) -> u32 {
 impl<M: Specified> Walk<M> {
     /// Walks through `scope`, which is explored as `system`.
     pub fn new(scope: &ScopeOf<M>, system: SystemOf<M>) -> Walk<M> {
+        let scope = &ScopeInMode { scope: scope.clone(), ..system.universe().ghost().scope().clone() };
         let names = system.violations_named();
         let script = Box::new(Script::of(scope, &names));
         let nodes = (0..system.universe().actors().len()).map(|node| system.who(node)).collect();
@@ -167,22 +168,25 @@ impl<M: Specified> Walk<M> {
     fn moment(&self, state: &State, path: &[Action], asked: u32, words: &Vocabulary<M>) -> Value {
         let view = self.system.view(state);
         // The actions have the messages in their order, and the timers in theirs.
-        let (mut flight, mut timers) = (view.messages(), view.locals().flat_map(|local| &local.timers));
+        // Those with other measurements follow at the end.
+        let timers = || view.locals().flat_map(|local| &local.timers);
         let actions = self.possible(state);
         let actions = actions.iter().enumerate().map(|(place, action)| {
             let name = self.system.name(action);
             let label = name.split_once(": ").map_or(name.as_str(), |(_, label)| label);
+            let plain = actions.iter().position(|other| *other == action.plain()).unwrap_or(place);
             let (mut shown, node, input) = match *action {
                 Action::Deliver(_) => {
-                    let Some(message) = flight.next() else { return Value::Null };
+                    let Some(message) = view.messages().nth(plain) else { return Value::Null };
                     let (src, dst) = (usize::from(message.src), usize::from(message.dst));
-                    let label = words.message(message.dst, &message.msg);
+                    let measured = self.system.universe().ghost().tell_variant(dst, action.variant());
+                    let label = words.message(message.dst, &message.msg) + &measured;
                     let detail = display::message::<AuditOf<M>>(&message.msg);
                     let input = Input::Deliver { src: message.src, msg: message.msg.clone() };
                     (json!({"src": src, "dst": dst, "label": label, "detail": detail}), dst, input)
                 }
                 Action::Timeout(node, _) => {
-                    let Some(timer) = timers.next() else { return Value::Null };
+                    let Some(timer) = timers().nth(plain - state.messages()) else { return Value::Null };
                     (json!({"node": node, "label": label}), node as usize, Input::Timeout(timer.clone()))
                 }
                 Action::Restart(node) => (json!({"node": node, "label": label}), node as usize, Input::Start),

@@ -41,7 +41,7 @@ impl Telling {
         let (model, steps, sentences): (Box<dyn Source>, _, _) = match story.plot {
             Plot::Goals(plot) => {
                 let (scope, goals) = plot(story.base());
-                let system = system(&scope)?;
+                let system = system(&scope.clone().in_mode(story.mode))?;
                 let (steps, sentences) = search::path(&system, &goals)?;
                 (Box::new(Walk::new(&scope, system)), steps, sentences)
             }
@@ -55,7 +55,7 @@ impl Telling {
                 let progress = Progress::take(&mut scope);
                 let judge = Arc::clone(&progress);
                 goals.push(until(move |seen| judge.violation(seen).is_some()).saying(say));
-                let system = system(&scope)?;
+                let system = system(&scope.clone().in_mode(story.mode))?;
                 let (mut steps, mut sentences) = search::path(&system, &goals)?;
                 let model = Box::new(Walk::new(&scope, system.clone()));
                 for sequel in sequels {

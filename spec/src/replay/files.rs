@@ -6,9 +6,8 @@ use super::machine::Traced;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::room::Allowance;
 use paxos_model::trace::file::FileName;
-use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, Taken, format_of};
+use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, StepLine, Taken, format_of};
 use rustc_hash::FxHashSet;
 use serde::Deserialize;
 use stateright::actor::Id;
@@ -123,14 +122,9 @@ impl Lines {
         line.map(Some).map_err(|error| format!("{}: no line of a trace: {error}", self.place()))
     }
 
-    /// What the step in the line that was read last was allowed.
-    pub(super) fn allowance(&self) -> Allowance {
-        // `StepLine` would copy all other fields of the step. This skips them.
-        #[derive(serde::Deserialize)]
-        struct OnlyAllowance {
-            step: Allowance,
-        }
-        serde_json::from_slice::<OnlyAllowance>(&self.text).map(|line| line.step).unwrap_or_default()
+    /// The mode or the measurements of the step in the line that was read last.
+    pub(super) fn beside_step<T: serde::de::DeserializeOwned + Default>(&self) -> T {
+        serde_json::from_slice::<StepLine<T>>(&self.text).map(|line| line.step).unwrap_or_default()
     }
 }
 

@@ -7,11 +7,10 @@ use super::machine::Traced;
 use super::verdicts::{AT_BORDER, Broken};
 use crate::properties::participants::Stored;
 use crate::properties::transition::{storage_goes_back, stored_or_empty};
+use paxos_model::identity;
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Message, MessageOf};
 use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::storage::equivalence::starts_alike;
-use paxos_model::trace::Input;
 use paxos_model::trace::line::{At, Begin, Digest};
 use stateright::actor::Id;
 use std::collections::{BTreeSet, VecDeque};
@@ -34,8 +33,6 @@ pub(super) struct Life<M: Traced> {
     pub(super) state: Option<State<M>>,
     /// The value that was saved last.
     pub(super) saved: Option<Stored<M>>,
-    /// The state after the last chunk that the node took with a full disk, until its next save.
-    taken_when_full: Option<Stored<M>>,
     /// The number of the next step.
     pub(super) step: u64,
     /// The timers that are set, or `None` if that is unknown because the traces begin in the middle
@@ -68,7 +65,6 @@ impl<M: Traced> Life<M> {
             replica,
             state: None,
             saved: None,
-            taken_when_full: None,
             step: 0,
             timers: Some(BTreeSet::new()),
             sent: 0,
@@ -89,8 +85,6 @@ impl<M: Traced> Life<M> {
                 life.state = Some((**state).clone());
                 life.saved.clone_from(saved);
                 life.before.clone_from(saved);
-                // The missing steps may have met a full disk.
-                life.taken_when_full = Some(state.durable.clone());
                 (life.step, life.sent, life.timers) = (*step, *sent, None);
             }
         }
@@ -115,6 +109,17 @@ impl<M: Traced> Life<M> {
             return Err("its saved value is not the one that the steps before saved".into());
         }
         Ok(())
+    }
+
+    /// Whether the node starts `at` another, empty store after this life: it was repaired or
+    /// replaced. Each store counts its incarnations from a random number of its own, so a store
+    /// that has merely lost its content is not taken for a new one.
+    pub(super) fn is_followed_by_new_store(&self, at: &At<M>) -> bool {
+        let At::Start(Some(next)) = at else { return false };
+        let is_apart = |from: u64| next.incarnation.abs_diff(from) > u32::MAX.into();
+        identity::History::of_stored(next) == identity::History::Blank
+            && is_apart(0)
+            && is_apart(stored_or_empty(&self.saved).incarnation)
     }
 
     /// Checks the state `stored` that the node reads from disk at its next start. It must be the
@@ -163,28 +168,11 @@ impl<M: Traced> Life<M> {
         }
     }
 
-    /// What the rules are to see as stored after a step that saved nothing. They demand that each
-    /// chunk of a snapshot is stored, but [a full node](paxos_model::replica::catching_up) keeps
-    /// its chunks in memory. Only those are added: promises and votes must be on the disk.
-    pub(super) fn with_unsaved_chunks(
-        &mut self,
-        input: &Input<MessageOf<M>, Timer>,
-        after: &State<M>,
-    ) -> Option<Stored<M>> {
-        if self.replica.allowance().is_full && matches!(input, Input::Deliver { msg: Message::Part { .. }, .. }) {
-            self.taken_when_full = Some(after.durable.clone());
-        }
-        let saved = self.saved.as_ref()?;
-        let Some(taken) = &self.taken_when_full else { return Some(saved.clone()) };
-        Some(Durable { arriving: taken.arriving.clone(), ..Durable::clone(saved) }.into())
-    }
-
     /// Records the outputs of a step: the saved value and the messages.
     pub(super) fn put_out(&mut self, saved: Option<Stored<M>>, sends: impl Iterator<Item = (Id, Digest)>) {
         if let Some(value) = saved {
             self.saves.push_back((self.step, value.clone()));
             self.saved = Some(value);
-            self.taken_when_full = None;
             self.saved_by = Some(self.step);
         }
         for (dst, digest) in sends {

@@ -242,6 +242,8 @@ impl<M: Traced> Play<M> {
 
     /// Begins a further file. It continues the life in the file before, or a new life.
     fn begin(&mut self, player: &mut Player<M>, begin: Begin<M>) {
+        // The votes of the lost store stay in the history, so `agreement` still judges the new one.
+        player.life.take_if(|life| life.is_followed_by_new_store(&begin.at));
         match (&mut player.life, &begin.at) {
             (Some(life), At::Middle { .. }) if player.follows => {
                 if let Err(why) = life.goes_on(&begin) {
@@ -283,9 +285,10 @@ impl<M: Traced> Play<M> {
         let place = player.place.clone();
         let (began, bytes) = (player.began(), player.bytes());
         let follows = !std::mem::take(&mut player.has_gap);
-        let allowance = player.allowance;
+        let (mode, measured) = (player.mode, player.measured);
         let life = player.life()?;
-        life.replica.allow(allowance);
+        life.replica = life.replica.clone().in_mode(mode);
+        life.replica.measure(measured);
         self.steps += 1;
         let stored = life.saved.clone();
         let restarts = taken.input == Input::Start;
@@ -314,8 +317,7 @@ impl<M: Traced> Play<M> {
         let (sends, saved) = sorted(step.outputs);
         let saves = saved.is_some();
         let stored_after = saved.clone().or_else(|| stored.clone());
-        let judged = saved.clone().or_else(|| life.with_unsaved_chunks(&taken.input, &after));
-        self.judge(life, &taken.input, (before.as_ref().unwrap_or(&after), &stored), (&after, &judged), &sends);
+        self.judge(life, &taken.input, (before.as_ref().unwrap_or(&after), &stored), (&after, &stored_after), &sends);
         if let Input::Deliver { msg, .. } = &taken.input {
             self.history.ask(msg);
         }

@@ -4,7 +4,7 @@ use super::files::{Lines, Part};
 use super::life::Life;
 use super::machine::Traced;
 use super::timeline::Absence;
-use paxos_model::replica::room::Allowance;
+use paxos_model::replica::inputs::{Measurements, Mode};
 use paxos_model::trace::line::Line;
 use stateright::actor::Id;
 use std::collections::VecDeque;
@@ -17,8 +17,9 @@ pub(super) struct Player<M: Traced> {
     lines: Option<Lines>,
     /// The next line; `None` at the end.
     pub(super) next: Option<Line<M>>,
-    /// What that line's step was allowed.
-    pub(super) allowance: Allowance,
+    /// The inputs of that line's step.
+    pub(super) mode: Mode,
+    pub(super) measured: Measurements,
     pub(super) life: Option<Life<M>>,
     /// Whether the present file continues where the one before ends.
     pub(super) follows: bool,
@@ -42,7 +43,7 @@ impl<M: Traced> Player<M> {
             if let Some(lines) = &mut self.lines {
                 if let Some(line) = lines.next()? {
                     self.place = lines.place();
-                    self.allowance = lines.allowance();
+                    (self.mode, self.measured) = (lines.beside_step(), lines.beside_step());
                     self.next = Some(line);
                     return Ok(());
                 }

@@ -10,11 +10,11 @@ use crate::properties::participants::{MsgOf, ParticipantOf, ParticipantStateOf, 
 use crate::properties::specified::Specified;
 use crate::report::{Counterexample, StoryStep};
 use crate::scopes::prefix::{Play, Played};
-use crate::scopes::{ScopeOf, SystemOf, Variation, catalogue, story};
+use crate::scopes::{ScopeInMode, ScopeOf, SystemOf, Variation, catalogue, story};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::{Options, Replica, Role, Timer};
+use paxos_model::replica::{Mode, Options, Replica, Role, Timer};
 use paxos_model::trace::Input;
 use serde::Serialize;
 use stateright::actor::Id;
@@ -37,6 +37,15 @@ pub struct Replay<M: Specified = Kv> {
     pub beginning: usize,
     /// The steps, without the first start of each node.
     pub steps: Vec<Step<M>>,
+}
+
+/// A [`Replay`] as the file of a counterexample has it.
+#[derive(Serialize)]
+#[serde(bound = "")]
+pub(crate) struct ReplayInMode<M: Specified> {
+    mode: Mode,
+    #[serde(flatten)]
+    replay: Replay<M>,
 }
 
 /// One step of a node: its input and all its outputs.
@@ -141,16 +150,21 @@ impl Replay {
     /// scope has no replicas, if it has no such URL, or if the URL leads to other steps than
     /// `example` describes.
     pub fn of(example: &Counterexample) -> Option<Replay> {
-        Replay::of_scope(&catalogue::find(&example.scope)?, example)
+        Some(Replay::in_mode(&catalogue::find_in_mode(&example.scope)?, example)?.replay)
     }
 }
 
 impl<M: Specified> Replay<M> {
     /// The same for a scope that need not be in the catalogue.
     pub fn of_scope(scope: &ScopeOf<M>, example: &Counterexample) -> Option<Replay<M>> {
-        // A step does not say that the disk was lost before it, or what its flow was.
-        if scope.has_flow()
-            || scope.takes_shortcuts()
+        Some(Replay::in_mode(&scope.bare(), example)?.replay)
+    }
+
+    pub(crate) fn in_mode(scope: &ScopeInMode<M>, example: &Counterexample) -> Option<ReplayInMode<M>> {
+        let mode = *scope.modes.first()?;
+        // A step says neither that the disk was lost before it, nor what its node has measured.
+        if !scope.measured.is_empty()
+            || scope.modes.iter().any(|other| *other != mode)
             || scope.prefix.iter().any(|play| matches!(play, Play::ReplaceDisk(..)))
         {
             return None;
@@ -176,7 +190,10 @@ impl<M: Specified> Replay<M> {
         }
         let Replica { options, .. } = scope.nodes().into_iter().next()?;
         let configuration = scope.judge().configuration;
-        Some(Replay { replicas: scope.replicas, configuration, options, beginning, steps })
+        Some(ReplayInMode {
+            mode,
+            replay: Replay { replicas: scope.replicas, configuration, options, beginning, steps },
+        })
     }
 }
 
@@ -220,7 +237,7 @@ mod tests {
     /// state. Returns the run as a counterexample, and its exact steps.
     fn walk(scope: &str, steps: usize, reduce: bool) -> (Counterexample, Vec<super::Step>) {
         let variation = Variation { reduce, ..Variation::default() };
-        let system = catalogue::find(scope).unwrap().system(variation).unwrap();
+        let system = catalogue::find_in_mode(scope).unwrap().system(variation).unwrap();
         let last = |state: &engine::State| system.next_steps(state).pop();
         let taken = std::iter::successors(last(system.start()), |(_, state)| last(state));
         let path: Vec<Action> = taken.map(|(action, _)| action).take(steps).collect();
@@ -249,7 +266,7 @@ mod tests {
 
     #[test]
     fn a_scripted_beginning_is_told_to_where_the_scope_begins() {
-        let scopes = catalogue::scopes();
+        let scopes = catalogue::in_modes();
         let scope = scopes.iter().find(|scope| scope.prefix.len() > 2).expect("some have one");
         let (replay, steps) = example(scope.name, 2);
         assert_eq!(replay.steps[replay.beginning..], steps[..]);

@@ -198,6 +198,15 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         };
         text.say("- ", &format!("Some runs within them: {narrowed}."));
     }
+    let older = count(|scope| scope.bounds.contains(paxos_rules::scopes::OLDER_MODE));
+    if older > 0 {
+        let remedy = " For it, return `Mode::CURRENT` from `Checkable::mode_of_scopes`.";
+        let (older, remedy) = (counted(older as u64, "scope"), if context.is_other_machine { remedy } else { "" });
+        text.say(
+            "- ",
+            &format!("The current mode (shortcuts, flow control) in {older} with replicas as of 0.3.0.{remedy}"),
+        );
+    }
     text.say("- ", "The code around the replica: codecs, LMDB, sockets, TLS and HTTP are tested, not model checked.");
     text.say("- ", "Not proved: copied disks, and `node replace` at level 0, in a pair or with --accept-lost-writes.");
     text.say(
@@ -221,7 +230,7 @@ fn next(text: &mut Text, run: &RunReport, context: &Context<'_>) {
     if !context.is_other_machine {
         text.say(
             "      break a rule, see it caught: ",
-            "edit model/consensus/src/replica/paxos/acceptor.rs; run `cargo first`",
+            "edit model/consensus/src/replica/paxos/*.rs; run `cargo first`",
         );
     }
 }

@@ -123,6 +123,25 @@ fn a_damaged_journal_and_a_missing_file_are_repaired() {
 }
 
 #[test]
+fn a_trace_with_a_repair_replays() {
+    let traces = tempfile::tempdir().expect("a temporary directory");
+    let arguments = ["--trace", traces.path().to_str().expect("a path")];
+    let mut cluster = Cluster::new(3, &[("snapshot_every", json!(16))]);
+    (0..3).for_each(|node| cluster.start_with(node, &arguments));
+    until_whole(&cluster, 3);
+    write(&cluster, 2, "before");
+    let old = stop(&mut cluster, 2);
+    fs::remove_file(cluster.data(2).join("journal")).expect("it is there");
+    cluster.start_with(2, &arguments);
+    until_repaired(&cluster, 2, &old);
+    write(&cluster, 2, "after");
+    (0..3).for_each(|node| assert!(cluster.terminate(node).success()));
+    let mut check = Command::new(paxos_harness::programs::check());
+    let output = check.current_dir(&cluster.directory).args(["replay", arguments[1]]).output().expect("it is built");
+    assert!(output.status.success(), "{}{}", text(&output.stdout), text(&output.stderr));
+}
+
+#[test]
 fn a_node_comes_back_after_an_unreadable_sector() {
     let mut cluster = three(&[("snapshot_every", json!(16))]);
     let library = cluster.directory.path().join("bad_sector.so");

@@ -9,6 +9,7 @@
 //! moved node also waits to be dialed before it dials the addresses in its log.
 
 use super::History;
+use crate::coverage::LaterPoint;
 use crate::replica::settings::Settings;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +87,7 @@ impl Calling {
     /// address.
     #[doc(hidden)]
     pub fn was_called(&mut self) -> bool {
+        LaterPoint::MovedNodeCalled.hit_if(self.needs_call && self.awaits_call);
         self.needs_call && std::mem::take(&mut self.awaits_call)
     }
 

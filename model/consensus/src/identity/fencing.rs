@@ -13,6 +13,7 @@
 
 use super::legacy::Legacy;
 use super::{Contact, Greeting, History, Holder, Identity, Known, Origin, Refusal, StoreNumber, Testimony, View};
+use crate::coverage::LaterPoint;
 use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
@@ -166,6 +167,7 @@ impl Identity {
         } else if self.record.is_at_level_0() {
             self.heed_legacy(Legacy::Witness(peer, told, call), view);
         } else {
+            LaterPoint::OtherClusterOnlyRefused.hit();
             self.pause_if_wiped((peer, told), call, view);
         }
     }

@@ -9,11 +9,13 @@
 
 use super::fencing::Call;
 use super::{Fence, Greeting, Identity, Known, Origin, Testimony, View};
+use crate::coverage::LaterPoint;
 use crate::replica::configuration::Configuration;
 use stateright::actor::Id;
 
 impl Identity {
     pub(super) fn wait_for(&mut self, witness: Id) {
+        LaterPoint::RestoredDiskWaits.hit();
         (self.waits_for, self.was_called) = (Some(witness), true);
     }
 
@@ -30,10 +32,12 @@ impl Identity {
     }
 
     pub(super) fn pause_if_wiped(&mut self, (peer, told): (&Greeting, &Testimony), call: Call, view: &View) {
+        LaterPoint::WitnessLacksQuorum.hit_if(peer.lacks_quorum && self.may_be_wiped_member(view));
         let is_proven = !matches!(call, Call::Stray { is_proven: false });
         let is_its_member = told.is_at_its_address && told.of_receiver != Known::Removed;
         if self.may_be_wiped_member(view) && is_proven && is_its_member && !peer.lacks_quorum {
             self.fence(Some(Fence::SecondCluster { witness: peer.node }));
+            LaterPoint::WipedMemberPauses.hit();
             self.was_called = true;
         }
     }
@@ -51,6 +55,7 @@ impl Identity {
         if !std::mem::take(&mut self.was_called) {
             self.waits_for = None;
             if self.is_paused(view) {
+                LaterPoint::PauseEnds.hit();
                 self.record.fence = None;
             }
         }
@@ -61,6 +66,7 @@ impl Identity {
     #[doc(hidden)]
     pub fn moved(&mut self, view: &View) {
         if self.may_be_wiped_member(view) && !self.may_be_lost_disk(view) {
+            LaterPoint::MovedOnPurpose.hit();
             let is_paused = self.is_paused(view);
             self.record.init(is_paused);
         }

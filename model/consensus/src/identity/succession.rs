@@ -9,6 +9,7 @@
 //! the same reason the survivor's old disk is retired only by a successor that takes its address.
 
 use super::{Fence, Identity, Standing, StoreNumber, View};
+use crate::coverage::LaterPoint;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
@@ -82,6 +83,7 @@ pub fn retires_survivor(address: &str, before: &[String]) -> bool {
 /// before had, too, was forgotten, and the cluster may have grown since.
 #[doc(hidden)]
 pub fn forces_new_cluster(had_flag: bool, has_peers: bool) -> bool {
+    LaterPoint::ForceFlagForgotten.hit_if(had_flag && has_peers);
     !had_flag && has_peers
 }
 

@@ -7,6 +7,7 @@
 //! | `log/` | what is stored and applied, snapshots, and catching up |
 //! | `membership/` | who the members are, and how that changes |
 //! | `clients/` | requests, from their arrival to the leader's batches |
+//! | `inputs.rs` | the [`Mode`], and what the node has measured |
 //!
 //! A crash leaves [`State::durable`], as it was last saved. Everything else in [`State`] is lost
 //! and begins anew in `on_start`. A handler saves at most once, and the runtime lets none of its
@@ -43,7 +44,7 @@
 
 mod clients;
 #[doc(hidden)]
-pub mod flow;
+pub mod inputs;
 mod log;
 mod membership;
 pub mod message;
@@ -63,6 +64,8 @@ pub use paxos::{acceptor, ballot, election, handover, leader, learner, proposer}
 
 #[allow(deprecated, reason = "programs of the first release use them")]
 pub use crate::released_names::replica::{gateway, handing, pieces};
+#[doc(inline)]
+pub use inputs::Mode;
 pub use options::Options;
 
 use crate::coverage::CoveragePoint;
@@ -107,20 +110,22 @@ pub struct Replica<S: StateMachine> {
     pub options: Options,
     /// The highest feature level that this replica supports; see [`settings`].
     pub level: u32,
-    /// What the disks, the memory and the links allow.
-    allowance: room::Allowance,
+    mode: Mode,
+    measured: inputs::Measurements,
     machine: PhantomData<S>,
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// A replica of a cluster that begins with `configuration`.
+    /// A replica of a cluster that begins with `configuration`, in [`Mode::V0_3`]. Nodes add
+    /// `.in_mode(Mode::CURRENT)`.
     pub fn new(configuration: Configuration, options: Options) -> Self {
         let configurations = Configurations::new(configuration);
         Replica {
             configurations,
             options,
             level: S::highest_level(),
-            allowance: room::Allowance::default(),
+            mode: Mode::V0_3,
+            measured: inputs::Measurements::default(),
             machine: PhantomData,
         }
     }
@@ -325,7 +330,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.out.set_timer(Timer::Resend, resend..resend);
     }
 
-    /// Sends again what may have been lost, as far as the [`flow::Flow`] allows.
+    /// Sends again what may have been lost, as far as the [`inputs::Flow`] allows.
     fn on_resend(&mut self) {
         self.arm_resend();
         self.age_transfers();

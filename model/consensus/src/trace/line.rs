@@ -12,8 +12,8 @@ use super::{Input, OutputOf};
 use crate::machine::{StateMachine, Value};
 use crate::replica::configuration::Configuration;
 use crate::replica::durable::Durable;
+use crate::replica::inputs::{Measurements, Mode};
 use crate::replica::message::{Message, MessageOf};
-use crate::replica::room::Allowance;
 use crate::replica::{Options, Replica, State, Timer};
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
@@ -158,21 +158,24 @@ pub struct Taken<S: StateMachine> {
     pub out: Outputs,
 }
 
-/// A [`Line::Step`] with further fields, which a reader of `Line` ignores. `T` is the [`Taken`].
+/// A [`Line::Step`] with further fields, which a reader of `Line` ignores. `T` is a
+/// [`WithInputs`], or a part of one.
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct StepLine<T> {
-    pub step: Allowed<T>,
+    pub step: T,
 }
 
-/// A step, and what the space on the disks has allowed in it.
+/// A step, with the mode and the measurements in which it was taken.
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
-pub struct Allowed<T> {
+pub struct WithInputs<T> {
     #[serde(flatten)]
     pub taken: T,
     #[serde(flatten)]
-    pub allowance: Allowance,
+    pub mode: Mode,
+    #[serde(flatten)]
+    pub measured: Measurements,
 }
 
 /// A summary of the outputs of a step.

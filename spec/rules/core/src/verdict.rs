@@ -3,7 +3,8 @@
 //! [`crate::scopes::run`] gives each property its [`Verdict`], and [`conclude`] decides from the
 //! verdicts. How the results are shown is left to the caller.
 
-use paxos_model::coverage::CoveragePoint;
+use paxos_model::coverage::{CoveragePoint, LaterPoint};
+use paxos_model::mvcc::StorePoint;
 use serde::{Deserialize, Serialize};
 
 /// The result of a run of several scopes.
@@ -216,11 +217,15 @@ pub struct UnreachedMark {
     pub meaning: String,
 }
 
-/// The replica's coverage points: for each its name, its description, and whether a scope has
+/// The model's coverage points: for each its name, its description, and whether a scope has
 /// reached it in this process.
 pub fn coverage_points() -> Vec<(String, String, bool)> {
-    let point = |point: &CoveragePoint| (format!("{point:?}"), point.meaning().trim().to_owned(), point.reached());
-    CoveragePoint::ALL.iter().map(point).collect()
+    let point =
+        |name: &dyn std::fmt::Debug, meaning: &str, reached| (format!("{name:?}"), meaning.trim().to_owned(), reached);
+    let mut all: Vec<_> = CoveragePoint::ALL.iter().map(|it| point(it, it.meaning(), it.reached())).collect();
+    all.extend(LaterPoint::ALL.iter().map(|it| point(it, it.meaning(), it.reached())));
+    all.extend(StorePoint::ALL.iter().map(|it| point(it, it.meaning(), it.reached())));
+    all
 }
 
 /// The coverage of `points`, which are given as [`coverage_points`] gives them.

@@ -16,7 +16,9 @@ mod intruders;
 mod invariant;
 mod leadership;
 mod levels;
+mod measured;
 mod members;
+mod modes;
 mod partitions;
 mod reads;
 mod recovery;
@@ -27,7 +29,7 @@ mod shortcuts;
 mod snapshots;
 
 use super::blocks::{CORE, base, elect, forwarded, item, options, put};
-use super::{Scope, flows};
+use super::{Scope, ScopeInMode};
 use crate::properties::participants::{Client, Item, Msg, Want};
 use crate::properties::progress::Links;
 use paxos_model::kv::{Kv, Query};
@@ -102,8 +104,14 @@ const LONG: &[&str] = &[
     "two-slots-three-ballots",
 ];
 
-/// Every scope, in the order in which `check` visits them.
+/// Every scope, in the order in which `check` visits them, without the mode that it has there.
 pub fn scopes() -> Vec<Scope> {
+    in_modes().into_iter().map(|paired| paired.scope).collect()
+}
+
+/// Every scope as `check` runs it.
+#[doc(hidden)]
+pub fn in_modes() -> Vec<ScopeInMode> {
     let mut all = ballots::scopes();
     all.extend(decisions::scopes());
     all.extend(reads::scopes());
@@ -126,11 +134,16 @@ pub fn scopes() -> Vec<Scope> {
     all.extend(recovery::scopes());
     all.extend(invariant::scopes());
     all.extend(shortcuts::scopes());
-    all.extend(flows::scopes(&all));
+    let measured = measured::scopes(&all);
     for scope in all.iter_mut().filter(|scope| LONG.contains(&scope.name)) {
         scope.default = false;
     }
-    short::beside(all)
+    short::beside(all).into_iter().map(modes::pair).chain(measured).collect()
+}
+
+#[doc(hidden)]
+pub fn find_in_mode(name: &str) -> Option<ScopeInMode> {
+    in_modes().into_iter().find(|scope| scope.name == name)
 }
 
 /// The scope called `name`.

@@ -15,6 +15,7 @@ use super::standalone::scope::{Alone, Found};
 use crate::display;
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
+use crate::scopes::cluster::current_replica;
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Check, Next, Space, SpaceModel, Start, salted};
 use paxos_model::kv::{StoreKey, Versioned};
@@ -131,7 +132,10 @@ impl Now {
 }
 
 fn replica(nodes: usize) -> Replica<Audit> {
-    Replica::new(Configuration::of_voters(nodes), Options { pre_vote: false, snapshot_every: 1, ..Options::default() })
+    current_replica(
+        Configuration::of_voters(nodes),
+        Options { pre_vote: false, snapshot_every: 1, ..Options::default() },
+    )
 }
 
 struct Comparisons;

@@ -13,7 +13,6 @@ pub mod catalogue;
 pub mod comparisons;
 mod identity_cases;
 mod membership;
-mod plain;
 mod probe;
 mod replica_cases;
 pub mod standalone;

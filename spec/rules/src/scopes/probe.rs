@@ -11,8 +11,8 @@ use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::{Configuration, Role as MemberRole};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::inputs::{Measurements, Mode};
 use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId};
-use paxos_model::replica::room::Allowance;
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Replica, Role, State, Timer};
 use paxos_model::trace::{Input, step};
@@ -81,7 +81,8 @@ pub(super) struct Probe<'a> {
     situation: &'a str,
     inputs: Vec<Input<Msg, Timer>>,
     /// What its next steps may do.
-    pub(super) allowance: Allowance,
+    pub(super) measured: Measurements,
+    pub(super) mode: Mode,
     pub(super) will_flush: bool,
     /// The timers that its last step has set, in order.
     pub(super) timers: Vec<Timer>,
@@ -100,15 +101,28 @@ impl<'a> Probe<'a> {
         situation: &'a str,
     ) -> Self {
         let state = started(replica, node, snapshot);
-        let (inputs, timers, allowance) = (Vec::new(), Vec::new(), replica.allowance());
-        Probe { tally, replica, node, situation, inputs, allowance, will_flush: false, timers, saved: None, state }
+        let (inputs, timers, measured) = (Vec::new(), Vec::new(), replica.measured());
+        Probe {
+            tally,
+            replica,
+            node,
+            situation,
+            inputs,
+            measured,
+            mode: replica.mode(),
+            will_flush: false,
+            timers,
+            saved: None,
+            state,
+        }
     }
 
     pub(super) fn take(&mut self, input: Input<Msg, Timer>) -> Sends {
         self.tally.step(self.inputs.len() + 1);
         let mut replica = Cow::Borrowed(self.replica);
-        if self.allowance != replica.allowance() {
-            replica.to_mut().allow(self.allowance);
+        if (self.mode, self.measured) != (replica.mode(), replica.measured()) {
+            replica = Cow::Owned(replica.into_owned().in_mode(self.mode));
+            replica.to_mut().measure(self.measured);
         }
         let taken = step(&*replica, self.node.into(), Some(&self.state), &None, &input);
         self.inputs.push(input);

@@ -19,11 +19,16 @@ pub const ALL: [Alone; 7] = [
     anywhere::SCOPE_TRUNCATED,
 ];
 
+/// So many scopes at the front of [`all`] are plain models of stateright.
+#[doc(hidden)]
+pub const PLAIN_COUNT: usize = super::plain::SCOPES.len();
+
 /// All scopes of this kind.
 pub fn all() -> Vec<Alone> {
     let cases = [replica_cases::SCOPE, identity_cases::SCOPE, widths::SCOPE];
     super::plain::SCOPES
         .into_iter()
+        .chain([super::combinations::SCOPE])
         .chain(ALL)
         .chain(membership::SCOPES)
         .chain(full_disks::SCOPES)

@@ -7,12 +7,11 @@ use crate::report::svg::sequence_diagram;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::flow::{Flow, Window};
+use paxos_model::replica::inputs::{Flow, Measurements, Window};
 use paxos_model::replica::message::{Act, Message, MessageOf, Request};
-use paxos_model::replica::room::Allowance;
 use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::Input;
-use paxos_model::trace::line::{Allowed, At, Begin, Line, Outputs, StepLine, Taken};
+use paxos_model::trace::line::{At, Begin, Line, Outputs, StepLine, Taken, WithInputs};
 use paxos_rules::recorded::Recorded;
 use serde_json::{Value, json};
 use stateright::actor::Command;
@@ -35,7 +34,7 @@ struct Node {
 struct Cluster {
     nodes: [Node; 3],
     us: u64,
-    allowance: Allowance,
+    measured: Measurements,
     loses_later_chunks: bool,
 }
 
@@ -60,7 +59,7 @@ impl Cluster {
     /// Gives a node an input, and delivers all that follows to the nodes that run.
     fn give(&mut self, number: usize, input: Input<MessageOf<Kv>, Timer>) {
         let mut replica = Replica::new(Configuration::of_voters(3), options());
-        replica.allow(self.allowance);
+        replica.measure(self.measured);
         let mut inputs = VecDeque::from([(number, input)]);
         while let Some((number, input)) = inputs.pop_front() {
             let Some(node) = self.nodes.get_mut(number) else { continue };
@@ -76,7 +75,11 @@ impl Cluster {
             node.sent += out.sends.len() as u64;
             let lines = [
                 json!(StepLine {
-                    step: Allowed { taken: Taken::<Kv> { n, us, input, out }, allowance: self.allowance }
+                    step: WithInputs {
+                        taken: Taken::<Kv> { n, us, input, out },
+                        mode: replica.mode(),
+                        measured: self.measured
+                    }
                 }),
                 json!(Line::<Kv>::Committed { step: n, us }),
                 json!(Line::<Kv>::Released { messages: node.sent, us }),
@@ -105,6 +108,12 @@ impl Cluster {
     }
 
     fn replayed(&self, for_page: bool) -> Replayed {
+        let replayed = self.judged(for_page);
+        assert_eq!(replayed.broken, []);
+        replayed
+    }
+
+    fn judged(&self, for_page: bool) -> Replayed {
         let directory = tempfile::tempdir().unwrap();
         for (number, node) in self.nodes.iter().enumerate() {
             for (life, text) in node.files.iter().enumerate() {
@@ -112,9 +121,7 @@ impl Cluster {
             }
         }
         let replay = if for_page { replay_for_page } else { replay };
-        let replayed = replay(&[directory.path().into()], &mut |_| {}).unwrap();
-        assert_eq!(replayed.broken, []);
-        replayed
+        replay(&[directory.path().into()], &mut |_| {}).unwrap()
     }
 }
 
@@ -133,7 +140,7 @@ fn after_a_kill(ticks: usize) -> Cluster {
 fn steps_are_replayed_with_their_flow_and_window() {
     let flow = Some(Flow { route: Some(1.into()), requests_below: u64::MAX, ..Flow::default() });
     let mut cluster = after_a_kill(1);
-    cluster.allowance = Allowance { flow, window: Some(Window::default()), ..Allowance::default() };
+    cluster.measured = Measurements { flow, window: Some(Window::default()), ..Measurements::default() };
     let request = Request::Write { session: None, act: Act::OpenSession };
     cluster.give(2, Input::Deliver { src: 9.into(), msg: Message::Request { number: 0, timeout_ms: 1000, request } });
     for (node, timer) in [(2, Timer::Flush), (2, Timer::Resend), (1, Timer::Flush)] {
@@ -163,11 +170,11 @@ fn a_full_node_may_keep_the_chunks_of_a_snapshot_in_memory() {
         };
         let tick = |cluster: &mut Cluster, is_full| {
             let window = Some(Window { chunks: 1, chunk_bytes: 1, ..Window::default() });
-            cluster.allowance = Allowance { is_full, window, ..Allowance::default() };
+            cluster.measured = Measurements { is_full, window, ..Measurements::default() };
             (0..2).for_each(|node| cluster.give(node, Input::Timeout(Timer::Resend)));
         };
         write(&mut cluster, 0);
-        cluster.allowance = Allowance { takes_snapshot: true, tail: Some(0), ..Allowance::default() };
+        cluster.measured = Measurements { takes_snapshot: true, tail: Some(0), ..Measurements::default() };
         cluster.give(1, Input::Timeout(Timer::Resend));
         cluster.start(0);
         cluster.loses_later_chunks = true;
@@ -183,6 +190,20 @@ fn a_full_node_may_keep_the_chunks_of_a_snapshot_in_memory() {
         write(&mut cluster, 1);
         assert!(cluster.nodes[0].stored.as_ref().unwrap().snapshot.applied > 0);
         cluster.replayed(false);
+    }
+}
+
+#[test]
+fn a_node_may_start_empty_only_with_another_store() {
+    let store = |number: u64| Some(paxos_model::replica::durable::Durable::of_new_store(number << 40).into());
+    for (next, is_new) in [(store(2), true), (store(1), false), (store(0), false), (None, false)] {
+        let mut cluster = Cluster::default();
+        cluster.nodes[2].stored = store(1);
+        (0..3).for_each(|node| cluster.start(node));
+        cluster.elect(0, 1);
+        cluster.nodes[2].stored = next;
+        cluster.start(2);
+        assert_eq!(cluster.judged(false).broken.is_empty(), is_new);
     }
 }
 

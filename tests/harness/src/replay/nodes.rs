@@ -45,6 +45,7 @@ struct Node {
 pub struct Nodes {
     nodes: Vec<Node>,
     settings: Settings,
+    mode: paxos_model::replica::Mode,
     began: Instant,
     in_flight: BTreeSet<(Id, Id, Msg)>,
     /// The number of messages from a node to itself that were reordered, repeated, or delivered
@@ -110,7 +111,7 @@ impl Nodes {
             Ok(node)
         };
         let nodes = (0..replay.replicas).map(start).collect::<Result<_, String>>()?;
-        Ok(Nodes { nodes, settings, began, in_flight: BTreeSet::new(), out_of_turn: 0 })
+        Ok(Nodes { nodes, settings, mode: replay.mode, began, in_flight: BTreeSet::new(), out_of_turn: 0 })
     }
 
     /// Gives a node the input of a step. Returns its outputs, or an error if the node cannot take
@@ -118,6 +119,7 @@ impl Nodes {
     pub fn take(&mut self, step: &Step) -> Result<Out, String> {
         let (now, id) = (self.began, Id::from(step.node));
         let node = &mut self.nodes[step.node];
+        node.driver.set_mode(self.mode);
         let mut own: Vec<Msg> = node.driver.own().cloned().collect();
         match &step.input {
             Input::Start => {

@@ -5,12 +5,12 @@
 //! reports back. In a running node the caller is the actor thread (`run.rs`), in tests a
 //! simulation. The same seed, inputs, times and reports always give the same outputs.
 
-mod allowance;
 pub(crate) mod batch;
 pub(crate) mod disk;
 pub(crate) mod disk_space;
 pub(crate) mod granted;
 pub(crate) mod keepalive;
+mod measurements;
 pub(crate) mod output_router;
 mod own_messages;
 pub(crate) mod pacing;
@@ -33,9 +33,10 @@ use pacing::Pace;
 use paxos_model::identity::Participation;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::inputs::Mode;
 use paxos_model::replica::message::{Message, Request};
 use paxos_model::replica::retained::Retained;
-use paxos_model::replica::room::{self, Allowance, Reports};
+use paxos_model::replica::room::{self, Reports};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Command as Output, Id, Out};
@@ -152,8 +153,9 @@ impl<M: Hosted> ReplicaDriver<M> {
         let flow =
             router.peers.links().map(|links| FlowControl::new(settings.id, settings.options.clone(), links, seed, now));
         *router.pace() = flow.is_some().then(|| Pace::new(settings.options.resend).into());
+        let mode = if flow.is_some() { Mode::CURRENT } else { Mode::WITHOUT_LINKS };
         let mut driver = ReplicaDriver {
-            replica: Replica::new(settings.configuration.clone(), settings.options.clone()),
+            replica: Replica::new(settings.configuration.clone(), settings.options.clone()).in_mode(mode),
             id: settings.id,
             state: None,
             timers: Timers::new(seed),
@@ -189,7 +191,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let state = self.replica.on_start(self.id, stored, &mut out);
         if let Some(trace) = self.router.trace() {
             trace.begin(self.id, &self.replica, stored);
-            trace.step(Input::Start, Allowance::default(), &out, &state);
+            trace.step(Input::Start, &self.replica, &out, &state);
         }
         self.state = Some(state);
         self.carry_out(out, now);
@@ -222,10 +224,10 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// no room for what the step would save, undoes the step, drops the input and returns false.
     fn step(&mut self, step: Step<M>, now: Instant) -> bool {
         let state = self.state.take().expect("the state is back after every step");
-        let allowance = self.allowance(&step, &state, now);
+        let measured = self.measure(&step, &state, now);
         let is_from_peer = matches!(step, Step::Message(src, _) if src != Id::from(CLIENT));
         self.free_at_quorum.take_if(|_| !matches!(step, Step::Message(_, Message::Request { .. })));
-        self.replica.allow(allowance);
+        self.replica.measure(measured);
         let (followed, applied) = (state.following, state.executor.applied);
         let was_leaving = self.is_leaving_leader(&state);
         let before = self.space.is_full().then(|| state.clone());
@@ -246,12 +248,12 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
         let state = cow.into_owned();
         if let Some((trace, input)) = traced {
-            trace.step(input, allowance, &out, &state);
+            trace.step(input, &self.replica, &out, &state);
         }
         self.retained.release(&state);
         self.to_self.advance(state.durable.decided);
         self.flow.iter_mut().for_each(|flow| flow.note_rounds(&state, now));
-        if allowance.credit.is_some() {
+        if measured.credit.is_some() {
             self.reports.note_proposals(&state);
         }
         // Until a slot is applied, the view also tells whether the replica has voted.
@@ -284,6 +286,12 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.reports.note(self.id, self.space.granted.grant.report);
         self.free_at_quorum = None;
         self.router.vitals.set_space(usage, self.space.granted.room);
+    }
+
+    /// Puts the replica into the `mode` of a counterexample that is to be repeated.
+    #[doc(hidden)]
+    pub fn set_mode(&mut self, mode: Mode) {
+        self.replica = self.replica.clone().in_mode(mode);
     }
 
     /// Makes the replica take a snapshot on its next resend tick.

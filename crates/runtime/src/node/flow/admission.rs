@@ -41,7 +41,7 @@ pub(super) struct Capacity {
     pub(super) writes_min: u8,
     /// No more writes are admitted, however small.
     pub(super) writes_max: usize,
-    /// See [`Flow::batch_bytes`](paxos_model::replica::flow::Flow::batch_bytes).
+    /// See [`Flow::batch_bytes`](paxos_model::replica::inputs::Flow::batch_bytes).
     pub(super) batch_bytes: Option<usize>,
     /// These three are as in [`Timeouts`](crate::node::Timeouts).
     pub(super) round: Duration,

@@ -6,7 +6,7 @@ use crate::machine::Hosted;
 use crate::node::requests::sizes;
 use crate::{MessageOf, memory};
 use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::flow::Window;
+use paxos_model::replica::inputs::Window;
 use paxos_model::replica::message::{Arrived, Message};
 use paxos_model::replica::snapshot_items::SnapshotKeyOf;
 use stateright::actor::Id;

@@ -33,7 +33,7 @@ use conditions::{Conditions, IDLE_TICKS, carried};
 use election::ElectionTimer;
 use overlap::{Cadence, LONG_ROUND_TRIP, spacing};
 use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::flow::{Flow, Window};
+use paxos_model::replica::inputs::{Flow, Window};
 use paxos_model::replica::message::Message;
 use paxos_model::replica::operation::entry_bytes;
 use paxos_model::replica::settings::Change;

@@ -4,7 +4,7 @@ use super::conditions::Conditions;
 use super::retry::Retry;
 use paxos_model::machine::Value;
 use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::flow::Proposals;
+use paxos_model::replica::inputs::Proposals;
 use paxos_model::replica::leader::Leader;
 use stateright::actor::Id;
 use std::time::Duration;

@@ -17,9 +17,8 @@ use crate::{MessageOf, StoredOf};
 use files::Files;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::room::Allowance;
 use paxos_model::replica::{Replica, State, Timer};
-use paxos_model::trace::line::{Allowed, At, Begin, Line, Outputs, StepLine, Taken, format_of};
+use paxos_model::trace::line::{At, Begin, Line, Outputs, StepLine, Taken, WithInputs, format_of};
 use paxos_model::trace::{Input, OutputOf};
 use serde::Serialize;
 use stateright::actor::{Command as Output, Id};
@@ -121,11 +120,11 @@ impl<M: Hosted> Trace<M> {
     pub(crate) fn step(
         &self,
         input: Input<MessageOf<M>, Timer>,
-        allowance: Allowance,
+        replica: &Replica<M>,
         outputs: &[OutputOf<Replica<M>>],
         state: &State<M>,
     ) {
-        self.writer().step(input, allowance, outputs, state);
+        self.writer().step(input, replica, outputs, state);
     }
 
     /// Notes that all saves so far now go to the disk.
@@ -206,7 +205,7 @@ impl<M: Hosted> Writer<M> {
     fn step(
         &mut self,
         input: Input<MessageOf<M>, Timer>,
-        allowance: Allowance,
+        replica: &Replica<M>,
         outputs: &[OutputOf<Replica<M>>],
         state: &State<M>,
     ) {
@@ -220,7 +219,10 @@ impl<M: Hosted> Writer<M> {
         }
         let taken = Taken::<M> { n: self.step, us: self.elapsed_us(), input, out };
         self.step += 1;
-        self.write(&StepLine { step: Allowed { taken, allowance } });
+        let (mut mode, measured) = (replica.mode(), replica.measured());
+        // In trace format 4, this flag alone says whether the step saves.
+        mode.saves_permissions &= !measured.is_full;
+        self.write(&StepLine { step: WithInputs { taken, mode, measured } });
         if self.buffer.len() >= BUFFER_BYTES || self.files.is_full() {
             self.flush();
         }

@@ -1,8 +1,8 @@
 //! The leader's queue: it gathers operations into batches, and decides when each is proposed.
 
-use crate::coverage::CoveragePoint;
+use crate::coverage::{CoveragePoint, LaterPoint};
 use crate::machine::StateMachine;
-use crate::replica::flow::Flow;
+use crate::replica::inputs::Flow;
 use crate::replica::operation::{Entry, Operation, fitting, operation_bytes};
 use crate::replica::{Handler, Role, Timer};
 use std::sync::Arc;
@@ -45,9 +45,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// TCP segments (RFC 896). Over long links the [`Flow`] ends both waits early. Values also wait
     /// for the [credit](crate::replica::room) of a quorum.
     pub(crate) fn flush_leader(&mut self) {
-        let allowance = self.replica.allowance;
-        let mut credit = if allowance.lacks_memory { Some(0) } else { allowance.credit };
-        let Flow { next_batch, next_round, .. } = allowance.flow.unwrap_or_default();
+        let measured = self.replica.measured;
+        let mut credit = if measured.lacks_memory { Some(0) } else { measured.credit };
+        let Flow { next_batch, next_round, .. } = self.flow().unwrap_or_default();
         let mut batch_waits = None;
         while let Role::Leading(leader) = &self.state.role {
             if leader.queue.is_empty() {
@@ -68,17 +68,22 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let count = fitting(sizes, self.batch_bytes());
             let is_full = count == most || count < waiting;
             let is_large = |least| leader.queue.iter().map(operation_bytes::<S>).sum::<usize>() >= least;
-            let is_full = is_full || allowance.flow.and_then(|flow| flow.batch_bytes).is_some_and(is_large);
+            let is_full = is_full || self.flow().and_then(|flow| flow.batch_bytes).is_some_and(is_large);
             let is_due = is_full || next_batch == Some(Duration::ZERO);
             if !is_due && leader.proposals.len() as u64 >= self.replica.options.pipeline {
                 CoveragePoint::BatchWaits.hit();
+                LaterPoint::BatchWaitsForTime.hit_if(next_batch.is_some());
                 batch_waits = next_batch;
                 break;
             }
+            LaterPoint::BatchOverlaps
+                .hit_if(!is_full && leader.proposals.len() as u64 >= self.replica.options.pipeline);
+            LaterPoint::BatchFullByFlow.hit_if(is_full && count == waiting && count < most);
             if count < gathered {
                 CoveragePoint::BatchFullOfBytes.hit();
             }
             let Some(count) = self.within_credit(count, credit) else {
+                LaterPoint::ValueLacksCredit.hit();
                 self.ask_for_credit();
                 break;
             };

@@ -1,12 +1,12 @@
 //! How requests reach the leader. A node forwards its clients' requests to the leader that it
-//! follows, or to one peer if it cannot reach the leader directly: see [`crate::replica::flow`]. A follower
+//! follows, or to one peer if it cannot reach the leader directly: see [`crate::replica::inputs`]. A follower
 //! that receives them relays them to its leader. No message is relayed twice, so none can
 //! circulate.
 
 use super::client_requests::{NodeSession, PendingWrite, ReadStage};
-use crate::coverage::CoveragePoint;
+use crate::coverage::{CoveragePoint, LaterPoint};
 use crate::machine::StateMachine;
-use crate::replica::flow::Flow;
+use crate::replica::inputs::Flow;
 use crate::replica::message::{Message, ReadId};
 use crate::replica::operation::{Act, Operation, OperationId, fitting, operation_bytes};
 use crate::replica::{Handler, Role};
@@ -32,17 +32,18 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// The most bytes of operations in a `Forward` or a proposal, unless it has only one.
     pub(crate) fn batch_bytes(&self) -> usize {
-        let of_flow = self.replica.allowance.flow.and_then(|flow| flow.batch_bytes);
+        let of_flow = self.flow().and_then(|flow| flow.batch_bytes);
         of_flow.unwrap_or(usize::MAX).min(self.replica.options.bytes_max)
     }
 
     /// The flow that limits forwarding. A leader's own requests cross no link.
     fn forwarding_flow(&self) -> Option<Flow> {
-        self.replica.allowance.flow.filter(|_| !matches!(self.state.role, Role::Leading(_)))
+        self.flow().filter(|_| !matches!(self.state.role, Role::Leading(_)))
     }
 
     /// Whether a resend tick repeats the request with this local number.
     fn is_due(&self, number: u64) -> bool {
+        LaterPoint::RequestNotDue.hit_if(self.forwarding_flow().is_some_and(|flow| number >= flow.requests_below));
         self.forwarding_flow().is_none_or(|flow| number < flow.requests_below)
     }
 
@@ -59,10 +60,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             return;
         }
         if let Some(flow) = self.forwarding_flow() {
+            LaterPoint::RequestsLackRoute.hit_if(flow.route.is_none());
             let Some(route) = flow.route else { return };
             let (operations, reads) = (self.operations(true, usize::MAX), self.read_rounds(true));
             self.forward_to(route, operations, reads);
             if self.state.following.is_none_or(|leader| leader.node != route) {
+                LaterPoint::RequestsTakeDetour.hit();
                 self.fetch(route);
             }
             return;
@@ -137,6 +140,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let repeats = |number: u64, write: &PendingWrite<S>| again && (self.is_due(number) || polls(write));
         for (number, write) in gateway.writes.iter().filter(|(n, write)| repeats(**n, write) || !write.handed_on) {
             if let Some((id, acknowledged_below)) = write.id {
+                LaterPoint::PollRepeated.hit_if(write.handed_on && !self.is_due(*number));
                 let (by_node, act) = (write.by_node, write.act.clone());
                 operations.push((Some(*number), Operation::InSession { id, by_node, acknowledged_below, act }));
             }

@@ -1,18 +1,18 @@
 //! What follows from a decision: the entry is applied, clients are answered, and it may be saved.
 
 use super::operation::Entry;
-use super::room::Allowance;
-use crate::coverage::CoveragePoint;
+use crate::coverage::{CoveragePoint, LaterPoint};
 use crate::machine::StateMachine;
 use crate::replica::Handler;
 use crate::replica::ballot::Slot;
+use crate::replica::inputs::Measurements;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Applies `entry`, which was just decided in `slot`. Then answers this node's clients whose
     /// writes are in the entry or whose reads waited for this slot.
     ///
     /// A change of permissions is saved: a node that restarts without a quorum must not let in
-    /// those whom it has already locked out.
+    /// those whom it has already locked out. A node with a full disk cannot do that.
     pub(crate) fn apply_decided(&mut self, slot: Slot, entry: Entry<S::Command>) {
         let durable = self.durable_mut();
         if durable.arriving.as_ref().is_some_and(|arriving| arriving.executor.applied <= slot + 1) {
@@ -22,10 +22,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         self.count_lag(slot, &entry);
         let (ruling, _) = self.all_configurations().latest();
-        let permissions = self.replica.allowance.saves_permissions.then(|| self.permissions_version());
+        let saves_permissions = self.replica.mode.saves_permissions && !self.replica.measured.is_full;
+        let permissions = saves_permissions.then(|| self.permissions_version());
         let verdicts = self.state.to_mut().executor.apply(slot, &entry, self.replica.configurations.at(slot));
         self.take_snapshot();
         if permissions.is_some_and(|before| before != self.permissions_version()) {
+            LaterPoint::PermissionsSaved.hit();
             self.save();
         }
         self.forget_proposal(slot);
@@ -44,7 +46,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// no voter casts none, and would lose everything since its start in a crash. A store that is
     /// short of space cannot wait for a vote either.
     pub(crate) fn save_decisions(&mut self) {
-        let Allowance { saves_decisions, is_full, .. } = self.replica.allowance;
+        let Measurements { saves_decisions, is_full, .. } = self.replica.measured;
         let casts_no_vote = self.state.durable.decided > 0 && !self.knows_as_voter(self.id);
         if (casts_no_vote || saves_decisions) && !is_full {
             self.save();

@@ -1,24 +1,25 @@
 //! Sends decided entries to a member that lacks them, and takes those that another one sends.
 
 use super::operation::{Entry, entry_bytes, fitting};
-use crate::coverage::CoveragePoint;
+use crate::coverage::{CoveragePoint, LaterPoint};
 use crate::machine::StateMachine;
 use crate::replica::ballot::Slot;
-use crate::replica::flow::Window;
 use crate::replica::leader::Leader;
 use crate::replica::message::{Arrived, Message};
 use crate::replica::{Handler, Role};
 use stateright::actor::Id;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Sends `dst` the decided entries from slot `from` on, as many as the [`Window`] allows. If
+    /// Sends `dst` the decided entries from slot `from` on, as many as the window allows. If
     /// this replica has truncated slot `from` from its log, or if `dst` joins the cluster, sends a
     /// chunk of a snapshot instead. `arriving` says how much of a snapshot `dst` has received.
     pub(crate) fn send_decided(&mut self, dst: Id, from: Slot, arriving: Option<Arrived<S::Place>>) {
         let window = self.window();
+        LaterPoint::WindowClosed.hit_if(window.chunks == 0);
         if dst == self.id || window.chunks == 0 {
             return;
         }
+        LaterPoint::EntriesUnderWay.hit_if(window.next > from);
         let (durable, mut from) = (&self.state.durable, from.max(window.next));
         if from < self.first_for(dst) {
             self.send_snapshot_chunk(dst, arriving);
@@ -38,12 +39,6 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.out.send(dst, Message::Decided { from, entries });
             from += count as u64;
         }
-    }
-
-    /// The chunks that this step may send to a member that is behind.
-    pub(crate) fn window(&self) -> Window {
-        let one_chunk = Window { chunks: 1, chunk_bytes: self.replica.options.bytes_max, ..Window::default() };
-        self.replica.allowance.window.unwrap_or(one_chunk)
     }
 
     /// Learns decided entries that were missing here. As long as new ones arrive, fetches the next

@@ -20,7 +20,6 @@ use super::operation::{Act, Entry, Operation, entry_bytes, operation_bytes};
 use crate::machine::StateMachine;
 use crate::replica::ballot::{Ballot, Slot};
 use crate::replica::configuration::Configuration;
-use crate::replica::flow::{Flow, Window};
 use crate::replica::message::{Message, MessageOf};
 use crate::replica::{Handler, Replica, Role, State};
 use serde::{Deserialize, Serialize};
@@ -120,50 +119,6 @@ impl Grant {
     }
 }
 
-/// What the next step of a replica may do. Without [`Replica::allow`] there is no limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Allowance {
-    /// The result of [`Reports::credit`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub credit: Option<u64>,
-    /// Whether the replica saves its decisions on each resend tick. A store frees the space of a
-    /// deleted key only once it knows that the delete is decided.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub saves_decisions: bool,
-    /// Whether the replica saves a decision that changes permissions before it answers anybody.
-    /// Releases up to 0.3.0 don't, and a node with a full disk can't.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub saves_permissions: bool,
-    /// Whether a commit has found no space. The replica then saves no decision and no snapshot by
-    /// itself: see [`super::catching_up`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_full: bool,
-    /// Whether the replica takes a snapshot on a resend tick, to free memory. Its log and its last
-    /// snapshot keep the values that were replaced or deleted since.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub takes_snapshot: bool,
-    /// Whether the node is out of memory. As the leader it then proposes no values, which other
-    /// nodes go on forwarding. It keeps a whole old state for a silent member only as long as that
-    /// member would wait for it: [`crate::replica::Options::source_patience`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub lacks_memory: bool,
-    /// Whether the replica takes the shortcuts of `shortcuts.rs`. Releases up to 0.3.0 take none.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub takes_shortcuts: bool,
-    /// Replaces [`crate::replica::Options::tail`]. The same writes take more slots while batches overlap.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tail: Option<u64>,
-    /// Replaces [`crate::replica::Options::tail_bytes`]. A tail need not be larger than the snapshot.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tail_bytes: Option<usize>,
-    /// What a flush or a resend tick sends.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub flow: Option<Flow>,
-    /// What a member that is behind is sent. Without a window, it is sent one chunk.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub window: Option<Window>,
-}
-
 /// The latest report of each node that was heard lately, this one included.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Reports {
@@ -248,20 +203,6 @@ fn of_quorum(voters: &Configuration, mut amount: impl FnMut(Id) -> Option<u64>) 
 
 fn adds_data<S: StateMachine>(operation: &Operation<S::Command>) -> bool {
     matches!(operation, Operation::InSession { act: Act::Apply(command), .. } if S::adds_data(command))
-}
-
-impl<S: StateMachine> Replica<S> {
-    /// Sets what the following steps may do.
-    #[doc(hidden)]
-    pub fn allow(&mut self, allowance: Allowance) {
-        self.allowance = allowance;
-    }
-
-    /// What the next step may do.
-    #[doc(hidden)]
-    pub fn allowance(&self) -> Allowance {
-        self.allowance
-    }
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {

@@ -22,13 +22,12 @@ pub use crate::released_names::snapshot::Serving;
 
 use super::executor::{Executor, Verdict};
 use super::operation::{Done, Entry, OperationId, OperationKey, entry_bytes};
-use super::room::Allowance;
 use super::snapshot_items::{SnapshotItemOf, SnapshotKeyOf};
-use crate::coverage::CoveragePoint;
+use crate::coverage::{CoveragePoint, LaterPoint};
 use crate::machine::StateMachine;
 use crate::replica::ballot::Slot;
 use crate::replica::client_requests::NodeSession;
-use crate::replica::flow::Window;
+use crate::replica::inputs::{Measurements, Window};
 use crate::replica::message::{Arrived, Message, MessageOf, Outcome, Uncertainty};
 use crate::replica::{Handler, Options, Role, State};
 use serde::{Deserialize, Serialize};
@@ -100,6 +99,7 @@ fn chunks_of<S: StateMachine>(
     let under_way = if window.snapshot == snapshot.applied { window.items } else { 0 };
     let mut sent = rest.by_ref().take(under_way).last().map(|(key, _)| key).or_else(|| received.cloned());
     let (mut chunks, mut last) = (Vec::new(), under_way > 0 && rest.peek().is_none());
+    LaterPoint::ItemsUnderWay.hit_if(under_way > 0);
     while !last && chunks.len() < window.chunks {
         let (mut pieces, mut bytes) = (Vec::new(), 0usize);
         while let Some((key, item)) = rest.peek() {
@@ -112,6 +112,7 @@ fn chunks_of<S: StateMachine>(
         }
         last = rest.peek().is_none();
         let after = std::mem::replace(&mut sent, pieces.last().map(|(key, _)| key.clone()));
+        LaterPoint::ThirdChunk.hit_if(chunks.len() == 2);
         chunks.push(Message::Part { slot: snapshot.applied, after, pieces, last });
     }
     chunks
@@ -143,10 +144,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Runs on each resend tick: see [`super::room::Allowance::takes_snapshot`]. The save makes the
+    /// Runs on each resend tick: see [`crate::replica::inputs::Measurements::takes_snapshot`]. The save makes the
     /// store let go of the old snapshot, too.
     pub(crate) fn take_early_snapshot(&mut self) {
-        let Allowance { takes_snapshot, is_full, .. } = self.replica.allowance;
+        let Measurements { takes_snapshot, is_full, .. } = self.replica.measured;
         if takes_snapshot && !is_full && self.state.durable.snapshot.applied < self.state.executor.applied {
             self.replace_snapshot();
             self.save();
@@ -159,8 +160,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.durable_mut().snapshot = snapshot;
         self.end_transfers_far_behind();
         let needed = self.state.serving.values().map(OutgoingTransfer::needs).min();
-        let slots_max = self.replica.allowance.tail.unwrap_or(self.replica.options.tail);
-        let bytes_max = self.replica.allowance.tail_bytes.unwrap_or(self.replica.options.tail_bytes);
+        let slots_max = self.replica.measured.tail.unwrap_or(self.replica.options.tail);
+        let bytes_max = self.replica.measured.tail_bytes.unwrap_or(self.replica.options.tail_bytes);
+        LaterPoint::TailMeasured.hit_if(self.replica.measured.tail.is_some());
+        LaterPoint::TailBytesMeasured.hit_if(self.replica.measured.tail_bytes.is_some());
         let tail = self.tail_start(slots_max, bytes_max);
         if needed.is_some_and(|slot| slot < tail) {
             CoveragePoint::LogKeptForOther.hit();
@@ -266,12 +269,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// transfers. Ends an outgoing transfer whose receiver has made no progress for more than
     /// `patience` ticks. Also clears `fetching`, so that a lost `Fetch` can be repeated.
     pub(crate) fn age_transfers(&mut self) {
+        LaterPoint::ChunkAwaited
+            .hit_if(!self.state.serving.is_empty() && self.replica.measured.flow.is_some_and(|it| it.awaits_chunk));
         let Options { patience, source_patience, .. } = self.replica.options;
-        let patience = if self.replica.allowance.lacks_memory { patience.min(source_patience) } else { patience };
+        let patience = if self.replica.measured.lacks_memory { patience.min(source_patience) } else { patience };
         if self.state.fetching {
             self.state.to_mut().fetching = false;
         }
-        if self.replica.allowance.flow.is_some_and(|flow| flow.awaits_chunk) {
+        if self.flow().is_some_and(|flow| flow.awaits_chunk) {
             return;
         }
         if self.state.durable.arriving.is_some() && self.state.stalled < self.replica.options.source_patience {
@@ -342,7 +347,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let snapshot = kept.map_or(latest, |(snapshot, ..)| snapshot);
         let after = arriving.filter(|arrived| arrived.slot == snapshot.applied).and_then(|arrived| arrived.after);
         let sent_before = kept.filter(|(_, before, _)| after <= **before);
-        let has_window = self.replica.allowance.window.is_some();
+        let has_window = self.replica.window().is_some();
         if !has_window && sent_before.is_some_and(|(.., served)| served.silent < served.again) {
             CoveragePoint::PartSentBefore.hit();
             return;
@@ -436,7 +441,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             CoveragePoint::PartTaken.hit();
             durable.arriving = Some(arriving);
         }
-        if !self.replica.allowance.is_full {
+        LaterPoint::ChunkUnsaved.hit_if(self.replica.measured.is_full);
+        if !self.replica.measured.is_full {
             self.save();
         }
         if last {

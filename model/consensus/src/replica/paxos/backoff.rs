@@ -8,6 +8,7 @@
 //! A [`Backoff`] is kept beside the replica's state, by whoever runs its timers.
 
 use super::ballot::Ballot;
+use crate::coverage::LaterPoint;
 use crate::machine::StateMachine;
 use crate::replica::{Replica, Role, State};
 use stateright::actor::Id;
@@ -28,12 +29,14 @@ impl Backoff {
             Role::Leading(leader) => !leader.heard_quorum(id, state.executor.configurations(&replica.configurations)),
             _ => state.following.is_some() || state.durable.promised > self.promised,
         };
+        LaterPoint::TimeoutDoubled.hit_if(gives_up);
         self.promised = state.durable.promised;
         self.doublings = self.doublings.saturating_add(u32::from(gives_up));
     }
 
     /// Call this when the replica has had the same leader for several timeouts.
     pub fn on_stable(&mut self) {
+        LaterPoint::TimeoutShortened.hit_if(self.doublings > 0);
         self.doublings /= 2;
     }
 

@@ -2,10 +2,10 @@
 //! proposals and heartbeats. [`super::learner`] counts the votes.
 
 use super::ballot::{Ballot, Slot};
-use crate::coverage::CoveragePoint;
+use crate::coverage::{CoveragePoint, LaterPoint};
 use crate::machine::{StateMachine, Value};
 use crate::replica::configuration::{Configuration, Configurations};
-use crate::replica::flow::Proposals;
+use crate::replica::inputs::Proposals;
 use crate::replica::message::{Message, ReadId};
 use crate::replica::operation::{Entry, Operation, OperationKey, entry_bytes, fitting};
 use crate::replica::{Handler, Role, Timer};
@@ -155,11 +155,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             for (index, (slot, proposal)) in leader.proposals.iter().enumerate() {
                 for voter in self.all_configurations().clone().at(*slot).voters() {
                     let is_named = |it: Proposals| it.voter == voter && (it.from..it.below).contains(slot);
-                    let is_due = match self.replica.allowance.flow {
+                    let is_due = match self.flow() {
                         Some(flow) if voter != self.id => flow.proposals.is_some_and(is_named),
                         _ => index < count,
                     };
                     if is_due && !proposal.votes.contains(&voter) {
+                        LaterPoint::ProposalDue.hit_if(voter != self.id && self.flow().is_some());
                         let message = Message::Accept { ballot, slot: *slot, entry: proposal.entry.clone() };
                         self.out.send(voter, message);
                     }

@@ -20,6 +20,7 @@
 
 use super::ballot::{Ballot, Slot};
 use super::leader::Leader;
+use crate::coverage::LaterPoint;
 use crate::machine::StateMachine;
 use crate::replica::message::{Message, ReadId};
 use crate::replica::operation::{Act, Operation};
@@ -34,6 +35,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         for voter in self.all_configurations().clone().at(slot).voters() {
             if voter != self.id && self.is_quorum_with(voter, slot) {
+                LaterPoint::VoteShared.hit();
                 self.out.send(voter, Message::Accepted { ballot, slot });
             }
         }
@@ -41,21 +43,28 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Handles the vote of the leader of `ballot`. It comes first from there, then from this node.
     pub(crate) fn on_shared_vote(&mut self, src: Id, ballot: Ballot, slot: Slot) {
-        let follows = self.replica.allowance.takes_shortcuts && self.state.following == Some(ballot);
+        let follows = self.replica.mode.takes_shortcuts && self.state.following == Some(ballot);
         let has_voted = self.state.durable.accepted.get(&slot) == Some(&ballot);
+        LaterPoint::SharedVoteOfSecondBallot.hit_if(
+            follows && self.state.durable.accepted.get(&slot).is_some_and(|it| it.node == ballot.node && *it < ballot),
+        );
+        LaterPoint::SharedVoteUnfollowed.hit_if(has_voted && !follows);
         if !(follows && has_voted && self.is_quorum_with(ballot.node, slot)) {
             return;
         }
+        LaterPoint::SharedVoteOutOfOrder.hit_if(slot > self.state.durable.decided);
         if src == ballot.node {
+            LaterPoint::SharedVoteAwaitsSync.hit();
             self.out.send(self.id, Message::Accepted { ballot, slot });
         } else if src == self.id && slot == self.state.durable.decided {
+            LaterPoint::DecidedByShortcut.hit();
             self.learn(slot, self.state.durable.log[&slot].clone());
         }
     }
 
     /// Whether this node vouches for `peer` with the reads that it sends there.
     pub(crate) fn vouches(&self, peer: Id) -> bool {
-        self.replica.allowance.takes_shortcuts && self.state.following.is_some_and(|leader| leader.node == peer)
+        self.replica.mode.takes_shortcuts && self.state.following.is_some_and(|leader| leader.node == peer)
     }
 
     /// Sends the read index for a `read` with which `src` vouches for this leader, unless that
@@ -63,7 +72,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(crate) fn answers_at_once(&mut self, src: Id, read: ReadId) -> bool {
         let Some(slot) = self.steady_leader().map(|leader| leader.next) else { return false };
         let is_confirmed = src == read.origin && self.is_quorum_with(src, slot);
+        LaterPoint::VouchedWithoutQuorum.hit_if(src == read.origin && !is_confirmed);
+        LaterPoint::VouchedForDemotedLeader.hit_if(!is_confirmed && !self.is_voter());
         if is_confirmed {
+            LaterPoint::ReadVouchedFor.hit();
             self.out.send(src, Message::ReadSlot { read, slot });
         }
         is_confirmed
@@ -78,8 +90,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// switched off.
     fn steady_leader(&self) -> Option<&Leader<S::Command>> {
         let Role::Leading(leader) = &self.state.role else { return None };
+        LaterPoint::ShortcutAwaitsMembers.hit_if(self.replica.mode.takes_shortcuts && self.awaits_members());
         let mut proposed = leader.proposals.values().flat_map(|proposal| proposal.entry.operations());
         let is_change = |it: &Operation<_>| matches!(it, Operation::InSession { act: Act::ChangeMembers { .. }, .. });
-        (self.replica.allowance.takes_shortcuts && !self.awaits_members() && !proposed.any(is_change)).then_some(leader)
+        (self.replica.mode.takes_shortcuts && !self.awaits_members() && !proposed.any(is_change)).then_some(leader)
     }
 }

@@ -144,6 +144,10 @@ impl<M: Specified> StateMachine for AuditOf<M> {
         }
     }
 
+    fn permissions_version(&self) -> u64 {
+        self.kv.permissions_version()
+    }
+
     fn is_final(reply: &M::Reply) -> bool {
         M::is_final(reply)
     }

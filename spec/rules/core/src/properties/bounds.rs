@@ -19,11 +19,10 @@ use crate::display;
 use crate::messages::{Load, row};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::flow::{Flow, Window};
+use paxos_model::replica::inputs::{Flow, Measurements, Window};
 use paxos_model::replica::message::{
-    Act, Done, Entry, Message, MessageOf, Operation, OperationId, OperationKey, operation_bytes,
+    Act, Done, Entry, Message, MessageOf, Operation, OperationId, OperationKey, SessionId, operation_bytes,
 };
-use paxos_model::replica::room::Allowance;
 use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
 use paxos_model::replica::{Options, Role, State, Timer};
 use paxos_model::trace::Input;
@@ -33,18 +32,18 @@ use std::collections::BTreeSet;
 /// Describes the first limit that the replica exceeds, either in its state after the step or in the
 /// messages that it sends. Returns `None` if it keeps all limits.
 pub fn broken<S: Judged>(limits: (&Options, &Configuration), seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
-    broken_within(limits, Allowance::default(), seen, state)
+    broken_within(limits, Measurements::default(), seen, state)
 }
 
-/// The same for a replica with an `allowance`, which takes the place of some options.
+/// The same for a replica that has `measured` inputs, which take the place of some options.
 pub(crate) fn broken_within<S: Judged>(
     (options, configuration): (&Options, &Configuration),
-    allowance: Allowance,
+    measured: Measurements,
     seen: &Seen<'_, S>,
     state: &State<S>,
 ) -> Option<String> {
-    let credit = if allowance.lacks_memory { Some(0) } else { allowance.credit };
-    let Allowance { flow, window, .. } = allowance;
+    let credit = if measured.lacks_memory { Some(0) } else { measured.credit };
+    let Measurements { flow, window, .. } = measured;
     let delivered = seen.delivered().map(|(_, message)| message);
     // The founding entry has a fixed size, and cannot be split.
     let is_founding = |message: &_| matches!(message, Message::Accept { slot, entry, .. } if founds(*slot, entry));
@@ -202,8 +201,29 @@ fn beyond_window_bytes<S: Judged>(options: &Options, seen: &Seen<'_, S>, state: 
 
 /// Whether a leader had more operations queued than its credit covers, so that it may cut a batch.
 fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
-    let Role::Leading(before) = &seen.before.role else { return false };
-    credit.is_some_and(|credit| credit < before.queue.iter().map(operation_bytes::<S>).sum::<usize>() as u64)
+    let (Role::Leading(before), Role::Leading(after)) = (&seen.before.role, &seen.after.role) else { return false };
+    credit.is_some_and(|credit| {
+        // A flush first queues the requests of the leader's own clients, and may drop values.
+        let proposed: usize = after.proposals.range(before.next..).map(|(_, proposal)| proposal.bytes).sum();
+        let own: usize = seen
+            .before
+            .gateway
+            .writes
+            .values()
+            .filter(|write| !write.handed_on)
+            .map(|write| {
+                let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 0 };
+                operation_bytes::<S>(&Operation::InSession {
+                    id,
+                    by_node: false,
+                    acknowledged_below: 0,
+                    act: write.act.clone(),
+                })
+            })
+            .sum();
+        let [had, has] = [before, after].map(|leader| leader.queue.iter().map(operation_bytes::<S>).sum::<usize>());
+        credit < (had + own).max(proposed + has) as u64
+    })
 }
 
 /// Reports a leader that proposes a batch too early, before it is full.

@@ -90,7 +90,21 @@ impl<M: Specified> Judge<M> {
     /// Checks the rules that need only this step and no history. Returns each violated rule with a
     /// sentence that explains the violation.
     pub fn broken_anyway(&self, seen: &Seen<'_, AuditOf<M>>) -> Vec<(Rule, String)> {
-        let replica = self.differing.get(&seen.node).unwrap_or(&self.replica);
+        self.broken_by(self.replica_of(seen.node), false, seen)
+    }
+
+    pub(crate) fn replica_of(&self, node: Id) -> &Replica<AuditOf<M>> {
+        self.differing.get(&node).unwrap_or(&self.replica)
+    }
+
+    /// Like [`Self::broken_anyway`], for a step of `replica`. A run `has_early_snapshots` if a node
+    /// may take one at any slot, to free memory.
+    pub(crate) fn broken_by(
+        &self,
+        replica: &Replica<AuditOf<M>>,
+        has_early_snapshots: bool,
+        seen: &Seen<'_, AuditOf<M>>,
+    ) -> Vec<(Rule, String)> {
         let mut broken = step::broken_anyway(replica, &self.configuration, seen, Extent::Everywhere);
         if let Some(slot) = seen.after.differs.filter(|_| seen.before.differs.is_none()) {
             let why =
@@ -103,6 +117,7 @@ impl<M: Specified> Judge<M> {
         let joins = self.everybody.members.len() > self.configuration.members.len();
         if is_common
             && !joins
+            && !has_early_snapshots
             && !broken.iter().any(|(rule, _)| *rule == Rule::Snapshots)
             && let Some(why) =
                 snapshots::not_the_common_one(&settings::options_of(&replica.options, seen.after), seen.after)

@@ -15,6 +15,7 @@ pub(crate) mod ballots;
 pub mod bounds;
 pub mod effect;
 pub mod founding;
+pub(crate) mod inputs;
 pub mod invariant;
 pub mod judge;
 pub mod judged;

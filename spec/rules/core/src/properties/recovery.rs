@@ -124,8 +124,10 @@ struct Cluster<M: Specified> {
 
 impl<M: Specified> Cluster<M> {
     fn new(old: &Replica<AuditOf<M>>, survivor: Id, recovered: Stored<AuditOf<M>>) -> Self {
+        let mut replica = Replica::new(Configuration::of_voters(0), old.options.clone()).in_mode(old.mode());
+        replica.level = old.level;
         let mut cluster = Cluster {
-            replica: Replica::new(Configuration::of_voters(0), old.options.clone()),
+            replica,
             survivor,
             nodes: VecMap::new(),
             network: Network::default(),

@@ -16,9 +16,8 @@ use super::transition::stored_or_empty;
 use crate::display;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::flow::Window;
+use paxos_model::replica::inputs::{Measurements, Window};
 use paxos_model::replica::message::{Message, MessageOf, entry_bytes};
-use paxos_model::replica::room::Allowance;
 use paxos_model::replica::snapshot::{OutgoingTransfer, Sent};
 use paxos_model::replica::{Options, State, Timer};
 use paxos_model::trace::Input;
@@ -32,25 +31,25 @@ pub fn broken<S: Judged>(
     after: &State<S>,
     extent: Extent,
 ) -> Option<String> {
-    broken_within((options, Allowance::default()), seen, before, after, extent)
+    broken_within((options, Measurements::default()), seen, before, after, extent)
 }
 
-/// The same for a replica with an `allowance`, such as a window or a lack of memory.
+/// The same for a replica that has `measured` inputs, such as a window or a lack of memory.
 pub(crate) fn broken_within<S: Judged>(
-    (options, allowance): (&Options, Allowance),
+    (options, measured): (&Options, Measurements),
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
     extent: Extent,
 ) -> Option<String> {
     let patience = options.patience.min(options.source_patience);
-    let impatient = allowance.lacks_memory.then(|| Options { patience, ..options.clone() });
-    broken_in_memory((impatient.as_ref().unwrap_or(options), allowance), seen, before, after, extent)
-        .or_else(|| if allowance.is_full { None } else { not_saved(seen, before, after) })
+    let impatient = measured.lacks_memory.then(|| Options { patience, ..options.clone() });
+    broken_in_memory((impatient.as_ref().unwrap_or(options), measured), seen, before, after, extent)
+        .or_else(|| if measured.is_full { None } else { not_saved(seen, before, after) })
 }
 
 fn broken_in_memory<S: Judged>(
-    (options, allowance): (&Options, Allowance),
+    (options, measured): (&Options, Measurements),
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -65,20 +64,20 @@ fn broken_in_memory<S: Judged>(
     {
         return Some(why);
     }
-    let is_early = allowance.takes_snapshot && after.durable.snapshot.applied == after.executor.applied;
-    let counts_tick = *seen.input == Input::Timeout(Timer::Resend) && !allowance.flow.is_some_and(|it| it.awaits_chunk);
+    let is_early = measured.takes_snapshot && after.durable.snapshot.applied == after.executor.applied;
+    let counts_tick = *seen.input == Input::Timeout(Timer::Resend) && !measured.flow.is_some_and(|it| it.awaits_chunk);
     goes_back(seen, before, after)
         .or_else(|| elsewhere((options, is_early), seen, before, after, extent))
-        .or_else(|| cut_elsewhere((options, &allowance, counts_tick), seen, before, after))
+        .or_else(|| cut_elsewhere((options, &measured, counts_tick), seen, before, after))
         .or_else(|| gone_too_soon(seen, after))
         .or_else(|| given_up(options, seen, before, after))
-        .or_else(|| not_continued(allowance.window, seen, before))
+        .or_else(|| not_continued(measured.window, seen, before))
         .or_else(|| miscounted(before, after, extent))
         .or_else(|| helped_on((options, counts_tick), seen, before, after))
-        .or_else(|| hurried(seen, before, after).filter(|_| allowance.window.is_none()))
+        .or_else(|| hurried(seen, before, after).filter(|_| measured.window.is_none()))
         .or_else(|| forgotten(options, seen, before, after))
         .or_else(|| asks_no_more(seen, after))
-        .or_else(|| seen.sends.iter().find_map(|(_, message)| unfounded(seen, message)))
+        .or_else(|| seen.sends.iter().find_map(|(_, message)| unfounded(measured.is_full, seen, message)))
 }
 
 /// A replica takes over no snapshot that is older than what it has decided.
@@ -165,7 +164,7 @@ fn elsewhere<S: Judged>(
 /// A member is too far behind if the log entries that it still needs exceed its byte budget. The
 /// budget is the option `kept_bytes` plus the snapshot bytes that the member has already received.
 fn cut_elsewhere<S: Judged>(
-    (options, allowance, counts_tick): (&Options, &Allowance, bool),
+    (options, measured, counts_tick): (&Options, &Measurements, bool),
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -199,8 +198,8 @@ fn cut_elsewhere<S: Judged>(
         *bytes += durable.log.get(&slot).map_or(0, entry_bytes::<S>);
         Some((slot, *bytes))
     });
-    let tail_slots = allowance.tail.unwrap_or(options.tail);
-    let tail_bytes = allowance.tail_bytes.unwrap_or(options.tail_bytes);
+    let tail_slots = measured.tail.unwrap_or(options.tail);
+    let tail_bytes = measured.tail_bytes.unwrap_or(options.tail_bytes);
     let within = |(at, bytes): &(u64, usize)| slot - at <= tail_slots && *bytes <= tail_bytes;
     let tail = kept.take_while(within).last().map_or(slot, |(at, _)| at);
     if first < tail.min(needed) {
@@ -295,7 +294,9 @@ fn helped_on<S: Judged>(
     let aged = |(node, earlier): (&Id, &OutgoingTransfer<S>)| {
         let now = after.serving.get(node);
         let ages = now.map(|served| served.silent) == Some(earlier.silent + 1).filter(|age| *age <= options.patience);
-        (counts_tick && !ages).then(|| {
+        // An early snapshot may end the transfer in the same tick, which `cut_elsewhere` judges.
+        let is_cut = now.is_none() && after.durable.snapshot.applied > before.durable.snapshot.applied;
+        (counts_tick && !ages && !is_cut).then(|| {
             let (other, silent) = (usize::from(*node), earlier.silent);
             format!("does not count on from {silent} resend ticks without progress of node {other}")
         })
@@ -441,11 +442,22 @@ fn not_saved<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>)
     (changed && !saved).then(|| "takes a part of a snapshot, but does not save it".into())
 }
 
+/// Whether memory and storage may have different chunks after this step. Only a node whose disk
+/// `is_full` may take a chunk without saving it. Later steps may leave it at that, or catch up by
+/// the log instead, until the next save or restart.
+pub(super) fn may_have_unsaved_chunks<S: Judged>(is_full: bool, seen: &Seen<'_, S>) -> bool {
+    let (before, after) = (&seen.before.durable, &seen.after.durable);
+    let takes_one = is_full && matches!(seen.delivered(), Some((_, Message::Part { .. })));
+    let had_some = || before.arriving.as_ref() != seen.stored_before.as_ref().and_then(|it| it.arriving.as_ref());
+    let takes_none = || after.arriving.is_none() || after.arriving == before.arriving;
+    (takes_one || had_some() && takes_none() && !seen.is_restart()) && seen.stored_after == seen.stored_before
+}
+
 /// A replica asks for the next part only after it has stored everything before it.
-fn unfounded<S: Judged>(seen: &Seen<'_, S>, message: &MessageOf<S>) -> Option<String> {
+fn unfounded<S: Judged>(is_full: bool, seen: &Seen<'_, S>, message: &MessageOf<S>) -> Option<String> {
     let Message::Fetch { arriving: Some(arrived), .. } = message else { return None };
     let stored = stored_or_empty(seen.stored_after);
-    let has = stored.arriving.as_ref();
+    let has = if may_have_unsaved_chunks(is_full, seen) { &seen.after.durable } else { &stored }.arriving.as_ref();
     let founded = has.is_some_and(|has| (has.executor.applied, &has.after) == (arrived.slot, &arrived.after));
     (!founded).then(|| {
         format!("asks for the rest of the snapshot of slot {}, but has not stored the part before", arrived.slot)

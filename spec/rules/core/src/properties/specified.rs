@@ -4,10 +4,9 @@ use super::judged::Judged;
 use super::sequential::{Itself, OpOf, RetOf, Store};
 use crate::display::{Fields, Words};
 use crate::scopes::ScopeOf;
-use crate::scopes::referee::Referee;
-use crate::scopes::witness::WitnessRule;
 use paxos_model::kv::{self, Kv, Put, Written};
 use paxos_model::machine::StateMachine;
+use paxos_model::replica::Mode;
 use serde::Serialize;
 use stateright::semantics::SequentialSpec;
 use std::fmt::Debug;
@@ -36,6 +35,12 @@ pub trait Checkable: StateMachine {
     /// fields can be changed, too.
     fn scopes() -> Vec<ScopeOf<Self>> {
         Vec::new()
+    }
+
+    /// The mode of the replicas in [`Self::scopes`]. Return [`Mode::CURRENT`] to check them as
+    /// nodes run them, which takes more states. The standard scopes always have that mode.
+    fn mode_of_scopes() -> Mode {
+        Mode::V0_3
     }
 }
 
@@ -67,12 +72,6 @@ pub trait Specified: Judged {
     /// Whether a reply says that the command changed nothing, because its client knew too little.
     fn is_conflict(_reply: &Self::Reply) -> bool {
         false
-    }
-
-    /// What must happen in `scope` beside [`ScopeOf::witnesses`], which know no machine.
-    #[doc(hidden)]
-    fn witnesses(_scope: &ScopeOf<Self>) -> Vec<WitnessRule<Referee<Self>, Self>> {
-        Vec::new()
     }
 }
 

@@ -10,17 +10,23 @@ pub use crate::released_names::step::Looks;
 
 use super::rule::Rule;
 use super::transition::{self, ReplicaStep, stored_or_empty};
-use super::{again, answers, ballots, bounds, refines, sent_once, settings, snapshots, timers};
+use super::{again, answers, ballots, bounds, inputs, refines, sent_once, settings, snapshots, timers};
 use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::inputs::Measurements;
 
 /// Checks the rule `promises-kept`. Describes the violation if the step goes back on a promise or
 /// vote, announces one that is not stored, or acts on a stale reply from a peer, such as a vote for
 /// a ballot other than the replica's current one.
 pub fn breaks_promises<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
+    breaks_promises_with(false, seen)
+}
+
+fn breaks_promises_with<S: Judged>(is_full: bool, seen: &Seen<'_, S>) -> Option<String> {
     let (before, after) = (stored_or_empty(seen.stored_before), stored_or_empty(seen.stored_after));
     let step = ReplicaStep { node: seen.node, before: &before, after: &after, state: seen.after, sends: seen.sends };
-    transition::broken(&step).or_else(|| transition::heeds_another_ballot(seen, seen.before))
+    transition::broken_with(snapshots::may_have_unsaved_chunks(is_full, seen), &step)
+        .or_else(|| transition::heeds_another_ballot(seen, seen.before))
 }
 
 /// The rules that a step breaks whatever happened before it, each with a sentence that says how.
@@ -35,9 +41,13 @@ pub fn broken_anyway<S: Judged>(
     let options = &*settings::options_of(&replica.options, after);
     let limits = settings::configuration_of(configuration, after);
     let acted = !seen.is_idle();
-    let allowance = replica.allowance();
+    let measured =
+        Measurements { flow: replica.flow(seen.node, before), window: replica.window(), ..replica.measured() };
     let found = [
-        (Rule::PromisesKept, breaks_promises(seen)),
+        (
+            Rule::PromisesKept,
+            breaks_promises_with(measured.is_full, seen).or_else(|| inputs::unsaved(replica.mode(), &measured, seen)),
+        ),
         (
             Rule::OneAnswer,
             answers::miscounted(seen, before, after)
@@ -51,12 +61,16 @@ pub fn broken_anyway<S: Judged>(
         ),
         (Rule::ExactlyOnce, answers::numbers_fall(seen, before, after)),
         (Rule::TimersAsLong, timers::otherwise_long(replica, seen)),
-        (Rule::Bounded, bounds::broken_within((options, limits), allowance, seen, after)),
+        (
+            Rule::Bounded,
+            bounds::broken_within((options, limits), measured, seen, after)
+                .or_else(|| inputs::unheeded(&measured, seen)),
+        ),
         (Rule::SentOnce, sent_once::sent_twice(replica, seen)),
         (Rule::LevelIsSupported, settings::beyond_level(replica.level, seen)),
         (Rule::Members, settings::unready_voter(seen)),
         (Rule::Members, ballots::outlives_change(seen)),
-        (Rule::Snapshots, snapshots::broken_within((options, allowance), seen, before, after, extent)),
+        (Rule::Snapshots, snapshots::broken_within((options, measured), seen, before, after, extent)),
         // Skip the last two rules if the step changed nothing and sent nothing. Such a step
         // corresponds to no action of the abstract protocol, and repeating it would do nothing
         // either.

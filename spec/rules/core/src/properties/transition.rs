@@ -37,8 +37,12 @@ pub fn stored_or_empty<S: Judged>(stored: &Option<Stored<S>>) -> Stored<S> {
 
 /// How a step breaks the rule, if it does.
 pub fn broken<S: Judged>(step: &ReplicaStep<'_, S>) -> Option<String> {
+    broken_with(false, step)
+}
+
+pub(super) fn broken_with<S: Judged>(has_unsaved_chunks: bool, step: &ReplicaStep<'_, S>) -> Option<String> {
     storage_goes_back(step.before, step.after)
-        .or_else(|| not_stored(step))
+        .or_else(|| not_stored(has_unsaved_chunks, step))
         .or_else(|| step.sends.iter().find_map(|(_, m)| announced(step, m)))
 }
 
@@ -131,8 +135,8 @@ pub fn storage_goes_back<S: Judged>(before: &Durable<S>, after: &Durable<S>) -> 
 
 /// Reports a difference between the replica's durable state in memory and its storage. Memory may
 /// be ahead of storage only in knowing that more slots are decided, because decisions need not be
-/// stored at once.
-fn not_stored<S: Judged>(step: &ReplicaStep<'_, S>) -> Option<String> {
+/// stored at once, and by the chunks that it has taken with a full disk.
+fn not_stored<S: Judged>(has_unsaved_chunks: bool, step: &ReplicaStep<'_, S>) -> Option<String> {
     let (memory, stored) = (&step.state.durable, step.after);
     if memory.promised != stored.promised {
         return Some(format!("has promised {} in memory, but stored {}", memory.promised, stored.promised));
@@ -145,6 +149,7 @@ fn not_stored<S: Judged>(step: &ReplicaStep<'_, S>) -> Option<String> {
     }
     let overtaken = |slot| memory.decided >= slot;
     if memory.arriving != stored.arriving
+        && !has_unsaved_chunks
         && !(memory.arriving.is_none() && stored.arriving.as_ref().is_some_and(|a| overtaken(a.executor.applied)))
     {
         return Some("has another part of a snapshot in memory than it has stored".into());

@@ -2,9 +2,11 @@
 //! faults have ended. A caller adds its own disks, losses and judge.
 
 use paxos_model::machine::StateMachine;
+use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
+use paxos_model::replica::inputs::Measurements;
 use paxos_model::replica::message::{Message, MessageOf, OutcomeOf};
-use paxos_model::replica::{Replica, State, Timer};
+use paxos_model::replica::{Mode, Options, Replica, State, Timer};
 use paxos_model::trace::{self, Input};
 use stateright::actor::{Actor, Command as Output, Id, Out};
 use std::borrow::Cow;
@@ -16,6 +18,11 @@ use std::sync::Arc;
 const STEPS_MAX: usize = 20_000;
 
 pub(crate) type InputOf<S> = Input<MessageOf<S>, Timer>;
+
+/// A replica as nodes run it.
+pub fn current_replica<S: StateMachine>(configuration: Configuration, options: Options) -> Replica<S> {
+    Replica::new(configuration, options).in_mode(Mode::CURRENT)
+}
 
 /// What a step of a replica has led to.
 pub struct Stepped<'a, S: StateMachine> {
@@ -41,6 +48,21 @@ pub fn step<'a, S: StateMachine>(
     let mut will_flush = false;
     let (saved, sends) = split(out, |timer, is_set| will_flush |= is_set && timer == Timer::Flush);
     Stepped { state, saved, sends, will_flush }
+}
+
+/// The same at a node that has found out which peers it `reaches`, and repeats only to them.
+pub fn step_among<'a, S: StateMachine>(
+    replica: &Replica<S>,
+    (node, reaches): (Id, &dyn Fn(Id) -> bool),
+    state: Cow<'a, State<S>>,
+    input: InputOf<S>,
+) -> Stepped<'a, S> {
+    if !(replica.mode().controls_flow && matches!(input, Input::Timeout(Timer::Resend))) {
+        return step(replica, node, state, input);
+    }
+    let mut informed = replica.clone();
+    informed.measure(Measurements { flow: Some(replica.flow_among(node, &state, reaches)), ..replica.measured() });
+    step(&informed, node, state, input)
 }
 
 /// The last save and the messages of a step. `on_timer` learns if a timer is set or cancelled.

@@ -9,6 +9,7 @@ use super::cluster::{self, InputOf, Network};
 use super::coarse::{self, Coarse};
 use super::identity::Findings;
 use super::standalone::{Alone, Found};
+use crate::scopes::cluster::current_replica;
 use crate::scopes::space::salted;
 use Step::{Ask, Elect, Fill, Restart, Run};
 use paxos_model::kv::{Command, Kv, Put, Query};
@@ -16,9 +17,10 @@ use paxos_model::machine::StateMachine;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
+use paxos_model::replica::inputs::Measurements;
 use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, Outcome, OutcomeOf, Request};
 use paxos_model::replica::retained::Retained;
-use paxos_model::replica::room::{Allowance, Grant, Report, Reports, Room};
+use paxos_model::replica::room::{Grant, Report, Reports, Room};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Id, Out};
@@ -192,16 +194,16 @@ impl World {
     fn step(&mut self, at: usize, input: InputOf<Kv>) {
         let node = &mut self.nodes[at];
         node.reports.note(at.into(), node.grant.report);
-        let mut allowance = Allowance::default();
+        let mut measured = Measurements::default();
         match input {
-            Input::Timeout(Timer::Flush) => allowance.credit = node.reports.credit(&self.replica, &node.state),
+            Input::Timeout(Timer::Flush) => measured.credit = node.reports.credit(&self.replica, &node.state),
             Input::Timeout(Timer::Resend) => {
                 node.grant.report.free_at_quorum = node.reports.free(&self.replica, &node.state)
             }
             Input::Timeout(Timer::Election) => node.reports.age(),
             _ => {}
         }
-        self.replica.allow(allowance);
+        self.replica.measure(measured);
         let mut stepped = cluster::step(&self.replica, at.into(), Cow::Owned(node.state.clone()), input);
         let state = &*stepped.state;
         if stepped.saved.is_some() && !node.commit(&state.durable, &mut self.found) {
@@ -219,7 +221,7 @@ impl World {
         self.answer = answers.pop().map(|(_, outcome)| outcome).or(self.answer.take());
         node.state = stepped.state.into_owned();
         node.retained.release(&node.state);
-        if allowance.credit.is_some() {
+        if measured.credit.is_some() {
             node.reports.note_proposals(&node.state);
         }
     }
@@ -324,7 +326,7 @@ impl Coarse for World {
     fn new(_: &[()]) -> World {
         let options =
             Options { pre_vote: false, window: 4, pipeline: 4, batch_max: 1, snapshot_every: 0, ..Options::default() };
-        let replica = Replica::<Kv>::new(Configuration::of_voters(NODES), options);
+        let replica = current_replica::<Kv>(Configuration::of_voters(NODES), options);
         let node = |at: usize| {
             let state = replica.on_start(Id::from(at), &None, &mut Out::new());
             let (stored, grant, reports, retained, is_full, shown) = Default::default();

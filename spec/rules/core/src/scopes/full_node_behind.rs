@@ -10,6 +10,7 @@ use super::coarse::{self, Coarse};
 use super::full_disks::{DELETE_IS_ANSWERED, asking, is_value, members, write};
 use super::identity::Findings;
 use super::standalone::Alone;
+use crate::scopes::cluster::current_replica;
 use crate::scopes::space::salted;
 use Step::{Probe, Restart, Run, Write};
 use paxos_model::kv::Kv;
@@ -17,8 +18,8 @@ use paxos_model::replica::catching_up::has_skipped;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::inputs::Measurements;
 use paxos_model::replica::message::{Message, MessageOf, Outcome};
-use paxos_model::replica::room::Allowance;
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Out};
@@ -98,7 +99,7 @@ impl World {
     /// One step, which is dropped if its save does not fit. Returns whether a write is done.
     fn step(&mut self, network: &mut Network<MessageOf<Kv>>, at: usize, input: InputOf<Kv>) -> bool {
         let is_full = at == SMALL && self.is_full;
-        self.replica.allow(Allowance { is_full, ..Allowance::default() });
+        self.replica.measure(Measurements { is_full, ..Measurements::default() });
         let (before, stored) = &mut self.nodes[at];
         let is_last_part = matches!(input, Input::Deliver { msg: Message::Part { last: true, .. }, .. });
         let mut stepped = cluster::step(&self.replica, at.into(), Cow::Borrowed(before), input);
@@ -162,7 +163,7 @@ impl Coarse for World {
 
     fn new(_: &[()]) -> World {
         let options = Options { pre_vote: false, snapshot_every: 4, tail: 0, bytes_max: 1, ..Options::default() };
-        let replica = Replica::<Kv>::new(Configuration::of_voters(3), options);
+        let replica = current_replica::<Kv>(Configuration::of_voters(3), options);
         let nodes = (0..3).map(|at| (replica.on_start(at.into(), &None, &mut Out::new()), Arc::default())).collect();
         let mut world = World { replica, nodes, is_full: false, found: Findings::default() };
         world.run("012", 0, Input::Timeout(Timer::Election));

@@ -13,16 +13,18 @@ pub mod explanation;
 #[doc(hidden)]
 pub mod fields;
 #[doc(hidden)]
-pub mod flows;
-#[doc(hidden)]
 pub mod full_disks;
 #[doc(hidden)]
 pub mod full_node_behind;
 pub mod identity;
+#[doc(hidden)]
+mod in_mode;
 pub mod laws;
 pub mod machine;
 mod network;
 mod own;
+#[doc(hidden)]
+pub mod plain;
 pub mod prefix;
 pub mod referee;
 pub mod run;
@@ -42,39 +44,24 @@ pub use crate::released_names::scopes::words;
 pub use crate::store::replicated as level_2;
 #[doc(hidden)]
 pub use crate::store::standalone as store;
+#[doc(hidden)]
+pub use in_mode::{OLDER_MODE, ScopeInMode};
 pub use network::{Losses, arrives_once};
 
-use crate::collections::collect;
-use crate::engine::{Settings, System};
-use crate::messages::row;
-use crate::properties::audit::{AuditOf, Tagged};
-use crate::properties::founding;
+use crate::engine::System;
+use crate::properties::audit::AuditOf;
 use crate::properties::judge::Judge;
-use crate::properties::participants::{ClientOf, ItemOf, MsgOf, ParticipantOf, WantOf};
+use crate::properties::participants::{ClientOf, ItemOf, ParticipantOf};
 use crate::properties::progress::Links;
 use crate::properties::specified::Specified;
 use paxos_model::kv::Kv;
-use paxos_model::replica::configuration::{Configuration, Configurations, Role};
-use paxos_model::replica::message::{Act, Message, Operation};
-use paxos_model::replica::room::Allowance;
+use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::{Options, Replica, Timer};
 use prefix::{Beginning, Broken, Play};
 use referee::Referee;
-use stateright::actor::{Actor, Id, Out};
+use stateright::actor::Id;
 use std::collections::BTreeSet;
 use witness::Witness;
-
-/// The scopes that judge `recovery`. Between them they have holes between votes, founders' marks,
-/// snapshots that have arrived in part, registrations and changed settings.
-const RECOVERED: [&str; 7] = [
-    "founded-by-two",
-    "hole",
-    "members-in-a-snapshot",
-    "recovered-amid-a-change",
-    "recovered-from-slot-0",
-    "settings-changed",
-    "snapshot-resent",
-];
 
 /// The timers that may fire in a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +84,10 @@ pub type Scope = ScopeOf<Kv>;
 pub type SystemOf<M> = System<ParticipantOf<M>, Referee<M>>;
 
 /// A bounded system of replicas and clients.
+///
+/// By itself, it runs its replicas in [`Mode::V0_3`](paxos_model::replica::Mode::V0_3). `check`
+/// pairs each built-in scope with a mode, and a machine's own scopes with
+/// [`Checkable::mode_of_scopes`](crate::properties::specified::Checkable::mode_of_scopes).
 #[derive(Clone, Debug)]
 pub struct ScopeOf<M: Specified> {
     /// Its name.
@@ -177,29 +168,40 @@ impl Default for Variation<'_> {
 }
 
 impl<M: Specified> ScopeOf<M> {
-    /// The replicas, which are the very actors that nodes run.
+    /// The replicas, in the mode of 0.3.0.
     pub fn nodes(&self) -> Vec<Replica<AuditOf<M>>> {
-        let mut nodes = vec![self.replica(); self.replicas];
-        for (node, options) in &self.differing {
-            nodes[*node].options = options.clone();
-        }
-        self.old.iter().for_each(|node| nodes[*node].level = 0);
-        for node in &self.joining {
-            nodes[*node].configurations = Configurations::new(Configuration::of_voters(0));
-        }
-        nodes
+        self.bare().nodes()
     }
 
-    fn replica(&self) -> Replica<AuditOf<M>> {
-        let mut replica = Replica::new(self.configuration(), self.options.clone());
-        replica.allow(Allowance { takes_shortcuts: self.takes_shortcuts(), ..Allowance::default() });
-        replica
+    /// All participants: replicas first, then clients.
+    pub fn parties(&self) -> Vec<ParticipantOf<M>> {
+        self.bare().parties()
     }
 
-    /// Whether followers decide and read in one round trip. This released type can gain no field.
-    #[doc(hidden)]
-    pub fn takes_shortcuts(&self) -> bool {
-        self.name.starts_with("shortcuts") || self.name == combinations::COMBINATIONS
+    /// The judge of this scope, which knows the rules and what the clients ask for.
+    pub fn judge(&self) -> Judge<M> {
+        self.bare().judge()
+    }
+
+    /// Runs the scope's `prefix`: the scripted steps that lead to the state where the search
+    /// starts. A violation of any property stops the script. If `sought` names a property,
+    /// violations of the others are ignored.
+    ///
+    /// # Errors
+    ///
+    /// Returns the violation that stopped the script.
+    pub fn begin(&self, sought: Option<&str>) -> Result<Beginning<M>, Box<Broken<M>>> {
+        self.bare().begin(sought)
+    }
+
+    /// The system that the engine explores.
+    ///
+    /// # Errors
+    ///
+    /// Returns the violation if the scripted steps before the search already break a property: see
+    /// [`Scope::begin`].
+    pub fn system(&self, variation: Variation<'_>) -> Result<SystemOf<M>, Box<Broken<M>>> {
+        self.bare().system(variation)
     }
 
     /// The members at the beginning.
@@ -218,30 +220,9 @@ impl<M: Specified> ScopeOf<M> {
         configuration
     }
 
-    /// All participants: replicas first, then clients.
-    pub fn parties(&self) -> Vec<ParticipantOf<M>> {
-        self.parties_of(self.nodes())
-    }
-
-    fn parties_of(&self, nodes: Vec<Replica<AuditOf<M>>>) -> Vec<ParticipantOf<M>> {
-        let replicas = nodes.into_iter().map(ParticipantOf::Replica);
-        replicas.chain(self.clients.iter().cloned().map(ParticipantOf::Client)).collect()
-    }
-
     /// The nodes that begin with a store for a new cluster.
     fn founders(&self) -> BTreeSet<Id> {
         self.prefix.iter().filter_map(Play::founder::<AuditOf<M>>).map(|(node, _)| node.into()).collect()
-    }
-
-    /// Whether a new cluster is recovered from each state that a node stores.
-    fn recovers(&self) -> bool {
-        RECOVERED.contains(&self.name) || self.name == combinations::COMBINATIONS && !self.progress.is_empty()
-    }
-
-    /// Whether the replicas have a flow and a window during the search.
-    #[doc(hidden)]
-    pub fn has_flow(&self) -> bool {
-        flows::allowance(self.name, 0).is_some()
     }
 
     /// The items of all scripts.
@@ -250,117 +231,6 @@ impl<M: Specified> ScopeOf<M> {
             ClientOf::Script(items) => items.as_slice(),
             ClientOf::Source(_) => &[],
         })
-    }
-
-    /// The judge of this scope, which knows the rules and what the clients ask for.
-    pub fn judge(&self) -> Judge<M> {
-        let reads_locally = |item: &ItemOf<M>| matches!(item.want, WantOf::LocalRead(_));
-        let nodes = self.nodes();
-        let differing = self.differing.iter().map(|(node, _)| node).chain(&self.joining);
-        let mut judge = Judge {
-            replica: self.replica(),
-            configuration: self.configuration(),
-            everybody: self.everybody(),
-            names_members: false,
-            differing: collect(differing.map(|node| (Id::from(*node), nodes[*node].clone()))),
-            options: self.options.clone(),
-            levels: collect((0..).map(Id::from).zip(nodes.iter().map(|node| node.level))),
-            reads_locally: self.items().any(reads_locally),
-            scripts: Default::default(),
-            operations: Vec::new(),
-            collapse: self.collapse,
-        };
-        for (client, index) in self.clients.iter().zip(self.replicas..) {
-            match client {
-                ClientOf::Script(items) => {
-                    judge.scripts.insert(Id::from(index), items.clone());
-                }
-                ClientOf::Source(messages) => {
-                    judge.operations.extend(messages.iter().flat_map(|(_, message)| row(message).forwarded()).cloned())
-                }
-            }
-        }
-        let founders = self.prefix.iter().filter_map(Play::founder);
-        judge.operations.extend(founders.map(|(node, first)| founding::operation_of(&nodes[node], &first)));
-        let names = |operation: &Operation<Tagged<M::Command>>| {
-            matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. })
-        };
-        let wants = self.items().any(|item| matches!(item.want, WantOf::Members(..)));
-        judge.names_members = wants || judge.operations.iter().any(names);
-        judge
-    }
-
-    /// Runs the scope's `prefix`: the scripted steps that lead to the state where the search
-    /// starts. A violation of any property stops the script. If `sought` names a property,
-    /// violations of the others are ignored.
-    ///
-    /// # Errors
-    ///
-    /// Returns the violation that stopped the script.
-    pub fn begin(&self, sought: Option<&str>) -> Result<Beginning<M>, Box<Broken<M>>> {
-        prefix::play(&self.parties(), &self.judge(), sought, &self.prefix)
-    }
-
-    /// The system that the engine explores.
-    ///
-    /// # Errors
-    ///
-    /// Returns the violation if the scripted steps before the search already break a property: see
-    /// [`Scope::begin`].
-    #[inline(never)]
-    pub fn system(&self, variation: Variation<'_>) -> Result<SystemOf<M>, Box<Broken<M>>> {
-        let beginning = self.begin(variation.sought)?;
-        let mut nodes = self.nodes();
-        self.downgraded.iter().for_each(|node| nodes[*node].level = 0);
-        let mut judge = self.judge();
-        for node in &self.downgraded {
-            judge.differing.insert(Id::from(*node), nodes[*node].clone());
-        }
-        for (node, replica) in nodes.iter_mut().enumerate() {
-            if let Some(allowance) = flows::allowance(self.name, node) {
-                replica.allow(Allowance { takes_shortcuts: self.takes_shortcuts(), ..allowance });
-                judge.differing.insert(Id::from(node), replica.clone());
-            }
-        }
-        let parties = self.parties_of(nodes);
-        let mut restarts = vec![false; parties.len()];
-        for node in &self.restarting {
-            restarts[*node] = true;
-        }
-        let falls_behind = self.options.horizon < self.slots;
-        let meets_unlisted = self.meets_unlisted(&judge, &beginning);
-        // A follower may heed the vote of its leader later, too.
-        let heeds_later = self.timers.step_down || self.takes_shortcuts();
-        let settings = Settings {
-            salt: variation.salt,
-            reduce: variation.reduce,
-            restarts,
-            restarts_max: self.restarts,
-            caps: self.elections.clone(),
-            reducible: network::reducible::<M>(heeds_later, falls_behind, meets_unlisted),
-            once: |_, message| arrives_once(message),
-            lost: self.losses.lost::<M>(),
-            timers: |_, _| true,
-        };
-        Ok(System::new(parties, Referee::new(self.clone(), judge), settings).beginning(beginning.into_engine()))
-    }
-
-    /// Whether a replica at feature level 0 may get a `Prepare` from a node that is no voter in its
-    /// file: from a client, or from a node that was promoted.
-    fn meets_unlisted(&self, judge: &Judge<M>, beginning: &Beginning<M>) -> bool {
-        let is_at_level_0 = |node: &usize| {
-            let seat = &beginning.seats[*node];
-            let restarted = || judge.replica.on_start((*node).into(), &seat.stored, &mut Out::new());
-            seat.state.replica().is_some_and(|state| state.executor.level() == 0)
-                || self.restarting.contains(node) && restarted().executor.level() == 0
-        };
-        let unlisted = || self.learners.iter().chain(&self.joining).filter(|node| self.elections[**node] > 0);
-        let listed = (0..self.replicas).filter(|node| !self.joining.contains(node));
-        let meets = listed.filter(is_at_level_0).any(|node| unlisted().any(|other| *other != node));
-        let prepares = |(src, _, message): &(Id, Id, MsgOf<M>)| {
-            usize::from(*src) >= self.replicas && matches!(message, Message::Prepare { .. })
-        };
-        judge.names_members && meets || beginning.network.iter().any(prepares)
     }
 
     /// The number of different operations that leaders are given without a client's script.
@@ -449,7 +319,6 @@ impl<M: Specified> ScopeOf<M> {
             (snapshot_every > 0).then(|| format!("a snapshot every {}", plural(snapshot_every as usize, "slot"))),
         );
         bounds.extend(pre_vote.then(|| "pre-vote".into()));
-        bounds.extend(self.has_flow().then(|| "flow control".into()));
         match timers[..] {
             ["election"] => {}
             [] => bounds.push("no timers".into()),
@@ -462,7 +331,6 @@ impl<M: Specified> ScopeOf<M> {
         if !self.progress.is_empty() {
             bounds.push(format!("progress checked over {} of links", plural(self.progress.len(), "set")));
         }
-        bounds.extend(self.recovers().then(|| "recovery checked".into()));
         bounds.join(", ")
     }
 }

@@ -1,10 +1,13 @@
 //! How the network of a scope treats each kind of message: which arrive at most once, which are
 //! always lost, and which the search may drop once they have no effect.
 
+use super::ScopeInMode;
 use crate::messages::{Fate, row};
+use crate::properties::audit::AuditOf;
 use crate::properties::participants::MsgOf;
 use crate::properties::specified::Specified;
 use paxos_model::machine::Value;
+use paxos_model::replica::State;
 use paxos_model::replica::message::Message;
 use stateright::actor::Id;
 
@@ -45,6 +48,35 @@ pub(super) fn reducible<M: Specified>(
     }
 }
 
+/// Whether the search may remove `message` if it is dead at `node`, which is in `state`. `by_kind`
+/// is what [`reducible`] says.
+///
+/// This only selects candidates. The handler says whether one is dead, and `dead-stays-dead` checks
+/// that it remains so.
+pub(super) fn may_remove<M: Specified>(
+    scope: &ScopeInMode<M>,
+    (node, state): (usize, &State<AuditOf<M>>),
+    message: &MsgOf<M>,
+    by_kind: bool,
+) -> bool {
+    let (promised, decided) = (state.durable.promised, state.durable.decided);
+    match *message {
+        // A follower may heed the vote of a leader later, once it follows and has voted itself.
+        Message::Accepted { ballot, slot } if ballot.node != node.into() => {
+            let heartbeat = Message::Heartbeat { ballot, decided, round: 0 };
+            let may_follow =
+                state.following == Some(ballot) || !scope.losses.lost::<M>()(ballot.node, node.into(), &heartbeat);
+            ballot < promised || slot < decided || !may_follow || !scope.modes[node].takes_shortcuts
+        }
+        Message::Accepted { ballot, .. } | Message::HeartbeatAck { ballot, .. } => by_kind || ballot < promised,
+        // From feature level 1 on, even a deposed leader may be asked for entries.
+        Message::Heartbeat { ballot, decided: told, .. } => ballot < promised && told <= decided,
+        Message::Decided { from, ref entries } => from + entries.len() as u64 <= decided,
+        Message::Part { slot, .. } => slot <= decided,
+        _ => by_kind,
+    }
+}
+
 /// The kinds of message that a scope's network always loses. Losing them keeps the number of states
 /// small; other scopes cover their delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +88,8 @@ pub enum Losses {
     /// All heartbeats and all `Accepted` messages. Nodes vote, but no leader learns of the votes;
     /// only the checker's record of history sees that a value is chosen.
     Counting,
-    /// Heartbeats to node 2. It promises and votes, but learns no decisions from them.
+    /// Heartbeats and leaders' own votes to node 2. It promises and votes, but learns no decisions
+    /// from them.
     HeartbeatsToThird,
     /// All messages from and to node 2. The other two nodes go on without it.
     Third,
@@ -76,7 +109,7 @@ impl Losses {
             Losses::None => None,
             Losses::Heartbeats => Some("heartbeats"),
             Losses::Counting => Some("heartbeats and `Accepted` messages"),
-            Losses::HeartbeatsToThird => Some("heartbeats to node 2"),
+            Losses::HeartbeatsToThird => Some("heartbeats and leaders' votes to node 2"),
             Losses::Third => Some("all messages from and to node 2"),
             Losses::Sides => {
                 Some("all messages between nodes 0 and 1 and the others, except fetches and their answers,")
@@ -91,9 +124,10 @@ impl Losses {
             Losses::None => |_, _, _| false,
             Losses::Heartbeats => |_, _, message| matches!(message, Message::Heartbeat { .. }),
             Losses::Counting => |_, _, message| matches!(message, Message::Heartbeat { .. } | Message::Accepted { .. }),
-            Losses::HeartbeatsToThird => {
-                |_, dst, message| usize::from(dst) == 2 && matches!(message, Message::Heartbeat { .. })
-            }
+            Losses::HeartbeatsToThird => |_, dst, message| {
+                usize::from(dst) == 2
+                    && matches!(message, Message::Heartbeat { ballot, .. } | Message::Accepted { ballot, .. } if ballot.node != dst)
+            },
             Losses::Third => |src, dst, _| usize::from(src) == 2 || usize::from(dst) == 2,
             Losses::Sides => |src, dst, message| {
                 let fetched = matches!(message, Message::Fetch { .. } | Message::Decided { .. } | Message::Part { .. });

@@ -1,9 +1,9 @@
 //! Gives the search engine a scope's bounds, its rules for steps and its predicates on states, by
 //! implementing the engine's trait [`Ghost`].
 
-use super::ScopeOf;
 use super::prefix::{BEGINNING, Beginning, Played};
 use super::witness::{self, WitnessRule};
+use super::{ScopeInMode, ScopeOf, network};
 use crate::collections::collect;
 use crate::engine::{
     self, Cost, Depends, Ghost, Local, Observed, Part, Predicate, StepRecord, StepView, TopicFacts, View,
@@ -12,6 +12,7 @@ use crate::properties::audit::AuditOf;
 use crate::properties::ballots;
 use crate::properties::effect::{Effect, digest};
 use crate::properties::founding::{self, FOUNDED_IF_NEW};
+use crate::properties::inputs;
 use crate::properties::invariant::{self, ClauseFacts, Facts, Topic};
 use crate::properties::judge::{Judge, Rule};
 use crate::properties::participants::{MsgOf, ParticipantOf, ParticipantStateOf, Stored};
@@ -73,8 +74,10 @@ impl Demand {
 
 /// Judges the steps and states of one scope.
 pub struct Referee<M: Specified = Kv> {
-    scope: ScopeOf<M>,
+    scope: ScopeInMode<M>,
     judge: Judge<M>,
+    /// Each replica with each of its measurements but the first.
+    variants: Vec<Vec<ParticipantOf<M>>>,
     witnesses: Vec<WitnessRule<Referee<M>, M>>,
     demands: Vec<Demand>,
     schedules: Memo<M>,
@@ -90,18 +93,32 @@ impl<M: Specified> Referee<M> {
 
     /// The referee for `scope`, whose rules `judge` knows.
     pub fn new(scope: ScopeOf<M>, judge: Judge<M>) -> Self {
+        Referee::of(scope.bare(), judge)
+    }
+
+    #[doc(hidden)]
+    pub fn of(scope: ScopeInMode<M>, judge: Judge<M>) -> Self {
+        let mut variants = vec![Vec::new(); scope.measured.len()];
+        for (node, all) in scope.measured.iter().enumerate() {
+            for measured in &all[1..] {
+                let mut replica = judge.replica_of(node.into()).clone();
+                replica.measure(*measured);
+                variants[node].push(ParticipantOf::Replica(replica));
+            }
+        }
         let schedules = Memo::of(scope.nodes());
         let progress = (!scope.progress.is_empty()).then_some(Demand::Progress);
         let successors = judge.names_members.then_some(Demand::Successors);
         let founding = (!scope.founders().is_empty()).then_some(Demand::Founding);
-        let recovery = scope.recovers().then_some(Demand::Recovery);
+        let recovery = scope.recovers.then_some(Demand::Recovery);
         let asked = [Some(Demand::TimersSet), progress, successors, founding, recovery, Some(Demand::Invariant)];
         let demands = asked.into_iter().flatten().collect();
         let common = scope.witnesses.iter().map(|witness| Self::WITNESSES[*witness as usize]);
-        let witnesses = common.chain(M::witnesses(&scope)).collect();
+        let witnesses = common.chain(scope.machine_witnesses.iter().copied()).collect();
         Referee {
             scope,
             judge,
+            variants,
             witnesses,
             demands,
             schedules,
@@ -109,6 +126,19 @@ impl<M: Specified> Referee<M> {
             recovered: DashMap::default(),
             asked: AtomicU32::new(0),
         }
+    }
+
+    #[doc(hidden)]
+    pub fn scope(&self) -> &ScopeInMode<M> {
+        &self.scope
+    }
+
+    fn broken_anyway(&self, variant: Option<usize>, seen: &Seen<'_, AuditOf<M>>) -> Vec<(Rule, String)> {
+        let replica = match variant.map(|variant| &self.variants[usize::from(seen.node)][variant]) {
+            Some(ParticipantOf::Replica(replica)) => replica,
+            _ => self.judge.replica_of(seen.node),
+        };
+        self.judge.broken_by(replica, self.scope.measured.iter().flatten().any(|it| it.takes_snapshot), seen)
     }
 
     /// Whether the rule `name` has applied to any step so far. Always true for properties that are
@@ -152,7 +182,7 @@ impl<M: Specified> Referee<M> {
     pub fn reasons(&self, record: &RecordOf<M>, step: &StepRecord<ParticipantOf<M>>) -> Vec<(Rule, String)> {
         let sends: Vec<_> = step.sends.iter().map(|(dst, message, _)| (*dst, message.clone())).collect();
         let Some(seen) = Self::seen_of_path(step, &sends) else { return Vec::new() };
-        let mut reasons = self.judge.broken_anyway(&seen);
+        let mut reasons = self.broken_anyway(step.action.variant(), &seen);
         reasons.extend(self.judge.observe(record, &Effect::of(&seen)).1);
         reasons
     }
@@ -300,13 +330,30 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         Observed { record: (after != *record).then_some(after), broken: mask(&broken) }
     }
 
-    #[inline(never)]
+    fn variants(&self, node: usize) -> &[ParticipantOf<M>] {
+        self.variants.get(node).map_or(&[], Vec::as_slice)
+    }
+
+    fn tell_variant(&self, node: usize, variant: Option<usize>) -> String {
+        variant.map_or_else(String::new, |variant| inputs::in_words(&self.scope.measured[node][variant + 1]))
+    }
+
+    fn may_remove(&self, receiver: &Local<ParticipantOf<M>>, message: &MsgOf<M>, by_kind: bool) -> bool {
+        let replica = receiver.state.replica();
+        replica.map_or(by_kind, |state| network::may_remove(&self.scope, (receiver.node, state), message, by_kind))
+    }
+
     fn breaks(&self, step: &StepView<'_, ParticipantOf<M>>) -> u32 {
+        self.breaks_as(None, step)
+    }
+
+    #[inline(never)]
+    fn breaks_as(&self, variant: Option<usize>, step: &StepView<'_, ParticipantOf<M>>) -> u32 {
         if step.first {
             return 0;
         }
         let sends: Vec<_> = step.sends.iter().map(|(dst, message)| (*dst, (*message).clone())).collect();
-        Self::seen(step, &sends).map_or(0, |seen| mask(&self.judge.broken_anyway(&seen)))
+        Self::seen(step, &sends).map_or(0, |seen| mask(&self.broken_anyway(variant, &seen)))
     }
 
     fn cost(&self, step: &StepView<'_, ParticipantOf<M>>) -> Cost {

@@ -5,7 +5,7 @@
 use super::prefix::{BEGINNING, Broken, Play};
 use super::referee::Referee;
 use super::standalone::Found;
-use super::{Scope, ScopeOf, SystemOf, Variation, explanation, story};
+use super::{Scope, ScopeInMode, ScopeOf, SystemOf, Variation, explanation, story};
 use crate::engine::{self, Action, DEAD_STAYS_DEAD, Limits, NO_PANIC, Outcome, Stop, Strategy};
 use crate::properties::specified::Specified;
 use crate::verdict::{Counterexample, PropertyReport, ScopeReport, ScopeRun, Verdict};
@@ -105,7 +105,28 @@ pub fn compiled(scope: &Scope) -> &dyn Search {
     scope
 }
 
+/// The same for a scope with its mode.
+#[doc(hidden)]
+#[inline(never)]
+pub fn compiled_in_mode(scope: &ScopeInMode) -> &dyn Search {
+    scope
+}
+
 impl<M: Specified> Search for ScopeOf<M> {
+    fn search(&self, options: &RunOptions, time: Option<Duration>, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+        self.bare().search(options, time, progress)
+    }
+
+    fn simulate(&self, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+        self.bare().simulate(options, progress)
+    }
+
+    fn properties(&self, reductions: bool) -> Vec<String> {
+        self.bare().properties(reductions)
+    }
+}
+
+impl<M: Specified> Search for ScopeInMode<M> {
     fn search(&self, options: &RunOptions, time: Option<Duration>, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
         let sought = options.property.as_deref();
         let system = match self.system(Variation { salt: options.salt, reduce: options.reductions, sought }) {
@@ -191,7 +212,7 @@ fn progress_of(now: &engine::Progress) -> Progress {
     }
 }
 
-fn report<M: Specified>(scope: &ScopeOf<M>, system: &SystemOf<M>, outcome: &Outcome) -> ScopeReport {
+fn report<M: Specified>(scope: &ScopeInMode<M>, system: &SystemOf<M>, outcome: &Outcome) -> ScopeReport {
     let violated: BTreeSet<&str> = outcome.violations.iter().copied().collect();
     let always = |name: &'static str| PropertyReport {
         name: name.into(),
@@ -249,8 +270,8 @@ impl RunOptions {
 }
 
 /// The names of the properties that a scope judges.
-fn judged<M: Specified>(scope: &ScopeOf<M>, reductions: bool) -> Vec<&'static str> {
-    let referee = Referee::new(scope.clone(), scope.judge());
+fn judged<M: Specified>(scope: &ScopeInMode<M>, reductions: bool) -> Vec<&'static str> {
+    let referee = Referee::of(scope.clone(), scope.judge());
     let rules = engine::Ghost::rules(&referee).into_iter().map(|rule| rule.name);
     let own = [(NO_PANIC, true), (DEAD_STAYS_DEAD, reductions), (BEGINNING, !scope.prefix.is_empty())];
     let own = own.into_iter().filter(|(_, judged)| *judged).map(|(name, _)| name);
@@ -259,7 +280,7 @@ fn judged<M: Specified>(scope: &ScopeOf<M>, reductions: bool) -> Vec<&'static st
 }
 
 /// The result of a scope whose scripted beginning violates a property. No state follows it.
-fn spoilt<M: Specified>(scope: &ScopeOf<M>, broken: &Broken<M>, reductions: bool) -> ScopeRun {
+fn spoilt<M: Specified>(scope: &ScopeInMode<M>, broken: &Broken<M>, reductions: bool) -> ScopeRun {
     let violated = |name: &str| broken.properties.iter().any(|(other, _)| *other == name);
     let properties = judged(scope, reductions).into_iter().map(|name| PropertyReport {
         name: name.into(),
@@ -285,7 +306,7 @@ fn spoilt<M: Specified>(scope: &ScopeOf<M>, broken: &Broken<M>, reductions: bool
 }
 
 fn counterexample<M: Specified>(
-    scope: &ScopeOf<M>,
+    scope: &ScopeInMode<M>,
     system: &SystemOf<M>,
     outcome: &Outcome,
     property: &'static str,

@@ -50,7 +50,9 @@ pub fn step<M: Specified>(system: &SystemOf<M>, number: usize, record: &StepReco
         saved: record.saved,
         sends: record.sends.iter().filter(|(_, _, new)| *new).map(|(dst, message, _)| (*dst, message)).collect(),
     };
-    told.step(number, |node| system.who(node))
+    let mut step = told.step(number, |node| system.who(node));
+    step.what += &engine::Ghost::tell_variant(system.universe().ghost(), record.node, record.action.variant());
+    step
 }
 
 /// The steps of a scripted beginning that ends in a violation, in words.

@@ -6,6 +6,7 @@
 
 use crate::collections::{VecMap, VecSet};
 use crate::scopes::cluster;
+use crate::scopes::cluster::current_replica;
 use crate::scopes::coarse::{self, Coarse};
 use crate::scopes::identity::Findings;
 use crate::scopes::identity::restart::lost_in_restart;
@@ -59,12 +60,13 @@ pub const SCOPES: [Alone; 3] = [
     Alone {
         name: "old-cluster-returns",
         description: "Old nodes return beside a recovered cluster, or go on beside a drill.",
-        bounds: "3 replicas, a scripted beginning, then 2 recoveries, a new member and 3 returns, in coarse steps",
+        bounds: "3 replicas, a scripted beginning, then 2 recoveries, 2 more from the new cluster, a new member and 3 returns, in coarse steps",
         default: true,
         property: OLD_CLUSTER_ENDS,
         explore: || {
             let returns = vec![Dial(1), Dial(2), StartOld(0), StartOld(1), WriteOld("12")];
-            let moves = vec![(2, vec![Recover(0), Recover(ELSEWHERE)]), (1, vec![Grow]), (3, returns)];
+            let moves =
+                vec![(2, vec![Recover(0), Recover(ELSEWHERE)]), (2, vec![RecoverNew]), (1, vec![Grow]), (3, returns)];
             scope(moves, &[OLD_FENCED, RETIRED, DRILL])
         },
     },
@@ -125,7 +127,7 @@ impl fmt::Display for Step {
 struct Replicas(VecMap<usize, (State<Mvcc>, Arc<Durable<Mvcc>>)>);
 
 fn replica(nodes: usize) -> Replica<Mvcc> {
-    Replica::new(Configuration::of_voters(nodes), Options { pre_vote: false, ..Options::default() })
+    current_replica(Configuration::of_voters(nodes), Options { pre_vote: false, ..Options::default() })
 }
 
 impl Replicas {
@@ -144,7 +146,12 @@ impl Replicas {
         for input in [Input::Deliver { src: 9.into(), msg: message }].into_iter().chain(timers) {
             cluster::exchange((first, input), |network, at, input| {
                 let Some((state, stored)) = self.0.get_mut(&at).filter(|_| group.contains(&at)) else { return };
-                let mut stepped = cluster::step(replica, at.into(), Cow::Borrowed(state), input);
+                let mut stepped = cluster::step_among(
+                    replica,
+                    (at.into(), &|peer| group.contains(&peer.into())),
+                    Cow::Borrowed(state),
+                    input,
+                );
                 for (_, outcome) in network.send(at, &mut stepped, |message| message) {
                     let Outcome::Done(Done::Applied(Reply::Returned(returned))) = outcome else { continue };
                     answer = returned.result.as_ref().ok().map(|response| match response {
@@ -276,6 +283,9 @@ impl World {
         let Some(new) = &mut self.new else { return };
         self.clock += PAUSE;
         let mut recovered = replica(new.file).recover(0.into(), Durable::clone(&new.replicas.0[&0].1));
+        let cluster = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
+        new.predecessors =
+            new.predecessors.after(Predecessor { cluster, survivor: 0.into(), store: self.clock as u128 });
         Mvcc::begin_again(&mut recovered, self.clock as u64, &[], RevisionJump::default(), self.clock);
         (new.replicas, new.file) = Default::default();
         new.replicas.start(&replica(0), 0, recovered);

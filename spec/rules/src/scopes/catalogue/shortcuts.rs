@@ -1,9 +1,8 @@
-//! Scopes whose replicas take the shortcuts of a follower, as deployed ones do. Their names say so:
-//! see [`Scope::takes_shortcuts`].
+//! Scopes about the shortcuts of a follower.
 
 use super::decisions::succession;
 use super::members::{Additions, RAISED, begun, name, named, narrow};
-use super::{CORE, elect, for_leader, one_operation_each, options};
+use super::{CORE, elect, for_leader, one_operation_each, options, put};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{elect_without, put_at, read_at, script, session, takeover};
@@ -11,6 +10,7 @@ use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
 use paxos_model::replica::Options;
+use paxos_model::replica::message::Act;
 
 /// The scopes of this file.
 pub(super) fn scopes() -> Vec<Scope> {
@@ -38,6 +38,34 @@ pub(super) fn scopes() -> Vec<Scope> {
             losses: Losses::Chain,
             clients: vec![one_operation_each(&[0, 2])],
             ..rivals("shortcuts-two-leaders", "Two leaders send their votes to the same follower.").with_restart(&[1])
+        },
+        Scope {
+            elections: vec![1, 0, 0],
+            losses: Losses::HeartbeatsToThird,
+            prefix: vec![elect()],
+            clients: vec![Client::Source(vec![for_leader(0, &[1]), for_leader(0, &[2])])],
+            ..rivals("second-ballot-write", "A leader restarts, and proposes again in a slot in its second ballot.")
+                .with_restart(&[0])
+        },
+        Scope {
+            elections: vec![1, 0, 0],
+            clients: vec![script([session(0), put_at(1), read_at(1)]), script([read_at(0)])],
+            ..takeover(
+                "second-ballot-read",
+                "A leader restarts and leads again, while its votes and rounds are under way.",
+            )
+            .with_restart(&[0])
+        },
+        Scope {
+            name: "shortcuts-leader-demoted",
+            description: "A leader that was demoted goes on leading, while a follower writes and reads.",
+            slots: 9,
+            rounds: 1,
+            losses: Losses::HeartbeatsToThird,
+            ..begun(narrow(), (&[0, 1, 2], &[], &[]))
+                .after(Want::Members(RAISED, named(&[1, 2], &[0])), vec![Play::Admit(3)])
+                .sending(0, 3, vec![Act::Apply(put(2, "other", "b", None))])
+                .with_client(read_at(1))
         },
         Scope {
             default: false,

@@ -6,6 +6,7 @@
 use crate::properties::audit::{Audit, AuditKey, Item, Tagged};
 use crate::properties::participants::Msg;
 use crate::scopes::cluster;
+use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Probe, Tally, applied, configuration, operation};
 use crate::scopes::standalone::Found;
 use paxos_model::kv::{Command, Put, StoreKey};
@@ -14,7 +15,7 @@ use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Message};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotKey};
-use paxos_model::replica::{Options, Replica, Timer};
+use paxos_model::replica::{Options, Timer};
 use paxos_model::trace::Input;
 use std::sync::Arc;
 
@@ -124,7 +125,7 @@ fn run(
     tally.situation();
     let (file, options) = (configuration(&[0, 1, 2], learners), Options { pre_vote: false, ..Options::default() });
     let settings = Settings { snapshot_every: 1, ..Settings::of_file(&file, &options) };
-    let replica = Replica::new(file, options);
+    let replica = current_replica(file, options);
     let length = |key| if ranges > 1 && matches!(key, "b" | "d") { LONG } else { 1 };
     let snapshot = applied(&settings, Some(write(1, KEYS.map(|key| (key, length(key))))), 2);
     let told = format!(

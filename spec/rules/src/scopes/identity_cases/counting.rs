@@ -2,6 +2,7 @@
 
 use super::{Case, OWN, SINCE, Tables, registration};
 use crate::properties::audit::{Audit, Tagged};
+use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{configuration, naming, started};
 use crate::scopes::sequences::lists;
 use Member::{Learner, Removed, Returning, Unmet, Unstarted, Voter};
@@ -9,7 +10,7 @@ use paxos_model::identity::succession::{Predecessor, Predecessors};
 use paxos_model::identity::{Contact, Fence, Holder, Pin, Vacancy, is_pair, repair};
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::registration::{Promotion, Registration};
-use paxos_model::replica::{Options, Replica, executor::Executor};
+use paxos_model::replica::{Options, executor::Executor};
 use stateright::actor::Id;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -57,7 +58,7 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
     let mut fenced = case.clone();
     fenced.record.fence = Some(Fence::SecondCluster { witness: 1.into() });
     tables.expect(&all, "whether its fence is only a pause", fenced.identity().is_paused(view), all.len() == 1);
-    let replica = Replica::<Audit>::new(members.clone(), Options::default());
+    let replica = current_replica::<Audit>(members.clone(), Options::default());
     let state = started(&replica, 0, Executor::default());
     for peer in 1..all.len() {
         let (id, store, at, has_run) = (Id::from(peer), OWN + peer as u128, (all, peer), have_run.contains(&peer));

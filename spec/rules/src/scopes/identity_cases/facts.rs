@@ -3,6 +3,7 @@
 use super::{PEER, Tables, runs};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
+use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{applied, configuration, naming, operation, started};
 use paxos_model::identity::Participation::{Excluded, From, Full, Listening};
 use paxos_model::identity::{Fence, History, Holder, Known, Origin, View, is_pair};
@@ -107,5 +108,5 @@ fn views(tables: &Tables<'_>) {
 }
 
 fn replica() -> Replica<Audit> {
-    Replica::new(configuration(&[0, 1, 2], &[]), Options::default())
+    current_replica(configuration(&[0, 1, 2], &[]), Options::default())
 }

@@ -3,6 +3,7 @@
 //! leader proposes with their real states.
 
 use crate::properties::audit::{Audit, Tagged};
+use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
 use crate::scopes::probe::{applied, configuration, naming, openings, operation, proposes, subsets};
 use crate::scopes::standalone::Alone;
@@ -91,7 +92,8 @@ fn promotions(tally: &Tally) -> Result<(), Broken> {
     const DECIDED: Slot = 9;
     let file = configuration(&[0], &[1, 2]);
     let settings = Settings { window: 2, horizon: HORIZON, ..Settings::of_file(&file, &options()) };
-    let (replica, joining) = (Replica::new(file, options()), Replica::new(Configuration::of_voters(0), options()));
+    let (replica, joining) =
+        (current_replica(file, options()), current_replica(Configuration::of_voters(0), options()));
     let snapshots: Vec<_> = (0..=DECIDED).map(|decided| applied(&settings, None, decided)).collect();
     let learner = |node, decided| Probe::start(tally, &joining, node, snapshots[decided as usize].clone(), "");
     let slots = || (DECIDED - HORIZON - 1..=DECIDED).chain([0]);
@@ -135,7 +137,7 @@ fn upgrades(tally: &Tally) -> Result<(), Broken> {
     let file = configuration(&[0, 1, 2], &[3]);
     let settings = Settings::of_file(&file, &options());
     let replicas = [0, 1].map(|level| {
-        let mut replica = Replica::<Audit>::new(file.clone(), options());
+        let mut replica = current_replica::<Audit>(file.clone(), options());
         replica.level = level;
         replica
     });

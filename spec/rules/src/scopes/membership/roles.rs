@@ -7,6 +7,7 @@
 use crate::display;
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
+use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
 use crate::scopes::probe::{applied, configuration, naming, operation, receivers, subsets};
 use crate::scopes::standalone::Alone;
@@ -14,7 +15,7 @@ use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Replica, Timer};
+use paxos_model::replica::{Options, Timer};
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -232,7 +233,7 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     let options = Options { window: 1, horizon: 9, pre_vote: false, snapshot_every: 0, ..Options::default() };
     for voters in [Nodes::from([0, 1, 2]), Nodes::from([1, 2])] {
         let old = &Members { voters, all: everybody.into() };
-        let replica = Replica::<Audit>::new(old.configuration(), options.clone());
+        let replica = current_replica::<Audit>(old.configuration(), options.clone());
         let settings =
             Settings { window: WINDOW, horizon: HORIZON, ..Settings::of_file(&old.configuration(), &options) };
         for new in &changes {

@@ -9,6 +9,7 @@ use crate::display;
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::logged_settings::LoggedSettings;
 use crate::properties::sessions::{self, Twin};
+use crate::scopes::cluster::current_replica;
 use crate::scopes::fields;
 use crate::scopes::identity::Findings;
 use crate::scopes::probe::{configuration, naming, openings, operation, started, subsets};
@@ -263,7 +264,7 @@ impl Operations {
 }
 
 fn explore() -> Found {
-    let (replica, mut pair) = (Replica::new(file(), Options::default()), Pair { first: 1, ..Pair::default() });
+    let (replica, mut pair) = (current_replica(file(), Options::default()), Pair { first: 1, ..Pair::default() });
     pair.apply(&Entry::Batch(openings(3).collect()));
     let operations = Operations { replica, unconditional: [raisings(), changes()].concat() };
     SpaceModel::new(operations, SCOPE.property, vec![(vec!["slot 0 opens 3 sessions".into()], Ok(pair))]).found()

@@ -6,7 +6,7 @@ use super::{Case, Cluster, ballot, elected, heartbeat, read, to};
 use crate::properties::audit::Audit;
 use crate::scopes::probe::{Broken, Probe, Sends, naming, openings, proposes};
 use paxos_model::replica::backoff::Backoff;
-use paxos_model::replica::flow::{Flow, Proposals, Window};
+use paxos_model::replica::inputs::{Flow, Proposals, Window};
 use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionId, operation_bytes};
 use paxos_model::replica::{Options, Timer};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use std::time::Duration;
 pub(super) const CASES: &[Case] = &[routes, repeats, proposals, windows, patience, backoff];
 
 fn fire(node: &mut Probe<'_>, timer: Timer, flow: Flow) -> Sends {
-    node.allowance.flow = Some(flow);
+    node.measured.flow = Some(flow);
     node.fire(timer)
 }
 
@@ -75,7 +75,7 @@ fn proposals(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = elected(cluster.empty(&cluster.listed, 0, "node 0 has decided nothing, and has a pipeline of 1"));
     for (operation, lacking) in openings(5).zip([1, 0, 0, 0, 1]) {
         let batch_bytes = Some(operation_bytes::<Audit>(&operation) + lacking);
-        let is_first = node.allowance.flow.replace(Flow { batch_bytes, ..Flow::default() }).is_none();
+        let is_first = node.measured.flow.replace(Flow { batch_bytes, ..Flow::default() }).is_none();
         let is = proposes(&node.forward(&operation), &operation);
         node.expect(&format!("whether it proposes a batch that lacks {lacking} bytes"), is, is_first || lacking == 0)?;
     }
@@ -99,13 +99,13 @@ fn windows(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = sender(cluster, &replica);
     decide(&mut node, 5);
     let window = |chunks| Window { chunks, chunk_bytes: 128, ..Window::default() };
-    node.allowance.window = Some(window(0));
+    node.measured.window = Some(window(0));
     let is = (node.deliver(1, fetch(0, None)).len(), node.state.serving.len());
     node.expect("its chunks and transfers with a closed window", is, (0, 0))?;
     for (chunks, next, should) in
         [(1, 0, vec![(3, 2)]), (2, 0, vec![(3, 2), (5, 2)]), (3, 5, vec![(5, 2), (7, 1)]), (1, 9, vec![])]
     {
-        node.allowance.window = Some(Window { next, ..window(chunks) });
+        node.measured.window = Some(Window { next, ..window(chunks) });
         let extent =
             |(_, sent)| if let Message::Decided { from, entries } = sent { Some((from, entries.len())) } else { None };
         for asking in [fetch(3, None), heartbeat(1, 3)] {
@@ -123,7 +123,7 @@ fn windows(cluster: &Cluster<'_>) -> Result<(), Broken> {
         (3, Some(3), 3, 0, 1..2),
         (3, Some(3), 3, 2, 2..2),
     ] {
-        let window = *node.allowance.window.insert(Window { snapshot, items, ..window(chunks) });
+        let window = *node.measured.window.insert(Window { snapshot, items, ..window(chunks) });
         let sends = node.deliver(1, fetch(0, has_half));
         node.expect(&format!("its answer with {window:?}"), &sends[..], &both[should])?;
     }

@@ -14,7 +14,8 @@ use paxos_model::replica::{Options, Replica, Timer};
 use paxos_model::trace::{Input, step};
 use stateright::actor::Command as Output;
 
-pub(super) const CASES: &[Case] = &[highest_numbers, incarnations, deadlines, pauses, sizes];
+pub(super) const CASES: &[Case] = &[highest_numbers, incarnations, deadlines, sizes];
+pub(super) const WITHOUT_FLOW: &[Case] = &[pauses];
 
 fn with_options(cluster: &Cluster<'_>, change: impl FnOnce(&mut Options)) -> Replica<Audit> {
     cluster.tally.situation();

@@ -29,7 +29,7 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Entry, Message, Request};
 use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Replica, Timer};
+use paxos_model::replica::{Mode, Options, Replica, Timer};
 
 pub(super) const SCOPE: Alone = Alone {
     name: "replica-cases",
@@ -73,7 +73,7 @@ impl Cluster<'_> {
 
     /// A replica of the file with other options.
     fn with(&self, options: Options) -> Replica<Audit> {
-        Replica::new(self.listed.configurations.at(0).clone(), options)
+        Replica::new(self.listed.configurations.at(0).clone(), options).in_mode(self.listed.mode())
     }
 
     /// The state at level 0 after a slot that opens `count` sessions.
@@ -143,11 +143,20 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     let options = Options { pre_vote: false, pipeline: 1, batch_max: 2, snapshot_every: 0, ..Options::default() };
     let file = configuration(&[0, 1, 2], &[3]);
     let settings = Settings { window: 2, horizon: HORIZON, ..Settings::of_file(&file, &options) };
-    let joining = Replica::new(Configuration::of_voters(0), options.clone());
-    let cluster = Cluster { tally, listed: Replica::new(file, options), joining, settings };
-    let run = |files: &[&[Case]]| files.concat().iter().try_for_each(|case| case(&cluster));
-    run(&[limits::CASES, request_fields::CASES, threes::CASES, members::CASES, stores::CASES, levels::CASES])?;
-    run(&[elections::CASES, leading::CASES, requests::CASES, transfers::CASES])?;
-    room::cases(tally)?;
-    run(&[sizes::CASES, flows::CASES, shortcuts::CASES])
+    let run = |mode: Mode, files: &[&[Case]]| {
+        let joining = Replica::new(Configuration::of_voters(0), options.clone()).in_mode(mode);
+        let listed = Replica::new(file.clone(), options.clone()).in_mode(mode);
+        let cluster = Cluster { tally, listed, joining, settings: settings.clone() };
+        files.concat().iter().try_for_each(|case| case(&cluster))
+    };
+    for mode in [Mode::CURRENT, Mode::V0_3] {
+        run(
+            mode,
+            &[limits::CASES, request_fields::CASES, threes::CASES, members::CASES, stores::CASES, levels::CASES],
+        )?;
+        run(mode, &[elections::CASES, leading::CASES, requests::CASES, transfers::CASES, sizes::CASES, flows::CASES])?;
+    }
+    run(Mode::V0_3, &[limits::WITHOUT_FLOW, requests::WITHOUT_FLOW, transfers::WITHOUT_FLOW])?;
+    run(Mode::CURRENT, &[shortcuts::CASES])?;
+    room::cases(tally)
 }

@@ -3,6 +3,7 @@
 use super::{Case, Cluster, elected, heartbeat, read, to};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
+use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Probe, Sends, configuration, openings, operation};
 use paxos_model::kv::Query;
 use paxos_model::replica::executor::Executor;
@@ -12,7 +13,8 @@ use paxos_model::replica::message::{
 use paxos_model::replica::{Options, Replica, Timer};
 use std::sync::Arc;
 
-pub(super) const CASES: &[Case] = &[writes, reads, resends, relays, incarnations, own_sessions, passed_over];
+pub(super) const CASES: &[Case] = &[writes, reads, relays, incarnations, own_sessions];
+pub(super) const WITHOUT_FLOW: &[Case] = &[resends, passed_over];
 
 pub(super) const CLIENT: usize = 9;
 
@@ -41,7 +43,7 @@ pub(super) fn forwarded(sends: &Sends) -> Vec<u64> {
     };
     let of = |(dst, sent): &(usize, Msg)| match sent {
         Message::Forward { operations, relayed: false } if *dst == 1 => operations.iter().map(number).collect(),
-        Message::ReadIndex { read, relayed: false } if *dst == 1 => vec![read.number],
+        Message::ReadIndex { read, .. } if *dst == 1 => vec![read.number],
         _ => Vec::new(),
     };
     sends.iter().flat_map(of).collect()
@@ -167,7 +169,7 @@ fn resends(cluster: &Cluster<'_>) -> Result<(), Broken> {
     node.expect("what it sends", to(&sends), asked.collect())?;
 
     let options = Options { bytes_max: 64, ..cluster.options() };
-    let (small, alone) = (cluster.with(options.clone()), Replica::new(configuration(&[0], &[]), options));
+    let (small, alone) = (cluster.with(options.clone()), current_replica(configuration(&[0], &[]), options));
     for (replica, leads, should) in
         [(&small, false, 1), (&small, true, 2), (&alone, true, 2), (&cluster.joining, false, 0)]
     {

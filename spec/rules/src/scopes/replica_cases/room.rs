@@ -1,6 +1,7 @@
 //! Credits, reports and what a leader proposes on them, on both sides of each bound.
 
 use crate::scopes::cluster;
+use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Tally};
 use paxos_model::kv::{Command, Kv, Put, Query};
 use paxos_model::replica::ballot::{Ballot, Slot};
@@ -8,10 +9,11 @@ use paxos_model::replica::catching_up::has_skipped;
 use paxos_model::replica::configuration::{Configuration, Role as Member};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::inputs::{Measurements, Mode};
 use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, Outcome, SessionId, entry_bytes};
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::retained::Retained;
-use paxos_model::replica::room::{Allowance, Credit, Grant, Report, Reports, Room};
+use paxos_model::replica::room::{Credit, Grant, Report, Reports, Room};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
@@ -80,13 +82,13 @@ impl Node {
             bytes_max,
             ..Options::default()
         };
-        let replica = Replica::new(Configuration::of_voters(3), options);
+        let replica = current_replica(Configuration::of_voters(3), options);
         Node { state: replica.on_start(0.into(), &Some(stored.into()), &mut Out::new()), replica }
     }
 
     fn leading(stored: Durable<Kv>) -> Node {
         let mut node = Node::of(stored);
-        node.fire(Timer::Election, Allowance::default());
+        node.fire(Timer::Election, Measurements::default());
         let (ballot, first) = (node.state.durable.promised, node.state.durable.decided);
         for src in 0..2 {
             node.deliver(src, Message::Promise { ballot, first, votes: Vec::new() });
@@ -100,8 +102,8 @@ impl Node {
     }
 
     /// Returns whether the step saves.
-    fn fire(&mut self, timer: Timer, allowance: Allowance) -> bool {
-        self.replica.allow(allowance);
+    fn fire(&mut self, timer: Timer, measured: Measurements) -> bool {
+        self.replica.measure(measured);
         let stepped = cluster::step(&self.replica, 0.into(), Cow::Owned(self.state.clone()), Input::Timeout(timer));
         self.state = stepped.state.into_owned();
         stepped.saved.is_some()
@@ -113,7 +115,7 @@ impl Node {
         let Role::Leading(leader) = &self.state.role else { return Default::default() };
         let operations = (10 + leader.known.len() as u64..).zip(vals).map(|(number, val)| write(number, val)).collect();
         self.deliver(1, Message::Forward { operations, relayed: false });
-        self.fire(Timer::Flush, Allowance { credit: Some(credit), ..Allowance::default() });
+        self.fire(Timer::Flush, Measurements { credit: Some(credit), ..Measurements::default() });
         let Role::Leading(leader) = &self.state.role else { return Default::default() };
         (
             leader.proposals.values().map(|it| it.entry.operations().len()).collect(),
@@ -218,9 +220,9 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
 
 /// A node learns of a write, crashes, and starts again alone. The empty key holds the users.
 fn restarts(c: &Cases<'_>) -> Result<(), Broken> {
-    let kept = [("", true), ("k", true), ("", false)].map(|(key, saves_permissions)| {
-        let Node { mut replica, state } = Node::of(Durable::default());
-        replica.allow(Allowance { saves_permissions, ..Allowance::default() });
+    let kept = [("", Mode::CURRENT), ("k", Mode::CURRENT), ("", Mode::V0_3)].map(|(key, mode)| {
+        let Node { replica, state } = Node::of(Durable::default());
+        let replica = replica.in_mode(mode);
         let mut put = write_to(key, 1, "v");
         if let Operation::InSession { by_node, .. } = &mut put {
             *by_node = true;
@@ -246,10 +248,10 @@ fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect("then it is dropped", Node::leading(asked).flush(&["v", "", "v"], 0), (vec![0], 1, 1))?;
     c.expect("also if the log ends in a snapshot", Node::leading(stored(2, 2)).flush(&["v", ""], 0), (vec![0], 1, 1))?;
     let mut replica = Node::of(stored(0, 2)).replica;
-    replica.allow(Allowance { credit: Some(1), ..Allowance::default() });
-    c.expect("the allowance that a judge sees", replica.allowance().credit, Some(1))?;
+    replica.measure(Measurements { credit: Some(1), ..Measurements::default() });
+    c.expect("the credit that a judge sees", replica.measured().credit, Some(1))?;
     let saves = [(false, false), (true, false), (true, true)].map(|(saves_decisions, is_full)| {
-        Node::of(stored(0, 2)).fire(Timer::Resend, Allowance { saves_decisions, is_full, ..Allowance::default() })
+        Node::of(stored(0, 2)).fire(Timer::Resend, Measurements { saves_decisions, is_full, ..Measurements::default() })
     });
     c.expect("a voter saves on a tick only if it is told to, and is not full", saves, [false, true, false])?;
     let arriving = |applied: Slot| {
@@ -275,20 +277,20 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect("large votes up to the limit, and a full batch", after_24_mib(5, of_size(batch)), vec![3, 4, 5])?;
     c.expect("a larger entry beyond it", after_24_mib(5, of_size(batch + 1)), vec![3, 4])?;
     c.expect("the same in the first undecided slot", after_24_mib(2, half.clone()), vec![2, 3, 4])?;
-    let exhausted = Allowance { lacks_memory: true, ..Allowance::default() };
+    let exhausted = Measurements { lacks_memory: true, ..Measurements::default() };
     let mut leader = Node::leading(stored(0, 2));
     leader.deliver(1, Message::Forward { operations: [write(1, ""), write(2, "v")].into(), relayed: false });
-    leader.fire(Timer::Flush, Allowance { credit: Some(u64::MAX), ..exhausted });
+    leader.fire(Timer::Flush, Measurements { credit: Some(u64::MAX), ..exhausted });
     let sent = match &leader.state.role {
         Role::Leading(leader) => Vec::from_iter(leader.proposals.values().map(|it| it.entry.clone())),
         _ => Vec::new(),
     };
     c.expect("a leader without memory proposes a delete alone", sent, vec![Entry::Batch([write(1, "")].into())])?;
-    let kept = [Allowance::default(), exhausted].map(|allowance| {
+    let kept = [Measurements::default(), exhausted].map(|measured| {
         let mut sender = Node::of(stored(2, 2));
         sender.deliver(1, Message::Fetch { from: 0, arriving: None });
         let is_kept = |_: &u32| {
-            sender.fire(Timer::Resend, allowance);
+            sender.fire(Timer::Resend, measured);
             !sender.state.serving.is_empty()
         };
         (0..99).take_while(is_kept).count()
@@ -297,7 +299,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     let snapshots = [(false, false, 0), (true, true, 0), (true, false, 2), (true, false, 0)].map(
         |(takes_snapshot, is_full, first)| {
             let mut node = Node::of(stored(first, 2));
-            let saves = node.fire(Timer::Resend, Allowance { takes_snapshot, is_full, ..Allowance::default() });
+            let saves = node.fire(Timer::Resend, Measurements { takes_snapshot, is_full, ..Measurements::default() });
             (saves, node.state.durable.snapshot.applied)
         },
     );

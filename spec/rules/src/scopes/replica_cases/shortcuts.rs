@@ -3,10 +3,11 @@
 use super::requests::CLIENT;
 use super::{COMPLETE, Case, Cluster, ballot, elected, heartbeat, read, to};
 use crate::properties::participants::Msg;
+use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, configuration, naming, openings, operation};
-use paxos_model::replica::flow::Flow;
+use paxos_model::replica::Timer;
+use paxos_model::replica::inputs::Flow;
 use paxos_model::replica::message::{Act, Entry, Message, ReadId};
-use paxos_model::replica::{Replica, Timer};
 use std::time::Duration;
 
 pub(super) const CASES: &[Case] = &[leading, exceptions, following, overlap];
@@ -25,7 +26,6 @@ fn leading(cluster: &Cluster<'_>) -> Result<(), Broken> {
     ] {
         let (slot, mut node) = (snapshot.applied, elected(cluster.start(0, snapshot, situation)));
         node.forward(&operation(slot, act));
-        node.allowance.takes_shortcuts = true;
         let only = |kinds: &[_]| if should { kinds.to_vec() } else { Vec::new() };
         let vote = Message::Accepted { ballot: node.ballot(), slot };
         node.clone().expect_kinds("what another's vote makes it send", (1, vote.clone()), vec![])?;
@@ -43,19 +43,20 @@ fn leading(cluster: &Cluster<'_>) -> Result<(), Broken> {
 /// What the rows of [`leading`] leave open: each has one proposal, and allows shortcuts.
 fn exceptions(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = elected(cluster.start(0, cluster.raised(1), "nothing is proposed"));
+    node.mode.takes_shortcuts = false;
     node.expect_kinds("its answer to a follower without shortcuts", (1, asks(1, 1, true)), vec![])?;
-    node.allowance.takes_shortcuts = true;
+    node.mode.takes_shortcuts = true;
     node.expect_kinds("its answer with them", (1, asks(1, 2, true)), vec![(1, "ReadSlot")])
 }
 
 fn following(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    let five = Replica::new(configuration(&[0, 1, 2, 3, 4], &[]), cluster.options());
+    let five = current_replica(configuration(&[0, 1, 2, 3, 4], &[]), cluster.options());
     let three = &cluster.listed;
     for (replica, is_allowed, leader, should) in
         [(three, true, 1, true), (three, false, 1, false), (three, true, 2, false), (&five, true, 1, false)]
     {
         let mut node = cluster.empty(replica, 0, "node 0 has decided nothing");
-        node.allowance.takes_shortcuts = is_allowed;
+        node.mode.takes_shortcuts = is_allowed;
         node.deliver(1, Message::Accept { ballot: ballot(1), slot: 0, entry: Entry::Noop });
         node.deliver(leader, heartbeat(leader, 0));
         for src in [2, 1, 0] {
@@ -82,8 +83,8 @@ fn overlap(cluster: &Cluster<'_>) -> Result<(), Broken> {
     {
         let leader = elected(cluster.start(0, cluster.raised(1), "the window is 2, and the pipeline is 1"));
         let (mut writes, mut reads) = (leader.clone(), leader);
-        writes.allowance.flow = Some(Flow { next_batch: wait, ..Flow::default() });
-        reads.allowance.flow = Some(Flow { next_round: wait, ..Flow::default() });
+        writes.measured.flow = Some(Flow { next_batch: wait, ..Flow::default() });
+        reads.measured.flow = Some(Flow { next_round: wait, ..Flow::default() });
         for (should, (number, open)) in [(true, false)].into_iter().chain(should).zip((1..).zip(openings(5).skip(2))) {
             reads.deliver(1, asks(1, number, false));
             let is = (!reads.fire(Timer::Flush).is_empty(), reads.timers.contains(&Timer::Flush));

@@ -10,7 +10,8 @@ use paxos_model::replica::message::{Arrived, Entry, Message, SessionId};
 use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
 use paxos_model::replica::{Options, Replica, Timer};
 
-pub(super) const CASES: &[Case] = &[pauses, progress, kept, later_snapshots, chunks, installs];
+pub(super) const CASES: &[Case] = &[progress, kept, later_snapshots, chunks, installs];
+pub(super) const WITHOUT_FLOW: &[Case] = &[pauses];
 
 /// A snapshot of four sessions, each an item of 64 bytes.
 fn snapshot(cluster: &Cluster<'_>, slot: Slot) -> Executor<Audit> {
@@ -95,7 +96,7 @@ fn kept(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
     for (bytes, first) in [(None, 4), (Some(64), 5)] {
         let mut node = sender(cluster, &replica);
-        (node.allowance.tail, node.allowance.tail_bytes) = (Some(2), bytes);
+        (node.measured.tail, node.measured.tail_bytes) = (Some(2), bytes);
         decide(&mut node, 3);
         node.expect("the first slot of the allowed tail", node.state.durable.first(), first)?;
     }

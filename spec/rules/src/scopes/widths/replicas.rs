@@ -4,6 +4,7 @@ use super::{Draw, WIDE, compare};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::{Msg, Stored};
 use crate::properties::specified::Specified;
+use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Tally, configuration, naming, tell};
 use crate::scopes::{cluster, fields};
 use paxos_model::kv::Kv;
@@ -76,7 +77,7 @@ impl Cluster {
             snapshot: Executor { applied: slot, settings: in_log, ..Executor::default() },
             ..Durable::default()
         };
-        let (replica, stored) = (Replica::new(file, options), Some(durable.into()));
+        let (replica, stored) = (current_replica(file, options), Some(durable.into()));
         let node = |node: usize| {
             let state = step(&replica, node.into(), None, &stored, &Input::Start).state.expect("a start gives a state");
             Node { state, stored: stored.clone(), timers: [Timer::Election, Timer::Resend].into() }

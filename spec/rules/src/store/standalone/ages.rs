@@ -6,7 +6,7 @@
 use super::requests::call;
 use super::{Check, Commands, Found, Step, raised};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{AGES_MAX, Age, Contact, LeaseTimers, Maintenance, Mvcc, Request};
+use paxos_model::mvcc::{AGES_MAX, Age, Contact, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request};
 use paxos_model::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
 
@@ -14,7 +14,7 @@ const TICK_MS: u64 = 100;
 /// A node may tell this much more than the first timer to run out has left.
 const ERROR_MS_MAX: u64 = 2250;
 /// The TTLs of the leases 1 and 2, in seconds. The older one runs out in some runs.
-const TTLS: [i64; 2] = [7, 60];
+const TTLS: [i64; 3] = [10, 60, 7];
 
 #[derive(Clone, Copy)]
 enum Action {
@@ -55,7 +55,7 @@ struct World {
     state: Executor<Mvcc>,
     nodes: [Node; 3],
     /// The time since each lease was renewed.
-    ages_ms: [u64; 2],
+    ages_ms: [u64; 3],
     /// The node that was paused in the last 3 s, or whose reports did not arrive.
     unheard: Option<usize>,
 }
@@ -98,7 +98,7 @@ impl World {
             for (number, node) in self.nodes.iter().enumerate() {
                 // A paused node hears nobody. A question may reach it before its next tick.
                 let error_ms = if node.unread_ms > 0 { node.unread_ms } else { left[number].saturating_sub(first) };
-                let is_true = node.timers.is_catching_up(node.unread_ms, 3) || error_ms <= ERROR_MS_MAX;
+                let is_true = node.timers.is_catching_up(node.unread_ms, NEWEST_LEVEL) || error_ms <= ERROR_MS_MAX;
                 ensure!(is_true, "node {number} says that lease {id} has {} ms left, not {first} ms", left[number]);
             }
         }
@@ -115,7 +115,7 @@ impl World {
             self.tick(action);
             self.inspect(if tick < 4 { &still_heard } else { &heard })?;
         }
-        let waits = |node: &&usize| self.nodes[**node].timers.is_catching_up(0, 3);
+        let waits = |node: &&usize| self.nodes[**node].timers.is_catching_up(0, NEWEST_LEVEL);
         ensure!(heard.iter().find(waits).is_none(), "a node still lets questions about leases wait");
         ensure!(unheard.is_some() || self.nodes.iter().all(|it| it.report.is_none()), "the nodes go on reporting");
         Ok(())
@@ -149,7 +149,7 @@ pub(super) fn explore() -> Found {
         }
         Ok(())
     };
-    let start = (vec!["leases of 7 s and 60 s are granted, 3 s apart".into()], started.map(|()| world));
+    let start = (vec!["leases of 10 s, 60 s and 7 s are granted, 3 s apart".into()], started.map(|()| world));
     Commands { steps, depth: 4, last: vec![Action::Pass(None)] }.search(vec![start], step, |_, _| Ok(()))
 }
 
@@ -172,14 +172,20 @@ pub(super) fn thresholds() -> Check {
     timers.observe(999, Contact::NoLeader, &state);
     ensure!(timers.take_report().is_none(), "a node reports after missing 999 ms");
     timers.observe(1, Contact::NoLeader, &state);
-    ensure!(timers.is_catching_up(0, 3) && timers.take_report().is_some(), "a node has missed 1 s, and goes on");
+    ensure!(
+        timers.is_catching_up(0, NEWEST_LEVEL) && timers.take_report().is_some(),
+        "a node has missed 1 s, and goes on"
+    );
     timers.reported(true);
     for (ms, waits) in [(499, true), (1, false)] {
         timers.observe(ms, Contact::Quorum, &state);
-        same!(timers.is_catching_up(0, 3), waits, "whether questions wait, after another {ms} ms");
+        same!(timers.is_catching_up(0, NEWEST_LEVEL), waits, "whether questions wait, after another {ms} ms");
     }
     timers.observe(1250, Contact::Leader, &state);
-    ensure!(timers.is_catching_up(0, 3), "questions don't wait although 1,250 ms wait for a sign of a quorum");
+    ensure!(
+        timers.is_catching_up(0, NEWEST_LEVEL),
+        "questions don't wait although 1,250 ms wait for a sign of a quorum"
+    );
     timers.observe(0, Contact::Quorum, &state);
     timers.observe(500, Contact::Quorum, &state);
     for (ms, answers) in [(251, false), (250, true)] {
@@ -187,19 +193,24 @@ pub(super) fn thresholds() -> Check {
         timers.observe(0, Contact::Quorum, &state);
         same!(timers.take_report().is_some(), answers, "whether a report of {ms} ms is answered at 1,500 ms");
         timers.observe(0, Contact::Quorum, &state);
-        ensure!(timers.take_report().is_none() && !timers.is_catching_up(0, 3), "an answer has consequences");
+        ensure!(
+            timers.take_report().is_none() && !timers.is_catching_up(0, NEWEST_LEVEL),
+            "an answer has consequences"
+        );
     }
     let mut restarted = LeaseTimers::default();
     (0..2).for_each(|_| restarted.observe(0, Contact::Quorum, &state));
     let left = state.machine.lease(1).map(|lease| restarted.remaining_ms(1, lease));
     same!(left, Some(9000), "what is left after a restart of all nodes");
 
-    let mut below = Executor::<Mvcc>::default();
-    below.machine.raise_level(2);
-    apply(&mut below, call(Request::Grant { id: 1, ttl: 9 }));
-    let mut timers = LeaseTimers::default();
-    timers.observe(0, Contact::Quorum, &below);
-    ensure!(!timers.needs_barrier() && timers.take_report().is_none(), "a node reports at feature level 2");
+    for level in 2..=NEWEST_LEVEL {
+        let (mut state, mut timers) = (Executor::<Mvcc>::default(), LeaseTimers::default());
+        state.machine.raise_level(level);
+        apply(&mut state, call(Request::Grant { id: 1, ttl: 9 }));
+        timers.observe(0, Contact::Quorum, &state);
+        let found = [timers.needs_barrier(), timers.take_report().is_some()];
+        same!(found, [level > 2; 2], "whether a node that starts reads and reports, at feature level {level}");
+    }
     Ok(())
 }
 
@@ -225,7 +236,7 @@ pub(super) fn large_reports() -> Check {
         timers.reported(true);
         for (ms, waits) in [(499, true), (leases as u64 / 64, true), (1, false)] {
             timers.observe(ms, Contact::Quorum, &state);
-            same!(timers.is_catching_up(0, 3), waits, "whether questions wait after another {ms} ms");
+            same!(timers.is_catching_up(0, NEWEST_LEVEL), waits, "whether questions wait after another {ms} ms");
         }
         ensure!(timers.take_report().is_none(), "a node answers its own report of {leases} leases");
     }

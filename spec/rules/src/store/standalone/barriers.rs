@@ -24,7 +24,7 @@ impl Step for Event {
             Event::Write => "another node answers a write".into(),
             Event::Read => "a read arrives".into(),
             Event::GiveUp(read) => format!("the client of read {read} gives up"),
-            Event::Begin => "the node begins a barrier, unless two are under way".into(),
+            Event::Begin => "the node begins a barrier".into(),
             Event::End(at) => format!("barrier {at} ends, with the writes that were answered before it began"),
         }
     }
@@ -55,9 +55,13 @@ impl Node {
                 self.waiting.remove(&read);
                 self.barriers.retain(|read| self.waiting.contains_key(read));
             }
-            Event::Begin if self.is_due && self.under_way.len() < 2 => {
+            Event::Begin if self.is_due => {
                 let (number, reads) = self.barriers.begin();
                 ensure!(reads.iter().all(|read| self.waiting.contains_key(read)), "it keeps an abandoned read");
+                ensure!(
+                    self.under_way.iter().all(|(other, _)| *other != number),
+                    "two barriers have the number {number}"
+                );
                 self.under_way.push((number, self.writes));
                 self.is_due = false;
             }
@@ -76,7 +80,9 @@ impl Node {
 }
 
 pub(super) fn explore() -> Found {
-    let mut steps = vec![Event::Write, Event::Read, Event::Begin, Event::End(0), Event::End(1)];
+    let mut steps = vec![Event::Write, Event::Read, Event::Begin];
+    // Each read may have a barrier of its own.
+    steps.extend((0..READS.into()).map(Event::End));
     steps.extend((1..=READS).map(Event::GiveUp));
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
     commands.search(vec![(Vec::new(), Ok(Node::default()))], |node, event| node.apply(*event), |_, _| Ok(()))

@@ -14,7 +14,7 @@ use paxos_model::mvcc::limits::{
 };
 use paxos_model::mvcc::{
     Account, Bytes, Call, Caller, Command, Error, Expiry, FirstToken, IdempotencyKey, ItemKey, KeyRange, LEVEL,
-    LEVEL_3, Maintenance, Mvcc, NEWEST_LEVEL, Operation, Permission, Put, Range, Read, Record, Reply, Request, Restore,
+    Maintenance, Mvcc, NEWEST_LEVEL, Operation, Permission, Put, Range, Read, Record, Reply, Request, Restore,
     RevisionJump, Target, TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
 use paxos_model::replica::durable::Durable;
@@ -63,7 +63,7 @@ fn the_limits() -> Check {
 
 /// Applies `commands` to new stores, and compares them after each.
 pub(super) fn script(commands: &[Command], questions: &Questions) -> Result<Pair, String> {
-    script_at(LEVEL_3, commands, questions)
+    script_at(NEWEST_LEVEL, commands, questions)
 }
 
 fn script_at(level: u32, commands: &[Command], questions: &Questions) -> Result<Pair, String> {

@@ -14,9 +14,9 @@ use crate::scopes::standalone::{Alone, Found};
 use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
 use paxos_model::mvcc::limits::TTL_MAX;
 use paxos_model::mvcc::{
-    Account, Call, Caller, Command, Compare, Delete, Expiry, IdempotencyKey, KeyRange, LEVEL_3, Maintenance, Operation,
-    Permission, Put, Range, Read, Record, Relation, Request, Restore, SortOrder, SortTarget, Target, TokenChange, Txn,
-    UserChange, Versions, WithLease, Write,
+    Account, Call, Caller, Command, Compare, Delete, Expiry, IdempotencyKey, KeyRange, Maintenance, NEWEST_LEVEL,
+    Operation, Permission, Put, Range, Read, Record, Relation, Request, Restore, SortOrder, SortTarget, Target,
+    TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
 
 const fn scope(name: &'static str, description: &'static str, bounds: &'static str, explore: fn() -> Found) -> Alone {
@@ -132,7 +132,7 @@ pub(crate) static SCOPES: &[Alone] = &[
         "store-owners",
         "Other users attach keys to a user's lease, and revoke it, exactly if a naive store allows it.",
         OWNERS,
-        || owners::as_specified(LEVEL_3),
+        || owners::as_specified(NEWEST_LEVEL),
     ),
     scope("store-at-level-2", "As store-owners at feature level 2, where leases have no owners.", OWNERS, || {
         owners::as_specified(2)
@@ -212,7 +212,7 @@ pub(crate) static SCOPES: &[Alone] = &[
     scope(
         "store-timers",
         "An expiry is due exactly when the TTL has passed with a quorum, also if the applied state goes back.",
-        "no replicas; 3 leases, 8 states of the store; up to 5 of 11 kinds of ticks",
+        "no replicas; 3 leases, 10 states of the store; up to 5 of 15 kinds of ticks and allowances",
         timers::explore,
     ),
     scope(
@@ -224,7 +224,7 @@ pub(crate) static SCOPES: &[Alone] = &[
     scope(
         "store-barriers",
         "Reads share read barriers, and each sees the writes that were answered before it arrived.",
-        "no replicas; 4 reads and 2 writes in every order, with two barriers at a time",
+        "no replicas; 4 reads and 2 writes in every order, with any number of barriers at a time",
         super::barriers::explore,
     ),
     Alone {
@@ -268,7 +268,7 @@ pub(crate) static SCOPES: &[Alone] = &[
         ..scope(
             "store-lease-ages",
             "Nodes pause and restart, and learn the ages of leases from reports that may be late or lost.",
-            "no replicas; the timers of 3 nodes, 2 leases; up to 4 of 9 kinds of steps, with ticks of 100 ms",
+            "no replicas; the timers of 3 nodes, 3 leases; up to 4 of 9 kinds of steps, with ticks of 100 ms",
             ages::explore,
         )
     },

@@ -5,7 +5,7 @@ use super::requests::{put, txn};
 use super::{Case, Check, at_level_2, raised};
 use crate::scopes::sequences::lists;
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{LEVEL_3, LoginAges, LoginLifetime, Mvcc, TimedBarrier};
+use paxos_model::mvcc::{LoginAges, LoginLifetime, Mvcc, NEWEST_LEVEL, TimedBarrier};
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::executor::Executor;
@@ -20,7 +20,7 @@ pub(super) const CLOCKS: [Case; 1] = [("a token is used at a node with another w
 
 fn quotas(mut store: Mvcc) -> Check {
     store.apply(&txn([put("a", "x")]));
-    store.raise_level(LEVEL_3);
+    store.raise_level(NEWEST_LEVEL);
     same!(store.present_bytes(), 2 + 56 + 128, "the bytes of the present keys");
     let full = store.footprint().quota_needed();
     let choices = [None, Some(1), Some(full), Some(full + 2), Some(1 << 40)];

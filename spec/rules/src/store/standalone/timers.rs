@@ -4,17 +4,28 @@ use super::requests::call;
 use super::{Check, Commands, Found, Step, raised};
 use crate::collections::VecMap;
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Contact, Expiry, Lease, LeaseId, LeaseTimers, Mvcc, Request};
+use paxos_model::mvcc::{Contact, Expiry, Lease, LeaseId, LeaseTimers, Mvcc, NEWEST_LEVEL, Request};
 use paxos_model::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
 
 /// What the log has. A node may show its timers the store after any number of these.
-fn log() -> [Request; 7] {
+fn log() -> [Request; 9] {
     use Request::{Grant, Renew, Revoke};
     // In 32 bits, this lease would have the ID 1, and a TTL of 2 s.
     let (id, ttl) = ((1 << 32) + 1, (1 << 32) + 2);
-    let first = || Grant { id: 1, ttl: 2 };
-    [first(), Grant { id: 2, ttl: 3 }, Renew(vec![1]), Grant { id, ttl }, Renew(vec![2, id, 1]), Revoke(1), first()]
+    // An ID comes back with a longer TTL, and then with a shorter one.
+    let first = |ttl| Grant { id: 1, ttl };
+    [
+        first(2),
+        Grant { id: 2, ttl: 3 },
+        Renew(vec![1]),
+        Grant { id, ttl },
+        Renew(vec![2, id, 1]),
+        Revoke(1),
+        first(3),
+        Revoke(1),
+        first(2),
+    ]
 }
 
 #[derive(Clone, Copy)]
@@ -23,12 +34,15 @@ enum Ticks {
     With(usize),
     /// So many of so many milliseconds, with or without a quorum, and with the same store.
     Pass(usize, u64, bool),
+    /// No tick: the node measures this allowance for slow links and disks.
+    Allow(u32),
 }
 
 impl Step for Ticks {
     fn tell(&self) -> String {
         match *self {
             Ticks::With(applied) => format!("1 ms passes, and the node has applied {:?}", &log()[..applied]),
+            Ticks::Allow(ms) => format!("the allowance becomes {ms} ms"),
             Ticks::Pass(count, ms, true) => format!("{count} ticks of {ms} ms pass"),
             Ticks::Pass(count, ms, false) => format!("{count} ticks of {ms} ms pass without a quorum"),
         }
@@ -39,6 +53,7 @@ impl Step for Ticks {
 struct Node {
     timers: LeaseTimers,
     applied: usize,
+    allowance_ms: u64,
     /// The highest serial number that the node has seen.
     newest: u64,
     /// The milliseconds that have counted since each renewal was first seen.
@@ -49,7 +64,7 @@ impl Node {
     fn tick(&mut self, ms: u64, has_quorum: bool, store: &Mvcc) {
         self.timers.tick(ms, has_quorum, store);
         // Of a longer tick, the node may have been paused for the rest.
-        self.ages.values_mut().for_each(|age| *age += if has_quorum { ms.min(500) } else { 0 });
+        self.ages.values_mut().for_each(|age| *age += if has_quorum { ms.min(500 + self.allowance_ms) } else { 0 });
         if store.last_serial() >= self.newest {
             self.newest = store.last_serial();
             self.ages = store.leases().map(|it| (it, self.ages.get(&it).copied().unwrap_or(0))).collect();
@@ -57,7 +72,7 @@ impl Node {
     }
 
     fn inspect(&self, stores: &[Mvcc]) -> Check {
-        for (leads, delay) in [(true, 0), (false, 500)] {
+        for (leads, delay) in [(true, self.allowance_ms / 2), (false, self.allowance_ms / 2 + 500)] {
             let over = self.ages.iter().filter(|((_, lease), age)| **age >= 1000 * lease.ttl as u64 + delay);
             let wanted = Vec::from_iter(over.map(|((id, lease), _)| Expiry { lease: *id, serial: lease.serial }));
             let mut due = self.timers.due(leads);
@@ -108,7 +123,7 @@ fn slow_cluster() -> Check {
         timers.reported(true);
         for (ms, waits) in [(1999, true), (1, false)] {
             timers.observe(ms, Contact::Quorum, &state);
-            same!(timers.is_catching_up(0, 3), waits, "whether questions wait in a slow cluster");
+            same!(timers.is_catching_up(0, NEWEST_LEVEL), waits, "whether questions wait in a slow cluster");
         }
         if let Some(report) = report {
             state.machine.apply(&report.into());
@@ -138,13 +153,17 @@ pub(super) fn explore() -> Found {
     }
     let mut steps = Vec::from_iter((1..stores.len()).map(Ticks::With));
     steps.extend([Ticks::Pass(3, 500, true), Ticks::Pass(1, 499, true), Ticks::Pass(1, 9000, true)]);
-    steps.push(Ticks::Pass(1, 500, false));
+    steps.extend([Ticks::Pass(1, 500, false), Ticks::Allow(2000), Ticks::Allow(0)]);
     let inspected = stores.clone();
     let apply = move |node: &mut Node, ticks: &Ticks| {
         match *ticks {
             Ticks::With(applied) => {
                 node.applied = applied;
                 node.tick(1, true, &stores[applied]);
+            }
+            Ticks::Allow(ms) => {
+                node.allowance_ms = ms.into();
+                node.timers.set_allowance(ms);
             }
             Ticks::Pass(count, ms, has_quorum) => {
                 (0..count).for_each(|_| node.tick(ms, has_quorum, &stores[node.applied]));

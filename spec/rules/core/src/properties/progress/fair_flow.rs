@@ -2,11 +2,12 @@
 //! due. How a real node gets there is up to the runtime, and is tested in the simulation.
 
 use super::schedule::Schedule;
+use crate::properties::participants::MsgOf;
 use crate::properties::specified::Specified;
-use paxos_model::replica::Role;
 use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::flow::{Flow, Proposals, Window};
-use paxos_model::replica::room::Allowance;
+use paxos_model::replica::inputs::{Flow, Measurements, Proposals, Window};
+use paxos_model::replica::{Role, Timer};
+use paxos_model::trace::Input;
 use stateright::actor::Id;
 
 /// The nodes to which a step sends requests, and sends proposals again.
@@ -17,16 +18,24 @@ pub(super) struct FairFlow {
 }
 
 impl FairFlow {
-    pub(super) fn allowance(self, chunk_bytes: usize) -> Allowance {
+    pub(super) fn measured(self, chunk_bytes: usize) -> Measurements {
         let proposals = self.voter.map(|voter| Proposals { voter, from: 0, below: Slot::MAX });
         let flow = Flow { route: self.route, requests_below: u64::MAX, proposals, ..Flow::default() };
         let window = Window { chunks: 2, chunk_bytes, ..Window::default() };
-        Allowance { flow: Some(flow), window: Some(window), ..Allowance::default() }
+        Measurements { flow: Some(flow), window: Some(window), ..Measurements::default() }
     }
 }
 
 impl<M: Specified> Schedule<'_, M> {
-    pub(super) fn fair_flow(&self, id: Id) -> FairFlow {
+    /// The flow for a step of node `id`, if its mode has one. Only timers send requests and
+    /// repeats. All other steps share one flow, and so their cached results.
+    pub(super) fn fair_flow(&self, id: Id, input: &Input<MsgOf<M>, Timer>) -> Option<FairFlow> {
+        let controls_flow = self.memo.replicas()[usize::from(id)].mode().controls_flow;
+        controls_flow
+            .then(|| if matches!(input, Input::Timeout(_)) { self.flow_of_timer(id) } else { FairFlow::default() })
+    }
+
+    fn flow_of_timer(&self, id: Id) -> FairFlow {
         let mut peers = self.nodes.keys().copied().filter(|peer| *peer != id && self.links.both(id, *peer));
         let state = self.node(id);
         let members = state.executor.configurations(&self.memo.replicas()[usize::from(id)].configurations);

@@ -16,7 +16,6 @@ pub struct Links {
     /// For each node, the bits of the nodes that receive its messages.
     up: [u8; NODES_MAX],
     pub(super) is_slow: bool,
-    pub(super) has_flow: bool,
 }
 
 impl Links {
@@ -34,7 +33,7 @@ impl Links {
 
     /// These directed links. Every node with a link takes part.
     pub fn directed(up: impl IntoIterator<Item = (usize, usize)>) -> Self {
-        let mut links = Links { nodes: 0, up: [0; NODES_MAX], is_slow: false, has_flow: false };
+        let mut links = Links { nodes: 0, up: [0; NODES_MAX], is_slow: false };
         for (a, b) in up {
             links.nodes |= bit(a) | bit(b);
             links.up[a] |= bit(b);
@@ -43,13 +42,9 @@ impl Links {
     }
 
     /// The same links, with a round trip that is longer than the first election timeout.
-    pub(crate) fn slow(self) -> Self {
+    #[doc(hidden)]
+    pub fn slow(self) -> Self {
         Links { is_slow: true, ..self }
-    }
-
-    /// The same links, between nodes that give their replicas a fair flow and a window.
-    pub(crate) fn with_flow(self) -> Self {
-        Links { has_flow: true, ..self }
     }
 
     /// These links in both directions.

@@ -19,7 +19,6 @@ use crate::properties::specified::Specified;
 use dashmap::DashMap;
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::Message;
-use paxos_model::replica::room::Allowance;
 use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::trace::{self, Input, OutputOf};
 use rustc_hash::FxBuildHasher;
@@ -139,9 +138,8 @@ impl<M: Specified> Memo<M> {
             return Arc::new(Step { next: state, outputs: Vec::new() });
         }
         let mut replica = Cow::Borrowed(&self.replicas[usize::from(node)]);
-        if let Some(allowance) = flow.map(|flow| flow.allowance(replica.options.bytes_max)) {
-            let takes_shortcuts = replica.allowance().takes_shortcuts;
-            replica.to_mut().allow(Allowance { takes_shortcuts, ..allowance });
+        if let Some(measured) = flow.map(|flow| flow.measured(replica.options.bytes_max)) {
+            replica.to_mut().measure(measured);
         }
         let taken = trace::step(&*replica, node, Some(self.state(state)), &None, self.input(input));
         let next = taken.state.map_or(state, |state| self.number_of(state));

@@ -253,7 +253,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
         if let Some(taken) = &mut self.taken {
             taken.push((self.round, id, self.memo.input(input).clone()));
         }
-        let flow = self.links.has_flow.then(|| self.fair_flow(id));
+        let flow = self.fair_flow(id, self.memo.input(input));
         let state = self.nodes.get_mut(&id).expect("only who takes part takes a step");
         let step = self.memo.step(id, *state, input, flow);
         *state = step.next;

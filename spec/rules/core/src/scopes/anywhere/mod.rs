@@ -38,13 +38,13 @@ use crate::properties::step::{Extent, Seen, breaks_promises};
 use crate::properties::transition::stored_or_empty;
 use crate::refinement::invariant::clauses;
 use crate::refinement::protocol::Domain;
+use crate::scopes::cluster::current_replica;
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
 use closed::Closed;
 use messages::{CLIENT, messages, requests};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::Message;
-use paxos_model::replica::room::Allowance;
 use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::{self, Input};
 use stateright::actor::Id;
@@ -205,9 +205,8 @@ impl Part {
         let sent = sent.chain(requests().map(|msg| (CLIENT.into(), msg)));
         let timers = [Timer::Election, Timer::Resend, Timer::Flush, Timer::Deadline(1)].map(Input::Timeout);
         let inputs = sent.map(|(src, msg)| Input::Deliver { src, msg }).chain(timers).chain([Input::Start]).collect();
-        let mut replica = Replica::<Audit>::new(Configuration::of_voters(NODES), options.clone());
+        let replica = current_replica::<Audit>(Configuration::of_voters(NODES), options.clone());
         // A leader at work has a read that waits for its round.
-        replica.allow(Allowance { takes_shortcuts: !is_at_work, ..Allowance::default() });
         let locals = locals(&replica, bounds, node);
         let closed = Closed::new(bounds, &replica, node, &locals);
         let all = if *is_at_work { at_work(&replica, bounds, node, &locals) } else { locals };

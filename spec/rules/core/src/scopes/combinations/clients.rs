@@ -2,10 +2,10 @@
 
 use super::Draw;
 use super::cluster::{Cluster, DEADLINE, Verdict};
-use crate::properties::participants::{ATTEMPTS, Item, Want};
-use crate::properties::sequential::Ret;
-use crate::scopes::blocks::put;
-use paxos_model::kv::Query;
+use super::workload::Workload;
+use crate::properties::audit::Tagged;
+use crate::properties::participants::{ATTEMPTS, ItemOf, WantOf};
+use crate::properties::sequential::RetOf;
 use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionId};
 use stateright::actor::Id;
 
@@ -33,26 +33,26 @@ impl Client {
     }
 
     /// Asks for `want` at the first of `nodes`.
-    pub(super) fn begin(&mut self, cluster: &mut Cluster, want: Want, nodes: Vec<Id>) -> Verdict {
+    pub(super) fn begin<M: Workload>(&mut self, cluster: &mut Cluster<M>, want: WantOf<M>, nodes: Vec<Id>) -> Verdict {
         if let Some((_, sequence)) = &mut self.session {
             *sequence += 1;
         }
-        cluster.judge.scripts.entry(self.id).or_default().push(Item { want, nodes });
+        cluster.judge.scripts.entry(self.id).or_default().push(ItemOf { want, nodes });
         self.attempt(cluster, 0)
     }
 
-    fn item(&self, cluster: &Cluster) -> (usize, Item) {
+    fn item<M: Workload>(&self, cluster: &Cluster<M>) -> (usize, ItemOf<M>) {
         let script = &cluster.judge.scripts[&self.id];
         (script.len() - 1, script[script.len() - 1].clone())
     }
 
-    fn attempt(&mut self, cluster: &mut Cluster, attempt: usize) -> Verdict {
-        let (index, Item { want, nodes }) = self.item(cluster);
+    fn attempt<M: Workload>(&mut self, cluster: &mut Cluster<M>, attempt: usize) -> Verdict {
+        let (index, ItemOf { want, nodes }) = self.item(cluster);
         let session = self.session.map(|(session, sequence)| (OperationId { session, sequence }, sequence));
         let request = match want {
-            Want::Command(command) => Request::Write { session, act: Act::Apply(command) },
-            Want::Read(query) => Request::Read(query),
-            Want::LocalRead(query) => Request::LocalRead(query),
+            WantOf::Command(command) => Request::Write { session, act: Act::Apply(command) },
+            WantOf::Read(query) => Request::Read(query),
+            WantOf::LocalRead(query) => Request::LocalRead(query),
             _ => Request::Write { session: None, act: Act::OpenSession },
         };
         self.attempts = Some((attempt + 1, cluster.round));
@@ -65,34 +65,34 @@ impl Client {
     }
 
     /// Takes the answer, or asks the next node, or gives up unless it waits for a write.
-    pub(super) fn go_on(&mut self, cluster: &mut Cluster) -> Verdict {
+    pub(super) fn go_on<M: Workload>(&mut self, cluster: &mut Cluster<M>) -> Verdict {
         let Some((attempts, _)) = self.attempts else { return Ok(()) };
         let (index, item) = self.item(cluster);
         let progress = cluster.now.record.operations.get(&(self.id, index)).cloned().unwrap_or_default();
-        if let Some(Ret::Session(session)) = progress.done {
+        if let Some(RetOf::Session(session)) = progress.done {
             self.session = Some((session, 0));
         }
         if !progress.returned {
             if attempts < item.nodes.len() {
                 return self.attempt(cluster, attempts);
             }
-            if !self.is_overdue(cluster) || progress.invoked && matches!(item.want, Want::Command(_)) {
+            if !self.is_overdue(cluster) || progress.invoked && matches!(item.want, WantOf::Command(_)) {
                 return Ok(());
             }
             // A read without an answer says as little as one that was refused.
-            let in_history = progress.invoked && matches!(item.want, Want::Read(_));
-            cluster.now.record.answer(self.id, index, Ret::Refused, in_history);
+            let in_history = progress.invoked && matches!(item.want, WantOf::Read(_));
+            cluster.now.record.answer(self.id, index, RetOf::Refused, in_history);
         }
         self.attempts = None;
         Ok(())
     }
 
-    fn is_overdue(&self, cluster: &Cluster) -> bool {
+    fn is_overdue<M: Workload>(&self, cluster: &Cluster<M>) -> bool {
         self.attempts.is_some_and(|(_, since)| cluster.round > since + DEADLINE)
     }
 }
 
-/// The clients that read and write the key `k`.
+/// The clients that read and write.
 pub(super) struct Clients {
     all: [Client; 2],
     operations: u8,
@@ -105,7 +105,7 @@ impl Clients {
     }
 
     /// Lets one client go on.
-    pub(super) fn act(&mut self, cluster: &mut Cluster) -> Verdict {
+    pub(super) fn act<M: Workload>(&mut self, cluster: &mut Cluster<M>) -> Verdict {
         let successor = FIRST - self.all.len() - self.unknown;
         let client = &mut self.all[cluster.random.below(2)];
         client.go_on(cluster)?;
@@ -118,13 +118,16 @@ impl Clients {
             return Ok(());
         }
         self.operations += 1;
-        let (tag, query) = (self.operations, Query::Get("k".into()));
+        let (tag, query) = (self.operations, M::read(&mut cluster.random));
         let (want, attempts) = match cluster.random.below(8) {
-            0..3 => (Want::Read(query), 2),
-            3 => (Want::LocalRead(query), 1),
-            4..6 if client.session.is_none() => (Want::Session, 1),
+            0..3 => (WantOf::Read(query), 2),
+            3 => (WantOf::LocalRead(query), 1),
+            4..6 if client.session.is_none() => (WantOf::Session, 1),
             // Only a session makes it safe to send a write again.
-            _ => (Want::Command(put(tag, "k", &tag.to_string(), None)), if client.session.is_some() { 4 } else { 1 }),
+            _ => (
+                WantOf::Command(Tagged { tag, command: M::write(&mut cluster.random, &tag.to_string()) }),
+                if client.session.is_some() { 4 } else { 1 },
+            ),
         };
         let up: Vec<Id> = cluster.up.iter().copied().map(Id::from).collect();
         let nodes = (0..attempts).map(|_| cluster.random.pick(&up)).collect();

@@ -1,19 +1,21 @@
 //! The nodes of a run: takes their steps, keeps their timers, and judges steps and states.
 
 use super::features::NODES;
-use super::{INSTALLED, RESTARTED_AT_LEVEL_0};
+use super::workload::Workload;
+use super::{Draw, INSTALLED, PERMITTED, RESTARTED_AT_LEVEL_0, measurements};
 use crate::collections::VecMap;
 use crate::engine::{Random, Settings, System};
-use crate::properties::audit::Audit;
+use crate::properties::audit::AuditOf;
 use crate::properties::effect::Effect;
 use crate::properties::judge::{Judge, Rule};
-use crate::properties::participants::{Msg, Participant};
+use crate::properties::participants::{MsgOf, ParticipantOf};
 use crate::properties::progress::Links;
 use crate::properties::step::Seen;
 use crate::scopes::prefix::{Beginning, Broken, Played, Seat};
 use crate::scopes::referee::Referee;
-use crate::scopes::{Scope, SystemOf, cluster, explanation};
-use paxos_model::kv::Kv;
+use crate::scopes::{ScopeInMode, SystemOf, cluster, explanation};
+use paxos_model::machine::StateMachine;
+use paxos_model::replica::inputs::Measurements;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::{State, Timer};
 use paxos_model::trace::Input;
@@ -21,21 +23,21 @@ use stateright::actor::Id;
 use std::collections::BTreeSet;
 
 /// A message with its sender and its receiver.
-pub(super) type Envelope = (Id, Id, Msg);
+pub(super) type Envelope<M> = (Id, Id, MsgOf<M>);
 /// The error has the properties that are violated, each with the reason.
 pub(super) type Verdict = Result<(), Vec<(&'static str, String)>>;
 
 /// After this many rounds, a request has reached its deadline.
 pub(super) const DEADLINE: u64 = 20;
 
-pub(super) struct Cluster {
-    scope: Scope,
-    parties: Vec<Participant>,
+pub(super) struct Cluster<M: Workload> {
+    scope: ScopeInMode<M>,
+    parties: Vec<ParticipantOf<M>>,
     /// Clients and the operator tell it what they ask for.
-    pub(super) judge: Judge,
+    pub(super) judge: Judge<M>,
     /// Judges states. It is kept for what it has cached of nodes and messages.
-    system: SystemOf<Kv>,
-    pub(super) now: Beginning,
+    system: SystemOf<M>,
+    pub(super) now: Beginning<M>,
     /// The nodes that run.
     pub(super) up: BTreeSet<usize>,
     /// The time, in resend intervals.
@@ -43,13 +45,17 @@ pub(super) struct Cluster {
     /// The round in which each timer runs out.
     due: VecMap<(usize, Timer), u64>,
     pub(super) random: Random,
+    /// Whether the measurements are drawn. Otherwise a node only knows which peers run.
+    pub(super) varies: bool,
+    /// The measurements that were drawn, each with the index of its step.
+    pub(super) measured: Vec<(usize, Measurements)>,
     /// Events that are no steps, each with the index of the step after it.
     pub(super) notes: Vec<(usize, String)>,
     pub(super) witnessed: BTreeSet<&'static str>,
 }
 
-impl Cluster {
-    pub(super) fn new(scope: &Scope, random: Random) -> Result<Self, Box<Broken>> {
+impl<M: Workload> Cluster<M> {
+    pub(super) fn new(scope: &ScopeInMode<M>, random: Random) -> Result<Self, Box<Broken<M>>> {
         let judge = Judge { names_members: true, reads_locally: true, ..scope.judge() };
         let mut cluster = Cluster {
             now: scope.begin(None)?,
@@ -61,6 +67,8 @@ impl Cluster {
             round: 0,
             due: VecMap::new(),
             random,
+            varies: false,
+            measured: Vec::new(),
             notes: Vec::new(),
             witnessed: BTreeSet::new(),
         };
@@ -70,7 +78,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    pub(super) fn state(&self, node: usize) -> &State<Audit> {
+    pub(super) fn state(&self, node: usize) -> &State<AuditOf<M>> {
         self.now.seats[node].state.replica().expect("every participant is a replica")
     }
 
@@ -98,15 +106,16 @@ impl Cluster {
         Ok(())
     }
 
-    pub(super) fn deliver(&mut self, (src, dst, msg): Envelope) -> Verdict {
+    pub(super) fn deliver(&mut self, (src, dst, msg): Envelope<M>) -> Verdict {
         self.step(dst.into(), Input::Deliver { src, msg })
     }
 
     /// Takes a step of a node, unless the node is down, and judges it.
-    pub(super) fn step(&mut self, node: usize, input: Input<Msg, Timer>) -> Verdict {
+    pub(super) fn step(&mut self, node: usize, input: Input<MsgOf<M>, Timer>) -> Verdict {
         if !self.up.contains(&node) {
             return Ok(());
         }
+        self.measure(node, &input);
         let before = self.now.seats[node].clone();
         let (Seat { state, stored, timers }, mut set) = (&mut self.now.seats[node], Vec::new());
         let (sends, saved, changed) =
@@ -127,8 +136,31 @@ impl Cluster {
         verdict(self.now.explain(&self.judge, broken))
     }
 
-    fn judge_step(&mut self, seen: &Seen<'_>) -> Vec<(Rule, String)> {
-        let (mut broken, effect) = (self.judge.broken_anyway(seen), Effect::of(seen));
+    fn measure(&mut self, node: usize, input: &Input<MsgOf<M>, Timer>) {
+        let (ParticipantOf::Replica(replica), Some(state)) =
+            (&mut self.parties[node], self.now.seats[node].state.replica())
+        else {
+            return;
+        };
+        let mut measured = Measurements::default();
+        let is_drawn = self.varies && self.random.one_in(3);
+        if is_drawn {
+            let peers = Vec::from_iter(self.up.iter().filter(|peer| **peer != node).map(|peer| Id::from(*peer)));
+            measured =
+                measurements::draw(&mut self.random, &peers, state.durable.decided, state.durable.snapshot.applied);
+        } else if matches!(input, Input::Timeout(_)) {
+            measured.flow = Some(replica.flow_among(node.into(), state, &|peer| self.up.contains(&peer.into())));
+        }
+        if !replica.mode().controls_flow {
+            (measured.flow, measured.window) = (None, None);
+        }
+        self.measured.extend(is_drawn.then_some((self.now.steps.len(), measured)));
+        replica.measure(measured);
+    }
+
+    fn judge_step(&mut self, seen: &Seen<'_, AuditOf<M>>) -> Vec<(Rule, String)> {
+        let ParticipantOf::Replica(replica) = &self.parties[usize::from(seen.node)] else { return Vec::new() };
+        let (mut broken, effect) = (self.judge.broken_by(replica, !self.measured.is_empty(), seen), Effect::of(seen));
         if !effect.is_nothing() {
             let (record, by_record) = self.judge.observe(&self.now.record, &effect);
             self.now.record = record;
@@ -140,6 +172,9 @@ impl Cluster {
         if matches!(seen.delivered(), Some((_, Message::Part { .. }))) && after.applied > before.applied {
             self.witnessed.insert(INSTALLED);
         }
+        if after.machine.permissions_version() > before.machine.permissions_version() {
+            self.witnessed.insert(PERMITTED);
+        }
         if after.level() < before.level() && seen.after.durable.promised.round > 0 {
             self.witnessed.insert(RESTARTED_AT_LEVEL_0);
         }
@@ -148,17 +183,18 @@ impl Cluster {
 
     /// Judges the present state by all properties of states but `progress` and `recovery`. The
     /// `late` messages are in flight, too.
-    pub(super) fn judge_state(&self, late: &[Envelope]) -> Verdict {
+    pub(super) fn judge_state(&self, late: &[Envelope<M>]) -> Verdict {
         self.judge_in(self.system.clone(), late)
     }
 
     /// Judges the present state by all properties; by `progress` as if only these nodes ran.
     pub(super) fn judge_progress(&self, nodes: &[usize]) -> Verdict {
-        let scope = Scope { progress: vec![Links::among(nodes)], ..self.scope.clone() };
+        let mut scope = self.scope.clone();
+        (scope.scope.progress, scope.recovers) = (vec![Links::among(nodes)], true);
         self.judge_in(system(scope, &self.judge), &[])
     }
 
-    fn judge_in(&self, system: SystemOf<Kv>, late: &[Envelope]) -> Verdict {
+    fn judge_in(&self, system: SystemOf<M>, late: &[Envelope<M>]) -> Verdict {
         let (seats, record) = (self.now.seats.clone(), self.now.record.clone());
         let now = Beginning { seats, record, network: [&self.now.network, late].concat(), steps: Vec::new() };
         let system = system.beginning(now.into_engine());
@@ -167,8 +203,8 @@ impl Cluster {
     }
 }
 
-fn system(scope: Scope, judge: &Judge) -> SystemOf<Kv> {
-    System::new(scope.parties(), Referee::new(scope, judge.clone()), Settings::plain())
+fn system<M: Workload>(scope: ScopeInMode<M>, judge: &Judge<M>) -> SystemOf<M> {
+    System::new(scope.parties(), Referee::of(scope, judge.clone()), Settings::plain())
 }
 
 fn verdict(broken: Vec<(&'static str, String)>) -> Verdict {

@@ -1,39 +1,43 @@
 //! The features of a run, which are drawn before it begins.
 
 use super::Draw;
+use super::workload::Workload;
 use crate::engine::Random;
-use crate::scopes::Scope;
 use crate::scopes::blocks::base;
 use crate::scopes::prefix::Play;
-use paxos_model::replica::Options;
+use crate::scopes::{ScopeInMode, ScopeOf};
+use paxos_model::mvcc::NEWEST_LEVEL;
+use paxos_model::replica::{Mode, Options};
 use std::fmt;
 
 /// The number of nodes, members or not. `progress` allows no more.
 pub(super) const NODES: usize = 8;
 
 /// What a run has. Each feature is left out of some runs, so that the others have room to go deep.
-pub(super) struct Features {
+pub(super) struct Features<M: Workload> {
     /// The nodes and their options. Its bounds are not used.
-    pub(super) scope: Scope,
+    pub(super) scope: ScopeInMode<M>,
     pub(super) raises_level: bool,
     pub(super) changes_members: bool,
     pub(super) changes_settings: bool,
     pub(super) restarts: bool,
     pub(super) wipes: bool,
+    /// Whether the measurements change from step to step, as long as there are faults.
+    pub(super) varies: bool,
     /// The share of messages that are lost or late, in percent.
     pub(super) loss: usize,
     /// A fault begins or ends in one of this many rounds.
     pub(super) fault_every: usize,
 }
 
-impl Features {
+impl<M: Workload> Features<M> {
     pub(super) fn draw(random: &mut Random) -> Self {
         let voters = random.pick(&[1, 2, 3, 3, 3, 3, 4, 5]);
         let members = voters + random.pick(&[0, 0, 1, 2]);
         let is_shipped = random.one_in(12);
         // A founder's horizon is the shipped one, whatever its options say.
         let founders = if is_shipped { random.pick(&[0, voters - 1, voters, voters]) } else { 0 };
-        let scope = Scope {
+        let scope = ScopeOf {
             replicas: NODES,
             learners: (voters..members).collect(),
             joining: (members..NODES).collect(),
@@ -43,7 +47,16 @@ impl Features {
             prefix: (0..founders).map(Play::found).collect(),
             ..base(super::COMBINATIONS, "")
         };
+        let mut scope =
+            ScopeInMode { level: if random.one_in(4) { 1 } else { NEWEST_LEVEL }, ..scope.in_mode(Mode::CURRENT) };
+        if random.one_in(6) {
+            scope
+                .modes
+                .iter_mut()
+                .for_each(|mode| *mode = random.pick(&[Mode::V0_3, Mode::WITHOUT_LINKS, Mode::CURRENT]));
+        }
         Features {
+            varies: !random.one_in(4),
             scope,
             raises_level: !random.one_in(12),
             changes_members: !random.one_in(8),
@@ -53,6 +66,17 @@ impl Features {
             loss: random.pick(&[0, 0, 3, 15]),
             fault_every: random.pick(&[3, 6, 12]),
         }
+    }
+
+    /// A run with every feature at once. Its horizon is short, so that it soon has them all.
+    pub(super) fn all(random: &mut Random) -> Self {
+        let mut drawn = Features::draw(random);
+        while drawn.scope.options.horizon == Options::default().horizon || drawn.scope.joining.len() > NODES - 3 {
+            drawn = Features::draw(random);
+        }
+        let scope = ScopeInMode { level: NEWEST_LEVEL, ..drawn.scope.scope.in_mode(Mode::CURRENT) };
+        let [raises_level, changes_members, changes_settings, restarts, wipes, varies] = [true; 6];
+        Features { scope, raises_level, changes_members, changes_settings, restarts, wipes, varies, ..drawn }
     }
 }
 
@@ -83,11 +107,15 @@ fn options(random: &mut Random, is_shipped: bool) -> Options {
     }
 }
 
-impl fmt::Display for Features {
+impl<M: Workload> fmt::Display for Features<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Scope { learners, joining, options, sessions, prefix, .. } = &self.scope;
+        let ScopeOf { learners, joining, options, sessions, prefix, .. } = &*self.scope;
         let (learners, founders) = (learners.len(), prefix.len());
         let voters = NODES - joining.len() - learners;
+        let older = Vec::from_iter((0..NODES).filter(|node| self.scope.modes[*node] != Mode::CURRENT));
+        if !older.is_empty() {
+            write!(f, "an older mode at nodes {older:?}, ")?;
+        }
         write!(f, "{voters} voters, {learners} learners, {founders} founders, sessions {sessions:?}, {options:?}")
     }
 }

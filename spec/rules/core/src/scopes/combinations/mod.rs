@@ -2,7 +2,8 @@
 //!
 //! A scope has the features that its author thought of together. A run here draws its own
 //! (`features.rs`), and is then driven for thousands of steps by faults (`schedule.rs`), clients
-//! (`clients.rs`) and an operator (`operator.rs`).
+//! (`clients.rs`) and an operator (`operator.rs`). What the nodes measure changes from step to step
+//! (`measurements.rs`). Some runs have the store that ships (`workload.rs`).
 //!
 //! The properties are those of the scopes, and the same code judges them (`cluster.rs`). The choice
 //! of steps is not the engine's: a uniform choice among all messages ever sent seldom decides a
@@ -15,19 +16,26 @@ mod clients;
 mod cluster;
 mod features;
 mod hosts;
+mod measurements;
 mod operator;
 mod schedule;
+mod workload;
 
 use super::identity::{NEW_STORE_VOTES, SAFETY};
 use super::prefix::Broken;
+use super::standalone::scope::{Alone, Found, time_is_up};
 use super::story;
 use crate::engine::{NO_PANIC, Random, panic_text};
+use crate::properties::inputs;
 use crate::properties::judge::Rule;
+use crate::store::messages::RaisedStore;
 use crate::verdict::Counterexample;
 use features::Features;
+use paxos_model::kv::Kv;
 use schedule::Schedule;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use workload::Workload;
 
 /// The name that stands for these runs where a scope has its name.
 pub const COMBINATIONS: &str = "combinations";
@@ -35,6 +43,8 @@ pub const COMBINATIONS: &str = "combinations";
 const CHANGED: &str = "a complete change of members";
 const CHANGED_TWICE: &str = "a second complete change of members";
 const CHANGED_AS_SHIPPED: &str = "a complete change of members with the shipped window and horizon";
+const CHANGED_AT_NEWEST: &str = "a complete change of members at the newest feature level";
+const PERMITTED: &str = "a change of permissions in the store that ships";
 const SETTINGS_CHANGED: &str = "a change of the window";
 const REGISTERED: &str = "a registration";
 const INSTALLED: &str = "an installed snapshot";
@@ -47,7 +57,8 @@ const PROGRESS: &str = "progress";
 /// What some run must show, or the runs say too little: situations, and the properties that must
 /// have had something to judge.
 pub fn witnesses() -> impl Iterator<Item = &'static str> {
-    let of_members = [CHANGED, CHANGED_TWICE, CHANGED_AS_SHIPPED, SETTINGS_CHANGED, REGISTERED];
+    let of_members =
+        [CHANGED, CHANGED_TWICE, CHANGED_AS_SHIPPED, CHANGED_AT_NEWEST, PERMITTED, SETTINGS_CHANGED, REGISTERED];
     let of_faults = [INSTALLED, WIPED, LOST, RETURNED, RESTARTED_AT_LEVEL_0, PROGRESS];
     of_members.into_iter().chain(of_faults).chain([NEW_STORE_VOTES]).chain(Rule::ALL.map(Rule::name)).chain(SAFETY)
 }
@@ -72,9 +83,49 @@ pub fn walk(seed: u64, number: u64) -> Walked {
     if !number.is_multiple_of(4) {
         return hosts::walk(&mut random, &name);
     }
-    let features = Features::draw(&mut random);
+    if number.is_multiple_of(16) {
+        walk_with::<RaisedStore>(&Features::draw(&mut random), random, &name)
+    } else {
+        walk_with::<Kv>(&Features::draw(&mut random), random, &name)
+    }
+}
+
+/// The runs that are a part of the default check.
+pub const SCOPE: Alone = Alone {
+    name: "all-features",
+    description: "The store that ships meets faults, changes of members and settings, and any measurements at once.",
+    bounds: "up to 8 replicas at the newest feature level; seeded runs, at least 12 and until each feature was seen",
+    default: true,
+    property: "runs-keep-all-rules",
+    explore: all_features,
+};
+
+fn all_features() -> Found {
+    let mut missing = vec![CHANGED_AT_NEWEST, CHANGED_TWICE, PERMITTED, SETTINGS_CHANGED, REGISTERED, INSTALLED, LOST];
+    let mut found = Found::default();
+    for number in 0..100 {
+        if number >= 12 && missing.is_empty() || time_is_up() {
+            return found;
+        }
+        let mut random = Random::new(0, number);
+        let walked = walk_with::<RaisedStore>(&Features::all(&mut random), random, &format!("Run {number}"));
+        let steps = found.generated + walked.steps;
+        found = Found { unique: steps, generated: steps, depth: found.depth.max(walked.steps), broken: None };
+        if let Some(Counterexample { property, explanation, steps, .. }) = walked.counterexample {
+            let steps = steps.into_iter().map(|step| step.what).collect();
+            return Found { broken: Some((steps, format!("`{property}`: {explanation}"))), ..found };
+        }
+        missing.retain(|witness| !walked.witnessed.contains(witness));
+    }
+    Found {
+        broken: missing.first().map(|witness| (vec!["every run".into()], format!("no run has {witness}"))),
+        ..found
+    }
+}
+
+fn walk_with<M: Workload>(features: &Features<M>, random: Random, name: &str) -> Walked {
     let parties = features.scope.parties();
-    let counterexample = |broken: &Broken, notes: &[(usize, String)]| {
+    let counterexample = |broken: &Broken<M>, notes: &[(usize, String)]| {
         let mut steps = story::played(&parties, broken);
         for (index, note) in notes.iter().rev() {
             if let Some(step) = steps.get_mut(*index) {
@@ -91,7 +142,7 @@ pub fn walk(seed: u64, number: u64) -> Walked {
             explore: String::new(),
         }
     };
-    let mut schedule = match Schedule::new(&features, random) {
+    let mut schedule = match Schedule::new(features, random) {
         Ok(schedule) => schedule,
         Err(broken) => {
             let counterexample = Some(counterexample(&broken, &[]));
@@ -103,7 +154,13 @@ pub fn walk(seed: u64, number: u64) -> Walked {
     });
     let cluster = schedule.cluster;
     let (count, steps) = (cluster.now.steps.len(), cluster.now.steps);
-    let counterexample = ended.err().map(|properties| counterexample(&Broken { properties, steps }, &cluster.notes));
+    let mut counterexample =
+        ended.err().map(|properties| counterexample(&Broken { properties, steps }, &cluster.notes));
+    for (index, measured) in &cluster.measured {
+        if let Some(step) = counterexample.as_mut().and_then(|example| example.steps.get_mut(*index)) {
+            step.what += &inputs::in_words(measured);
+        }
+    }
     Walked { steps: count, witnessed: cluster.witnessed, counterexample }
 }
 

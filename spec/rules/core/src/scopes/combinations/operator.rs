@@ -4,11 +4,12 @@
 use super::clients::{Client, OPERATIONS_MAX};
 use super::cluster::{Cluster, Verdict};
 use super::features::{Features, NODES};
-use super::{CHANGED, CHANGED_AS_SHIPPED, CHANGED_TWICE, Draw, REGISTERED, SETTINGS_CHANGED};
+use super::workload::Workload;
+use super::{CHANGED, CHANGED_AS_SHIPPED, CHANGED_AT_NEWEST, CHANGED_TWICE, Draw, REGISTERED, SETTINGS_CHANGED};
 use crate::engine::Random;
-use crate::properties::audit::{Audit, Tagged};
-use crate::properties::participants::Want;
-use crate::scopes::blocks::put;
+use crate::properties::audit::{AuditOf, Tagged};
+use crate::properties::participants::WantOf;
+use paxos_model::mvcc::NEWEST_LEVEL;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::executor::Executor;
@@ -23,13 +24,13 @@ const OPERATOR: usize = 70;
 /// How often a change of members is requested. A leader drops it until its learners have caught up.
 const TRIES: usize = 5;
 
-pub(super) struct Operator {
+pub(super) struct Operator<M: Workload> {
     client: Client,
     /// The most advanced applied state that a node has shown.
-    known: Executor<Audit>,
+    known: Executor<AuditOf<M>>,
     file: Configuration,
     /// The change of members that is being requested, and how many tries are left.
-    desired: Option<(Act<Tagged>, usize)>,
+    desired: Option<(Act<Tagged<M::Command>>, usize)>,
     /// The voters of each requested change, with the settings that it is based on.
     requested: Vec<(Slot, Vec<Id>)>,
     /// The ends of the changes that are complete.
@@ -39,8 +40,8 @@ pub(super) struct Operator {
     tag: u8,
 }
 
-impl Operator {
-    pub(super) fn new(cluster: &Cluster) -> Self {
+impl<M: Workload> Operator<M> {
+    pub(super) fn new(cluster: &Cluster<M>) -> Self {
         Operator {
             client: Client::new(OPERATOR),
             known: Executor::default(),
@@ -54,7 +55,7 @@ impl Operator {
     }
 
     /// Looks at the nodes, and starts those that were added.
-    pub(super) fn look(&mut self, cluster: &mut Cluster) {
+    pub(super) fn look(&mut self, cluster: &mut Cluster<M>) {
         let had = self.numbers();
         for node in &cluster.up {
             if cluster.state(*node).executor.applied > self.known.applied {
@@ -70,6 +71,7 @@ impl Operator {
         let seen = [
             (changes > 0, CHANGED),
             (changes > 1, CHANGED_TWICE),
+            (changes > 0 && settings.level == NEWEST_LEVEL, CHANGED_AT_NEWEST),
             (
                 changes > 0 && (settings.window, settings.horizon) == (shipped.window, shipped.horizon),
                 CHANGED_AS_SHIPPED,
@@ -86,8 +88,8 @@ impl Operator {
     }
 
     /// Whether the level is raised, and the operator can ask for more.
-    pub(super) fn is_ready(&self) -> bool {
-        self.known.settings.is_some() && self.client.session.is_some()
+    pub(super) fn is_ready(&self, features: &Features<M>) -> bool {
+        self.known.level() == features.scope.level && self.client.session.is_some()
     }
 
     /// The configurations whose members must not be switched off.
@@ -113,7 +115,7 @@ impl Operator {
     }
 
     /// Requests one thing, or nothing.
-    pub(super) fn act(&mut self, cluster: &mut Cluster, features: &Features) -> Verdict {
+    pub(super) fn act(&mut self, cluster: &mut Cluster<M>, features: &Features<M>) -> Verdict {
         let up: Vec<usize> = cluster.up.iter().copied().collect();
         let leads = |node: &usize| matches!(cluster.state(*node).role, replica::Role::Leading(_));
         let leaders: Vec<usize> = up.iter().copied().filter(leads).collect();
@@ -124,7 +126,7 @@ impl Operator {
         self.client.session.take_if(|(session, _)| session.slot < *applied && !sessions.contains_key(session));
         let Some((session, sequence)) = self.client.session else {
             let begins = self.client.is_idle() && !leaders.is_empty();
-            return if begins { self.client.begin(cluster, Want::Session, vec![node]) } else { Ok(()) };
+            return if begins { self.client.begin(cluster, WantOf::Session, vec![node]) } else { Ok(()) };
         };
         let Some(act) = self.draw(&mut cluster.random, features) else { return Ok(()) };
         let id = OperationId { session, sequence: sequence + 1 };
@@ -134,12 +136,15 @@ impl Operator {
         cluster.deliver((OPERATOR.into(), node, Message::Forward { operations: [operation].into(), relayed: false }))
     }
 
-    fn draw(&mut self, random: &mut Random, features: &Features) -> Option<Act<Tagged>> {
+    fn draw(&mut self, random: &mut Random, features: &Features<M>) -> Option<Act<Tagged<M::Command>>> {
         let options = &features.scope.options;
         let Some(settings) = self.known.settings.clone() else {
             let settings = Settings { horizon: options.horizon, ..Settings::of_file(&self.file, options) };
             return if features.raises_level { Some(Act::RaiseLevel(settings.into())) } else { self.write(random) };
         };
+        if settings.level < features.scope.level && !random.one_in(4) {
+            return Some(Act::RaiseLevel(Settings { level: settings.level + 1, ..Settings::clone(&settings) }.into()));
+        }
         if let Some((act @ Act::ChangeMembers { based_on, .. }, tries @ 1..)) = self.desired.take()
             && based_on == settings.since
         {
@@ -169,12 +174,15 @@ impl Operator {
     }
 
     /// A write beside the key of the clients. The values make a state of several chunks.
-    fn write(&mut self, random: &mut Random) -> Option<Act<Tagged>> {
+    fn write(&mut self, random: &mut Random) -> Option<Act<Tagged<M::Command>>> {
         self.tag = self.tag.checked_add(1)?;
-        Some(Act::Apply(put(self.tag, &format!("l{}", random.below(6)), &"v".repeat(random.pick(&[1, 60])), None)))
+        Some(Act::Apply(Tagged {
+            tag: self.tag,
+            command: M::ballast(&format!("l{}", random.below(6)), &"v".repeat(random.pick(&[1, 60]))),
+        }))
     }
 
-    fn members(&mut self, random: &mut Random, settings: &Settings) -> Option<Act<Tagged>> {
+    fn members(&mut self, random: &mut Random, settings: &Settings) -> Option<Act<Tagged<M::Command>>> {
         let mut members = Vec::new();
         // Some changes keep most members, and some keep few.
         let stays = random.pick(&[2, 4, 8]);

@@ -8,10 +8,11 @@ use super::clients::Clients;
 use super::cluster::{Cluster, Envelope, Verdict};
 use super::features::{Features, NODES};
 use super::operator::Operator;
+use super::workload::Workload;
 use super::{Draw, LOST, PROGRESS, RETURNED, WIPED};
 use crate::collections::VecSet;
 use crate::engine::Random;
-use crate::properties::participants::{Msg, Stored};
+use crate::properties::participants::{MsgOf, Stored};
 use crate::scopes::prefix::Broken;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::durable::Durable;
@@ -29,20 +30,20 @@ const HOPS_MAX: usize = 40;
 /// No further round of faults begins after this many slots. The properties read the whole log.
 const SLOTS_MAX: usize = 320;
 
-pub(super) struct Schedule<'a> {
-    features: &'a Features,
-    pub(super) cluster: Cluster,
+pub(super) struct Schedule<'a, M: Workload> {
+    features: &'a Features<M>,
+    pub(super) cluster: Cluster<M>,
     clients: Clients,
-    operator: Operator,
+    operator: Operator<M>,
     /// The links that carry nothing, from one node to another.
     cut: VecSet<(usize, usize)>,
     /// A kind of message that does not reach these nodes.
-    filtered: Option<(Discriminant<Msg>, BTreeSet<usize>)>,
-    late: Vec<Envelope>,
+    filtered: Option<(Discriminant<MsgOf<M>>, BTreeSet<usize>)>,
+    late: Vec<Envelope<M>>,
 }
 
-impl<'a> Schedule<'a> {
-    pub(super) fn new(features: &'a Features, random: Random) -> Result<Self, Box<Broken>> {
+impl<'a, M: Workload> Schedule<'a, M> {
+    pub(super) fn new(features: &'a Features<M>, random: Random) -> Result<Self, Box<Broken<M>>> {
         let cluster = Cluster::new(&features.scope, random)?;
         let (clients, operator) = (Clients::new(), Operator::new(&cluster));
         Ok(Schedule { features, cluster, clients, operator, cut: VecSet::new(), filtered: None, late: Vec::new() })
@@ -51,12 +52,13 @@ impl<'a> Schedule<'a> {
     pub(super) fn run(&mut self) -> Verdict {
         // To raise the level takes every member, which faults seldom allow.
         for _ in 0..self.cluster.random.pick(&[0, CALM_ROUNDS, CALM_ROUNDS, CALM_ROUNDS]) {
-            if !self.operator.is_ready() {
+            if !self.operator.is_ready(self.features) {
                 self.operator.act(&mut self.cluster, self.features)?;
                 self.round(HOPS_MAX, 0)?;
             }
         }
         for _ in 0..1 + self.cluster.random.below(2) {
+            self.cluster.varies = self.features.varies;
             for _ in 0..10 + self.cluster.random.below(120) {
                 if self.cluster.now.record.chosen.len() < SLOTS_MAX {
                     self.round_of_faults()?;
@@ -103,7 +105,7 @@ impl<'a> Schedule<'a> {
     }
 
     /// Delivers a message or loses it. A copy may arrive much later in both cases.
-    fn carry(&mut self, envelope: Envelope, loss: usize) -> Verdict {
+    fn carry(&mut self, envelope: Envelope<M>, loss: usize) -> Verdict {
         let (src, dst, random) = (usize::from(envelope.0), usize::from(envelope.1), &mut self.cluster.random);
         let filters = |(kind, nodes): &(_, BTreeSet<usize>)| *kind == discriminant(&envelope.2) && nodes.contains(&dst);
         let is_lost =
@@ -207,6 +209,7 @@ impl<'a> Schedule<'a> {
     /// Lets some nodes that suffice run without faults or new requests, and judges `progress`.
     fn calm(&mut self) -> Verdict {
         self.heal();
+        self.cluster.varies = false;
         let mut nodes = self.startable();
         for _ in 0..self.cluster.random.pick(&[0, 4, 30]) {
             let fewer = &nodes - &BTreeSet::from([self.cluster.random.below(NODES)]);

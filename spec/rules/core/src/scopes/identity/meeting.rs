@@ -292,10 +292,16 @@ impl<'a> Meeting<'a> {
         let (node, before) = (self.world.node(host), self.world.view(host));
         let copy = |at: &Host| (at.state().clone(), Some(at.disk().durable.clone()));
         let noted = self.world.handled.is_some().then(|| (input.clone(), copy(&self.world.hosts[host])));
+        let peers = if input == Input::Timeout(Timer::Resend) {
+            self.peers(host).map(|peer| self.world.node(peer)).collect()
+        } else {
+            Vec::new()
+        };
         let World { seats, hosts, .. } = &mut *self.world;
         let process = hosts[host].process_mut();
         let state = Cow::Owned(process.state.take().expect("no handler runs"));
-        let Stepped { state, saved, sends, will_flush } = cluster::step(&seats[host].1, node, state, input);
+        let Stepped { state, saved, sends, will_flush } =
+            cluster::step_among(&seats[host].1, (node, &|peer| peers.contains(&peer)), state, input);
         process.state = Some(state.into_owned());
         let noted = noted.map(|(input, state)| (input, state, sends.clone()));
         self.network.flushes.extend(will_flush.then_some(host));

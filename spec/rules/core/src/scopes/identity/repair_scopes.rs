@@ -13,12 +13,13 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
     vec![repaired(), interrupted(), false_alarms(), two_of_five(), copy(), not_repaired(), false_alarms_longer()]
 }
 
-fn at_level_3(group: &str) -> Vec<Action> {
-    [raised(group), vec![RaiseAgain(g(group)), RaiseAgain(g(group)), write(group)]].concat()
+fn at_newest_level(group: &str) -> Vec<Action> {
+    [raised(group), vec![RaiseAgain(g(group)); paxos_model::mvcc::NEWEST_LEVEL as usize - 1], vec![write(group)]]
+        .concat()
 }
 
 fn of_three(name: &'static str, description: &'static str, script: &[Action]) -> IdentityScope {
-    scope(name, description, Seat::cluster(3, 3, false), &[&at_level_3("012"), script])
+    scope(name, description, Seat::cluster(3, 3, false), &[&at_newest_level("012"), script])
 }
 
 fn repaired() -> IdentityScope {
@@ -62,7 +63,7 @@ fn false_alarms_longer() -> IdentityScope {
 
 fn two_of_five() -> IdentityScope {
     let description = "Two of five nodes are damaged, and are repaired one after the other.";
-    let script: [&[Action]; 2] = [&at_level_3("01234"), &[write("012"), Damage(2)]];
+    let script: [&[Action]; 2] = [&at_newest_level("01234"), &[write("012"), Damage(2)]];
     IdentityScope {
         moves: vec![(4, vec![Chore(g("34012"))]), (1, vec![Damage(1)])],
         recovering: g("34012"),
@@ -73,7 +74,7 @@ fn two_of_five() -> IdentityScope {
 
 fn copy() -> IdentityScope {
     let description = "A copy of a disk is damaged, beside its original or in the place of it.";
-    let script: [&[Action]; 2] = [&at_level_3("012"), &[Image(1), Stop(1), Restore(1, 3)]];
+    let script: [&[Action]; 2] = [&at_newest_level("012"), &[Image(1), Stop(1), Restore(1, 3)]];
     IdentityScope {
         moves: vec![
             (3, vec![Meet(g("023")), Restart(1), Meet(g("021")), Damage(1), Damage(3)]),

@@ -7,6 +7,7 @@ use super::past::{Judge, Past, disk_id, scrambled};
 use super::repair::Repairs;
 use crate::collections::{VecMap, collect};
 use crate::properties::audit::{Audit, Tagged};
+use crate::scopes::cluster::current_replica;
 use crate::scopes::space::salted;
 use paxos_model::identity::{
     Abandoned, Addresses, Calling, History, Identity, Opened, Origin, Participation, Record, StoreNumber, View, is_pair,
@@ -151,9 +152,9 @@ impl World {
     pub fn new(seats: &[Seat]) -> World {
         let options = Options { pre_vote: false, window: 1, snapshot_every: 0, ..Options::default() };
         let replica = |seat: &Seat| {
-            let mut replica = Replica::new(Configuration::of_voters(seat.file), options.clone());
-            // Levels 2 and 3 change nothing in this state machine. Repairs need the latter.
-            replica.level = 3;
+            let mut replica = current_replica(Configuration::of_voters(seat.file), options.clone());
+            // The levels from 2 on change nothing in this state machine. Repairs need level 3.
+            replica.level = paxos_model::mvcc::NEWEST_LEVEL;
             replica
         };
         World {

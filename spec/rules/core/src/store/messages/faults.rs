@@ -20,30 +20,30 @@ type Machine = AuditOf<RaisedStore>;
 type Now<'a> = View<'a, ParticipantOf<RaisedStore>, Referee<RaisedStore>>;
 type Rule = WitnessRule<Referee<RaisedStore>, RaisedStore>;
 
-/// Each fault as it is spelt in the names of scopes, with its witness.
-const FAULTS: [(&str, Rule); 7] = [
-    ("-loss", ("sometimes a read shows a command whose proposal its node lost", Depends::All, lost)),
-    ("-duplicate", ("sometimes a read follows a command that arrived twice", Depends::All, repeated)),
-    ("-reordering", ("sometimes a read waits while one command overtakes another", Depends::All, reordered)),
-    ("-new-leader", ("sometimes a new leader shows a command that it recovered", Depends::All, recovered)),
-    ("-restart", ("sometimes a read waits at a store that was rebuilt from disk", Depends::All, restarted)),
-    ("-snapshot", ("sometimes a read shows a command that came in a snapshot", Depends::All, installed)),
-    ("-batch", ("sometimes a read shows two commands of one entry", Depends::All, batched)),
-];
+pub(super) const LOSS: Rule = ("sometimes a read shows a command whose proposal its node lost", Depends::All, lost);
+pub(super) const DUPLICATE: Rule = ("sometimes a read follows a command that arrived twice", Depends::All, repeated);
+pub(super) const REORDERING: Rule =
+    ("sometimes a read waits while one command overtakes another", Depends::All, reordered);
+pub(super) const NEW_LEADER: Rule =
+    ("sometimes a new leader shows a command that it recovered", Depends::All, recovered);
+pub(super) const RESTART: Rule =
+    ("sometimes a read waits at a store that was rebuilt from disk", Depends::All, restarted);
+pub(super) const SNAPSHOT: Rule = ("sometimes a read shows a command that came in a snapshot", Depends::All, installed);
+pub(super) const BATCH: Rule = ("sometimes a read shows two commands of one entry", Depends::All, batched);
 
-/// The witnesses of the faults that `scope` is named after. In each scope, the first command must
-/// also succeed: a store that refuses it would pass without the feature.
-pub(super) fn witnesses(scope: &Scope) -> Vec<Rule> {
+/// The witnesses of a scope with `fault`. The first command must also succeed: a store that
+/// refuses it would pass without the feature.
+pub(super) fn witnesses(fault: Rule) -> Vec<Rule> {
     let succeeds: Rule = ("sometimes the command of the feature succeeds", Depends::Record, |now, scope| {
         let done = first_command(now, scope).and_then(|progress| progress.done.as_ref());
         matches!(done, Some(RetOf::Reply(Reply::Returned(returned))) if returned.result.is_ok())
     });
-    FAULTS.into_iter().filter(|(fault, _)| scope.name.contains(fault)).map(|(_, rule)| rule).chain([succeeds]).collect()
+    vec![fault, succeeds]
 }
 
-/// The node has applied the command, and has not stored it: so it never voted for it.
+/// The node has applied the command, and had to fetch it: so it never voted for it.
 fn lost(now: &Now<'_>, _: &Scope) -> bool {
-    answering(now).is_some_and(|node| node.shown(FIRST).any(|slot| !node.stored.log.contains_key(&slot)))
+    answering(now).is_some_and(|node| node.shown(FIRST).any(|slot| has_fetched(now, node.id, slot)))
 }
 
 /// The client sends the command once, so only a repeated message puts it into two slots.
@@ -60,13 +60,13 @@ fn reordered(now: &Now<'_>, _: &Scope) -> bool {
     })
 }
 
-/// Only the old leader was asked for the command, and it has a vote in the new leader's ballot.
+/// Only the old leader was asked for the command, and the new one has decided it in its ballot.
 fn recovered(now: &Now<'_>, scope: &Scope) -> bool {
     let Some(node) = answering(now) else { return false };
-    let Role::Leading(leader) = &node.state.role else { return false };
-    let has_vote = |slot| nodes(now).any(|voter| voter.stored.accepted.get(&slot) == Some(&leader.ballot));
+    let Role::Leading(_) = &node.state.role else { return false };
+    let has_proposed = |slot| node.stored.promised_at <= slot && !has_fetched(now, node.id, slot);
     let is_asked_once = first_command(now, scope).is_some_and(|progress| progress.open.len() == 1);
-    usize::from(node.id) != 0 && is_asked_once && node.shown(FIRST).any(has_vote)
+    usize::from(node.id) != 0 && is_asked_once && node.shown(FIRST).any(has_proposed)
 }
 
 /// Without elections, only a restart makes a node forget its leader.
@@ -106,6 +106,11 @@ fn nodes<'a>(now: &Now<'a>) -> impl Iterator<Item = Node<'a>> {
     now.locals().filter_map(|local| {
         Some(Node { id: local.node.into(), state: local.state.replica()?, stored: local.stored.as_deref()? })
     })
+}
+
+/// A `Fetch` stays in the network.
+fn has_fetched(now: &Now<'_>, node: Id, slot: Slot) -> bool {
+    now.messages().any(|it| it.src == node && matches!(it.msg, Message::Fetch { from, .. } if from <= slot))
 }
 
 /// The nodes at which a read waits.

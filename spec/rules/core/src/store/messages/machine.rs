@@ -4,9 +4,6 @@ use crate::display::{Fields, Words};
 use crate::properties::judged::Judged;
 use crate::properties::sequential::{OpOf, RetOf};
 use crate::properties::specified::Specified;
-use crate::scopes::ScopeOf;
-use crate::scopes::referee::Referee;
-use crate::scopes::witness::WitnessRule;
 use crate::store::standalone::requests::{put, txn};
 use crate::store::standalone::{Reference, brief, raised};
 use paxos_model::kv::Kv;
@@ -17,8 +14,8 @@ use paxos_model::mvcc::{
 use serde::{Deserialize, Serialize};
 use stateright::semantics::SequentialSpec;
 
-/// [`Mvcc`], at feature level 2 from the first slot on. The replicas around it stay at level 0:
-/// [`crate::store::replicated`] checks the raise.
+/// [`Mvcc`], at the newest feature level from the first slot on, whatever the level of the replicas
+/// around it. [`crate::store::replicated`] checks the raise.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RaisedStore(Mvcc);
 
@@ -92,6 +89,14 @@ impl StateMachine for RaisedStore {
         Mvcc::item_size(place, item)
     }
 
+    fn adds_data(command: &Command) -> bool {
+        Mvcc::adds_data(command)
+    }
+
+    fn permissions_version(&self) -> u64 {
+        self.0.permissions_version()
+    }
+
     fn is_final(reply: &Reply) -> bool {
         Mvcc::is_final(reply)
     }
@@ -146,10 +151,6 @@ impl Specified for RaisedStore {
 
     fn question(_: u8) -> Question {
         Question::Read(Caller::Anonymous, Read::Get("k".into()))
-    }
-
-    fn witnesses(scope: &ScopeOf<Self>) -> Vec<WitnessRule<Referee<Self>, Self>> {
-        super::faults::witnesses(scope)
     }
 }
 

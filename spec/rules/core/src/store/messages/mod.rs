@@ -19,9 +19,9 @@ use crate::scopes::blocks::{elect, elect_without, item, options, quiet};
 use crate::scopes::prefix::Play;
 use crate::scopes::run::Search;
 use crate::scopes::witness::Witness::{CommandDone, Installed, ReadAnswered, Recovered, RetryAnswered};
-use crate::scopes::{Losses, ScopeOf};
+use crate::scopes::{Losses, ScopeInMode, ScopeOf};
 use paxos_model::mvcc::{Caller, Command, Expiry, KeyRange, Maintenance, Range, Read, Request, TokenChange, Txn};
-use paxos_model::replica::Options;
+use paxos_model::replica::{Mode, Options};
 
 type Scope = ScopeOf<RaisedStore>;
 type Item = ItemOf<RaisedStore>;
@@ -211,20 +211,31 @@ impl Feature {
 }
 
 /// All scopes of this kind.
-pub fn scopes() -> Vec<Scope> {
+pub fn scopes() -> Vec<ScopeInMode<RaisedStore>> {
     let description = "As the scope without \"-all-links\", where every message may arrive.";
     let larger = |name, scope| Scope { name, description, default: false, losses: Losses::None, ..scope };
     let of_feature = |it: &Feature| {
-        let larger = [it.new_leader_beside_old(), larger(it.names[8], it.restart())];
-        [it.loss(), it.duplicate(), it.reordering(), it.new_leader(), it.restart(), it.snapshot(), it.batch()]
-            .into_iter()
-            .chain(larger)
+        [
+            (it.loss(), faults::LOSS),
+            (it.duplicate(), faults::DUPLICATE),
+            (it.reordering(), faults::REORDERING),
+            (it.new_leader(), faults::NEW_LEADER),
+            (it.restart(), faults::RESTART),
+            (it.snapshot(), faults::SNAPSHOT),
+            (it.batch(), faults::BATCH),
+            (it.new_leader_beside_old(), faults::NEW_LEADER),
+            (larger(it.names[8], it.restart()), faults::RESTART),
+        ]
     };
-    features().iter().flat_map(of_feature).collect()
+    let paired = |(scope, fault): (Scope, _)| ScopeInMode {
+        machine_witnesses: faults::witnesses(fault),
+        ..scope.in_mode(Mode::CURRENT)
+    };
+    features().iter().flat_map(of_feature).map(paired).collect()
 }
 
 /// Like [`crate::scopes::run::compiled`], for these scopes.
 #[inline(never)]
-pub fn compiled(scope: &Scope) -> &dyn Search {
+pub fn compiled(scope: &ScopeInMode<RaisedStore>) -> &dyn Search {
     scope
 }

@@ -17,6 +17,7 @@ use super::judge::{
     WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATCH_WOKEN, WRITE_DENIED,
 };
 use super::world::Seat;
+use paxos_model::mvcc::NEWEST_LEVEL;
 
 /// All scopes of level 2.
 pub fn scopes() -> Vec<Level2Scope> {
@@ -63,9 +64,10 @@ fn run(group: Group) -> Action {
     Run(group, Loss::Nothing)
 }
 
-/// Three hosts found a cluster at level 3 and open a session. Then `script` follows.
+/// Three hosts found a cluster at the newest level and open a session. Then `script` follows.
 fn scope(name: &'static str, description: &'static str, script: &[Action]) -> Level2Scope {
-    let (seats, script) = (vec![Seat { supports: 3, mark: 3 }; 3], [&[ask(Session, "012")], script].concat());
+    let (seats, script) =
+        (vec![Seat { supports: NEWEST_LEVEL, mark: NEWEST_LEVEL }; 3], [&[ask(Session, "012")], script].concat());
     let (moves, recovering, witnesses) = Default::default();
     Level2Scope { name, description, default: true, seats, script, moves, recovering, witnesses }
 }

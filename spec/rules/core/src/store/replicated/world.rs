@@ -5,6 +5,7 @@ use super::clients::Clients;
 use super::judge::{Judge, PROPERTIES, SET_BACK, SNAPSHOT_INSTALLED};
 use super::leases::Clock;
 use super::watches::Watcher;
+use crate::scopes::cluster::current_replica;
 use crate::scopes::cluster::{self, InputOf, Network};
 use crate::scopes::coarse::{Coarse, CoarseScope};
 use crate::scopes::identity::{Event, Findings};
@@ -82,7 +83,7 @@ impl Coarse for World {
             Options { pre_vote: false, window: 1, batch_max: 1, snapshot_every: 2, tail: 0, ..Options::default() };
         let replica = |host: usize| {
             let file = Configuration::of_voters(if host < VOTERS { VOTERS } else { 0 });
-            Arc::new(Replica::new(file, options.clone()))
+            Arc::new(current_replica(file, options.clone()))
         };
         let host = |(number, seat): (u64, &Seat)| {
             let saved = Arc::new(match seat.mark {
@@ -197,10 +198,14 @@ impl World {
     }
 
     fn handle(&mut self, host: usize, input: InputOf<Mvcc>) {
+        self.handle_among(host, &|_| true, input);
+    }
+
+    fn handle_among(&mut self, host: usize, reaches: &dyn Fn(stateright::actor::Id) -> bool, input: InputOf<Mvcc>) {
         let (before, is_snapshot) =
             (self.applied(host), matches!(input, Input::Deliver { msg: Message::Part { .. }, .. }));
         let state = Arc::unwrap_or_clone(self.hosts[host].state.take().expect("no handler runs"));
-        let mut stepped = cluster::step(&self.replicas[host], host.into(), Cow::Owned(state), input);
+        let mut stepped = cluster::step_among(&self.replicas[host], (host.into(), reaches), Cow::Owned(state), input);
         let (sends, answers) = (stepped.sends.clone(), self.network.send(host, &mut stepped, |message| message));
         self.hosts[host].state = Some(Arc::new(stepped.state.into_owned()));
         if self.applied(host) != before {
@@ -247,7 +252,7 @@ impl World {
     }
 
     fn resend(&mut self, host: usize, group: Group, loss: Loss) {
-        self.handle(host, Input::Timeout(Timer::Resend));
+        self.handle_among(host, &|peer| hosts(group).any(|it| peer == it.into()), Input::Timeout(Timer::Resend));
         self.deliver(group, loss);
     }
 

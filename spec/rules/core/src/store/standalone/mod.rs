@@ -51,7 +51,7 @@ pub use crate::scopes::space::Check;
 pub use crate::scopes::standalone::scope::Found;
 use crate::scopes::standalone::scope::time_is_up;
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Command, LEVEL, LEVEL_3, Mvcc};
+use paxos_model::mvcc::{Command, LEVEL, Mvcc, NEWEST_LEVEL};
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt::Arguments;
@@ -92,10 +92,10 @@ fn json_differs(what: Arguments<'_>, values: [serde_json::Result<String>; 2]) ->
     format!("{what}: the machine has `{found}` instead of `{wanted}`")
 }
 
-/// An empty machine at feature level 3.
+/// An empty machine at the newest feature level.
 pub fn raised() -> Mvcc {
     let mut machine = Mvcc::default();
-    machine.raise_level(LEVEL_3);
+    machine.raise_level(NEWEST_LEVEL);
     machine
 }
 

@@ -21,6 +21,15 @@ pub struct Pair {
     /// The machine.
     pub machine: Mvcc,
     reference: Reference,
+    at_level_3: Shadow,
+}
+
+/// A second machine that gets the same commands. It adds nothing to a state's fingerprint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Shadow(Option<Mvcc>);
+
+impl std::hash::Hash for Shadow {
+    fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
 }
 
 /// What is asked in a state.
@@ -87,9 +96,9 @@ pub fn filled(mut txn: TxnResponse, listings: &mut impl Iterator<Item = Listing>
 }
 
 impl Pair {
-    /// Raises `base` to level 3. [`Pair::apply`] shows that the next level answers alike.
+    /// Raises `base` to the newest level. [`Pair::apply`] shows that level 3 answers alike.
     pub fn raised(base: &Kv) -> Result<Pair, String> {
-        Pair::raised_to(mvcc::LEVEL_3, base)
+        Pair::raised_to(mvcc::NEWEST_LEVEL, base)
     }
 
     pub fn raised_to(level: u32, base: &Kv) -> Result<Pair, String> {
@@ -113,17 +122,19 @@ impl Pair {
         ensure!(again == machine, "a second raise changes the machine");
         again.seed(u64::MAX);
         same!(again.last_serial(), if level < 4 { 0 } else { (1 << 46) - 1 }, "the serial number after the seed");
-        Ok(Pair { machine, reference })
+        let mut at_level_3 = (level > mvcc::LEVEL_3).then_some(before);
+        at_level_3.iter_mut().for_each(|older| older.raise_level(mvcc::LEVEL_3));
+        Ok(Pair { machine, reference, at_level_3: Shadow(at_level_3) })
     }
 
     /// Applies `command` to both stores. Compares the replies, the present keys and the new events.
     pub fn apply(&mut self, command: &Command) -> Result<Reply, String> {
         let (before, users) = (self.machine.clone(), self.reference.users.clone());
         let reply = self.machine.apply(command);
-        if before.level() == mvcc::LEVEL_3 {
-            let mut newest = before.clone();
-            newest.raise_level(mvcc::NEWEST_LEVEL);
-            ensure!(newest.apply(command) == reply, "the newest level gives another reply than level 3");
+        if let Some(older) = &mut self.at_level_3.0 {
+            ensure!(older.apply(command) == reply, "level 3 gives another reply than the newest level");
+            let shown = |it: &Mvcc| (it.revision(), it.compacted(), it.history_bytes(), it.request_limits());
+            ensure!(shown(older) == shown(&self.machine), "level 3 has another history or limit than the newest level");
         }
         let wanted = self.reference.apply(command);
         fields::note("Command", || command);
@@ -239,7 +250,7 @@ impl Pair {
     }
 
     fn compare_present(&self, before: &Mvcc) -> Check {
-        let Pair { machine, reference } = self;
+        let Pair { machine, reference, .. } = self;
         same!(machine.revision(), reference.revision, "the revision");
         same!(machine.compacted(), reference.compacted, "the compacted revision");
         same!(machine.history_bytes_max(), reference.history_bytes_max, "the limit of the history");
@@ -283,7 +294,7 @@ impl Pair {
 
     /// Compares all that `questions` ask, and checks snapshots. `before` is an earlier state.
     pub fn inspect(&self, before: &Pair, questions: &Questions) -> Check {
-        let Pair { machine, reference } = self;
+        let Pair { machine, reference, .. } = self;
         self.compare_present(&before.machine)?;
         reference.compare_access(machine, std::ptr::eq(self, before) || machine.users() != before.machine.users())?;
         let old = (reference.compacted - 1).max(1)..=reference.revision + 2;
@@ -407,7 +418,7 @@ impl Pair {
     /// The machine counts exactly the old records that it stores. Once the sweep has ended, these
     /// are the ones that a readable revision needs, and they fit unless they are of the newest.
     fn check_history_size(&self) -> Check {
-        let Pair { machine, reference } = self;
+        let Pair { machine, reference, .. } = self;
         let stored = machine.items(None).map(|item| match item {
             (_, Item::Table(TableItem::Record(record))) => weight(&record),
             (ItemKey::Key(key), Item::Released(item)) if !item.val.is_empty() => {

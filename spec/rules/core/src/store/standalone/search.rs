@@ -12,7 +12,7 @@ use crate::scopes::space::{Next, Space, SpaceModel, Start, salted};
 use paxos_model::kv::Kv;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    Call, Caller, Command, IdempotencyKey, LEVEL_3, Mvcc, Request, TokenChange, Txn, WithLease, Write,
+    Call, Caller, Command, IdempotencyKey, Mvcc, NEWEST_LEVEL, Request, TokenChange, Txn, WithLease, Write,
 };
 use std::sync::OnceLock;
 
@@ -102,7 +102,7 @@ impl Search {
 
     fn start(&self, script: &[Command], stage: Stage) -> Start<State> {
         let (early, late): (Vec<_>, Vec<_>) = script.iter().partition(|command| command.released().is_some());
-        let (mut base, level) = (Kv::default(), self.level.unwrap_or(LEVEL_3));
+        let (mut base, level) = (Kv::default(), self.level.unwrap_or(NEWEST_LEVEL));
         early.iter().filter_map(|command| command.released()).for_each(|command| drop(base.apply(&command)));
         let state = Pair::raised_to(level, &base).and_then(|mut pair| {
             late.iter().try_for_each(|command| pair.apply(command).map(drop))?;

@@ -103,7 +103,7 @@ impl Reference {
     /// The store just after the level of `base` was raised.
     pub(crate) fn raised(base: &Kv) -> Reference {
         let mut store = Reference {
-            level: 3,
+            level: paxos_model::mvcc::NEWEST_LEVEL,
             compacted: -1,
             compacted_by_client: -1,
             history_bytes_max: u64::MAX,

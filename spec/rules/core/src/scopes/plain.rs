@@ -1,16 +1,20 @@
 //! The scopes of [`paxos_agreement`], as `check` lists and reports them.
 
 use super::run::OUT_OF_TIME;
+use super::space::Ui;
 use super::standalone::scope::{Alone, Found, context, is_only_shown, note_limit};
 use crate::engine::now;
 use paxos_agreement::actor_model::{AGREEMENT, Bounds, Msg};
-use paxos_agreement::scopes::SCOPES as PLAIN;
-use paxos_agreement::search::{Options, Outcome, Verdict, search, serve};
+use paxos_agreement::linearizable::{self, LINEARIZABLE};
+use paxos_agreement::scopes::{SCOPES as PLAIN, WITH_CLIENTS};
+use paxos_agreement::search::{Options, Outcome, Verdict, search, search_with_clients, serve};
 use paxos_model::replica::message::Message;
+use stateright::Model;
 use stateright::actor::Envelope;
 use std::sync::Arc;
 
-pub(super) const SCOPES: [Alone; PLAIN.len()] = [scope::<0>(), scope::<1>(), scope::<2>(), scope::<3>(), scope::<4>()];
+pub const SCOPES: [Alone; PLAIN.len() + WITH_CLIENTS.len()] =
+    [scope::<0>(), scope::<1>(), scope::<2>(), scope::<3>(), scope::<4>(), with_clients::<0>(), with_clients::<1>()];
 
 /// The index is a constant because [`Alone::explore`] can capture nothing.
 const fn scope<const INDEX: usize>() -> Alone {
@@ -24,8 +28,28 @@ const fn scope<const INDEX: usize>() -> Alone {
     }
 }
 
+const fn with_clients<const INDEX: usize>() -> Alone {
+    Alone {
+        name: WITH_CLIENTS[INDEX].name,
+        description: "Stateright's own clients and LinearizabilityTester, with rival leaders in its ActorModel.",
+        bounds: WITH_CLIENTS[INDEX].summary,
+        default: WITH_CLIENTS[INDEX].default,
+        property: LINEARIZABLE,
+        explore: || explore_with_clients(WITH_CLIENTS[INDEX].bounds),
+    }
+}
+
 fn explore(bounds: Bounds) -> Found {
-    if is_only_shown(Arc::new(move |address| serve(bounds, address)), None) {
+    found(Arc::new(move |address| serve(bounds, address)), &|options| search(bounds, options))
+}
+
+fn explore_with_clients(bounds: linearizable::Bounds) -> Found {
+    let ui = Arc::new(move |address| drop(linearizable::model(bounds).checker().serve(address)));
+    found(ui, &|options| search_with_clients(bounds, options))
+}
+
+fn found(ui: Ui, search: &dyn Fn(&Options) -> Outcome) -> Found {
+    if is_only_shown(ui, None) {
         return Found::default();
     }
     let (options, deadline) = context();
@@ -33,7 +57,7 @@ fn explore(bounds: Bounds) -> Found {
     let msg = Msg(Message::Fetch { from: options.salt, arriving: None });
     let in_flight = if options.salt == 0 { vec![] } else { vec![Envelope { src: 9.into(), dst: 9.into(), msg }] };
     let options = Options { threads: options.threads, time_limit: deadline.map(|end| end - now()), in_flight };
-    let Outcome { unique_states, generated_states, depth, verdict } = search(bounds, &options);
+    let Outcome { unique_states, generated_states, depth, verdict } = search(&options);
     note_limit((verdict == Verdict::OutOfTime).then_some(OUT_OF_TIME));
     let broken = match verdict {
         Verdict::Holds | Verdict::OutOfTime => None,

@@ -1,0 +1,55 @@
+//! Gathers the measurements for a step of the replica.
+
+use super::{ReplicaDriver, Step, is_learner};
+use crate::machine::Hosted;
+use crate::memory::Pressure;
+use paxos_model::replica::inputs::Measurements;
+use paxos_model::replica::message::Message;
+use paxos_model::replica::{State, Timer};
+use std::time::Instant;
+
+/// So much of the log's tail stays, however small the state is.
+const TAIL_BYTES_MIN: usize = 4 << 20;
+
+impl<M: Hosted> ReplicaDriver<M> {
+    /// What the links, the memory and the space on the disks allow the replica in `step`.
+    pub(super) fn measure(&mut self, step: &Step<M>, state: &State<M>, now: Instant) -> Measurements {
+        // The tail spares a lagging peer the snapshot, so it need not be larger than the state.
+        let tail_bytes = state.executor.machine.state_bytes().map(|bytes| TAIL_BYTES_MIN.max(bytes as usize));
+        let mut measured = Measurements {
+            is_full: self.space.is_full(),
+            saves_decisions: self.space.granted.room.is_some_and(|it| it.is_tight),
+            lacks_memory: self.pressure == Pressure::Exhausted,
+            tail: self.flow.as_ref().and_then(|flow| flow.tail),
+            tail_bytes: tail_bytes.filter(|bytes| *bytes < self.replica.options.tail_bytes),
+            ..Measurements::default()
+        };
+        // The rest belongs to an event: a tick finds repeats due, and a fetch opens a window.
+        match step {
+            Step::Timer(Timer::Flush) => {
+                measured.flow = self.flow.as_ref().map(|flow| flow.flush(state, now));
+                measured.credit = self.reports.credit(&self.replica, state);
+            }
+            Step::Timer(Timer::Resend) => {
+                let (admitted, vitals) = (self.router.clients().admitted(), &self.router.vitals);
+                measured.flow = self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, vitals, now));
+                measured.takes_snapshot = std::mem::take(&mut self.frees_log);
+                // A transfer keeps a whole old state, so it gets no more time while memory lacks.
+                measured.flow.iter_mut().for_each(|flow| flow.awaits_chunk &= !measured.lacks_memory);
+                self.router.granted().is_full_learner =
+                    (measured.is_full || measured.lacks_memory) && is_learner(state, self.id);
+                self.router.granted().grant.report.free_at_quorum = self.reports.free(&self.replica, state);
+            }
+            Step::Timer(Timer::Election) => {
+                self.reports.age();
+                self.reports.note(self.id, self.space.granted.grant.report);
+            }
+            Step::Message(_, Message::Part { .. }) => {}
+            Step::Message(src, message) => {
+                measured.window = self.flow.as_mut().and_then(|flow| flow.receive(*src, message, state))
+            }
+            Step::Timer(Timer::Deadline(_)) => {}
+        }
+        measured
+    }
+}

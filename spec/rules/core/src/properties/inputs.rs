@@ -1,0 +1,171 @@
+//! A step does what its mode and its measurements say, no more and no less. What it sends is a part
+//! of `bounded`, and what it saves is a part of `promises-kept`.
+
+use super::judged::Judged;
+use super::seen::Seen;
+use paxos_model::replica::client_requests::ReadStage;
+use paxos_model::replica::inputs::{Flow, Measurements, Mode, Proposals, Window};
+use paxos_model::replica::message::{Act, Message, Operation, operation_bytes};
+use paxos_model::replica::{Role, Timer};
+use paxos_model::trace::Input;
+
+/// The decisions that a step must save, and does not.
+pub(super) fn unsaved<S: Judged>(mode: Mode, measured: &Measurements, seen: &Seen<'_, S>) -> Option<String> {
+    let stored = seen.stored_after.as_ref().map_or(0, |stored| stored.decided);
+    if measured.is_full || stored == seen.after.durable.decided {
+        return None;
+    }
+    let (before, after) = (&seen.before.executor.machine, &seen.after.executor.machine);
+    if mode.saves_permissions && before.permissions_version() != after.permissions_version() {
+        return Some("applies a change of permissions, and does not save it".into());
+    }
+    (measured.saves_decisions && *seen.input == Input::Timeout(Timer::Resend) && seen.before.differs.is_none())
+        .then(|| "does not save its decisions, although its store needs the space".into())
+}
+
+/// How the messages of a step depart from its credit, its flow or its window.
+pub(super) fn unheeded<S: Judged>(measured: &Measurements, seen: &Seen<'_, S>) -> Option<String> {
+    match seen.input {
+        _ if seen.after.differs.is_some() => None,
+        Input::Timeout(Timer::Flush) => beyond_credit(measured, seen).or_else(|| off_route(measured.flow?, seen)),
+        Input::Timeout(Timer::Resend) => {
+            let flow = measured.flow?;
+            off_route(flow, seen).or_else(|| other_proposals(flow, seen)).or_else(|| other_requests(flow, seen))
+        }
+        Input::Deliver { .. } => other_chunks(measured.window?, seen),
+        Input::Start | Input::Timeout(_) => None,
+    }
+}
+
+fn beyond_credit<S: Judged>(measured: &Measurements, seen: &Seen<'_, S>) -> Option<String> {
+    let credit = if measured.lacks_memory { 0 } else { measured.credit? };
+    let (Role::Leading(before), Role::Leading(after)) = (&seen.before.role, &seen.after.role) else { return None };
+    let mut bytes = 0;
+    for (slot, proposal) in after.proposals.range(before.next..) {
+        for operation in proposal.entry.operations() {
+            bytes += operation_bytes::<S>(operation) as u64;
+            if bytes > credit
+                && matches!(operation, Operation::InSession { act: Act::Apply(it), .. } if S::adds_data(it))
+            {
+                return Some(format!("proposes {bytes} bytes up to a value in slot {slot}, with a credit of {credit}"));
+            }
+        }
+    }
+    None
+}
+
+fn off_route<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
+    let is_request = |message: &_| matches!(message, Message::Forward { .. } | Message::ReadIndex { .. });
+    let (dst, _) = seen.sends.iter().find(|(dst, message)| is_request(message) && Some(*dst) != flow.route)?;
+    Some(format!("sends requests to node {}, which is not its route", usize::from(*dst)))
+}
+
+/// A leader's tick repeats to other nodes only the proposals that its flow names. The voter gets
+/// all of them that lack its vote; whether it is a voter shows in the settings.
+fn other_proposals<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
+    let Role::Leading(leader) = &seen.before.role else { return None };
+    let mut sent = Vec::new();
+    for (dst, message) in seen.sends.iter().filter(|(dst, _)| *dst != seen.node) {
+        let Message::Accept { slot, .. } = message else { continue };
+        if flow.proposals.is_none_or(|it| it.voter != *dst || *slot < it.from || *slot >= it.below) {
+            return Some(format!("repeats its proposal in slot {slot} to node {}, undue", usize::from(*dst)));
+        }
+        sent.push(*slot);
+    }
+    let Proposals { voter, from, below } = flow.proposals.filter(|it| it.voter != seen.node)?;
+    let settings = seen.before.executor.settings.as_ref();
+    let votes_in = |slot| settings.map_or(!sent.is_empty(), |it| it.configurations.at(slot).is_voter(voter));
+    let mut due =
+        leader.proposals.iter().filter(|(slot, it)| (from..below).contains(slot) && !it.votes.contains(&voter));
+    let (slot, _) = due.find(|(slot, _)| votes_in(**slot) && !sent.contains(slot))?;
+    Some(format!("does not repeat its proposal in slot {slot}, which is due at node {}", usize::from(voter)))
+}
+
+/// A follower's tick repeats every request that is due, and no other command.
+fn other_requests<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
+    if flow.route.is_none() || matches!(seen.after.role, Role::Leading(_)) {
+        return None;
+    }
+    let (gateway, mut writes, mut rounds) = (&seen.before.gateway, Vec::new(), Vec::new());
+    for (_, message) in seen.sends {
+        match message {
+            Message::ReadIndex { read, .. } => rounds.push(read.number),
+            Message::Forward { operations, .. } => {
+                for operation in operations.iter() {
+                    let Operation::InSession { id, by_node, .. } = operation else { continue };
+                    writes.extend(gateway.named.get(&(*id, *by_node)).copied());
+                }
+            }
+            _ => {}
+        }
+    }
+    for (number, write) in gateway.writes.iter().filter(|(_, write)| write.handed_on && write.id.is_some()) {
+        match (*number < flow.requests_below, writes.contains(number), &write.act) {
+            (true, false, _) => return Some(format!("does not repeat its write {number}, which is due")),
+            (false, true, Act::Apply(_)) => return Some(format!("repeats its write {number}, which is not due")),
+            _ => {}
+        }
+    }
+    let is_left = |stage| matches!(stage, ReadStage::Asked(it) | ReadStage::From(it, _) if !rounds.contains(&it));
+    let (number, _) =
+        gateway.reads.iter().find(|(number, read)| **number < flow.requests_below && is_left(read.stage))?;
+    Some(format!("does not repeat its read {number}, which is due"))
+}
+
+/// The chunks of a step follow each other without a gap, until the window is full or all is sent.
+fn other_chunks<S: Judged>(window: Window, seen: &Seen<'_, S>) -> Option<String> {
+    let (_, Message::Fetch { from, .. } | Message::Heartbeat { decided: from, .. }) = seen.delivered()? else {
+        return None;
+    };
+    let (mut count, mut is_all, mut next_slot, mut last_key) = (0, true, window.next.max(*from), None);
+    for (_, message) in seen.sends {
+        let follows = match message {
+            Message::Decided { from, entries } if !entries.is_empty() => {
+                let end = from + entries.len() as u64;
+                is_all = end == seen.after.durable.decided;
+                std::mem::replace(&mut next_slot, end) == *from
+            }
+            Message::Part { after, pieces, last, .. } => {
+                is_all = *last;
+                std::mem::replace(&mut last_key, pieces.last().map(|(key, _)| key)) == after.as_ref() || count == 0
+            }
+            _ => continue,
+        };
+        count += 1;
+        if !follows {
+            return Some(format!("sends as chunk {count} of its window one that is not the next"));
+        }
+    }
+    (count > window.chunks || count < window.chunks && !is_all)
+        .then(|| format!("sends {count} chunks into a window of {}", window.chunks))
+}
+
+/// The measurements of a step, as they follow its name in a counterexample.
+pub(crate) fn in_words(measured: &Measurements) -> String {
+    let Measurements { credit, saves_decisions, is_full, takes_snapshot, lacks_memory, tail, tail_bytes, flow, window } =
+        *measured;
+    let mut words = Vec::new();
+    let mut add = |text: Option<String>| words.extend(text);
+    add(credit.map(|bytes| format!("a credit of {bytes} bytes")));
+    add(saves_decisions.then(|| "little space".into()));
+    add(is_full.then(|| "a full disk".into()));
+    add(takes_snapshot.then(|| "a log to free".into()));
+    add(lacks_memory.then(|| "no memory".into()));
+    add(tail.map(|slots| format!("a tail of {slots} slots")));
+    add(tail_bytes.map(|bytes| format!("a tail of {bytes} bytes")));
+    if let Some(Flow { route, requests_below, proposals, batch_bytes, next_batch, next_round, awaits_chunk }) = flow {
+        add(Some(route.map_or("no route".into(), |node| format!("a route through node {}", usize::from(node)))));
+        add((requests_below < u64::MAX).then(|| format!("requests below {requests_below} due")));
+        add(proposals.map(|it| format!("slots {}..{} due at node {}", it.from, it.below, usize::from(it.voter))));
+        add(batch_bytes.map(|bytes| format!("batches of {bytes} bytes")));
+        add(next_batch.map(|wait| format!("the next batch in {} ms", wait.as_millis())));
+        add(next_round.map(|wait| format!("the next round in {} ms", wait.as_millis())));
+        add(awaits_chunk.then(|| "a chunk under way".into()));
+    }
+    if let Some(Window { chunks, chunk_bytes, next, snapshot, items }) = window {
+        add(Some(format!("a window of {chunks} chunks of {chunk_bytes} bytes")));
+        add((next > 0).then(|| format!("the slots below {next} under way")));
+        add((items > 0).then(|| format!("{items} items of snapshot {snapshot} under way")));
+    }
+    if words.is_empty() { String::new() } else { format!(", with {}", words.join(", ")) }
+}

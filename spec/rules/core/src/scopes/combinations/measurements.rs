@@ -1,0 +1,43 @@
+//! Draws what a node has measured before a step. The values need not be true, nor fit together.
+
+use super::Draw;
+use crate::engine::Random;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::inputs::{Flow, Measurements, Proposals, Window};
+use stateright::actor::Id;
+use std::time::Duration;
+
+/// For a node with these `peers`, which has `decided` so many slots and a `snapshot` of that slot.
+pub(super) fn draw(random: &mut Random, peers: &[Id], decided: Slot, snapshot: Slot) -> Measurements {
+    let waits = [None, Some(Duration::ZERO), Some(Duration::ZERO), Some(Duration::from_millis(1))];
+    let mut peer = || peers.get(random.below(peers.len() + 1)).copied();
+    let (route, voter) = (peer(), peer());
+    let from = decided + random.below(2) as u64;
+    let flow = Flow {
+        route,
+        requests_below: random.pick(&[0, 2, 4, u64::MAX]),
+        proposals: voter.map(|voter| Proposals { voter, from, below: from + random.pick(&[1, 2, 100]) }),
+        batch_bytes: random.pick(&[None, Some(1), Some(200)]),
+        next_batch: random.pick(&waits),
+        next_round: random.pick(&waits),
+        awaits_chunk: random.one_in(3),
+    };
+    let window = Window {
+        chunks: random.below(5),
+        chunk_bytes: random.pick(&[1, 200, 1 << 20]),
+        next: random.pick(&[0, 0, decided.saturating_sub(3), decided]),
+        snapshot: random.pick(&[0, snapshot, snapshot, snapshot + 1]),
+        items: random.pick(&[0, 0, 1, 3]),
+    };
+    Measurements {
+        credit: random.pick(&[None, None, Some(0), Some(100), Some(300)]),
+        saves_decisions: random.one_in(4),
+        is_full: random.one_in(3),
+        takes_snapshot: random.one_in(8),
+        lacks_memory: random.one_in(6),
+        tail: random.pick(&[None, Some(0), Some(3)]),
+        tail_bytes: random.pick(&[None, None, Some(100)]),
+        flow: Some(flow),
+        window: Some(window),
+    }
+}

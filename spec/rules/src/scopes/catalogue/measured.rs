@@ -1,0 +1,263 @@
+//! Versions of other scopes whose replicas are given measurements, after the scripted beginning.
+//!
+//! No safety property may depend on them, so some are wrong on purpose: they take for sent what
+//! never was. `progress` uses a fair flow instead.
+
+use super::{elect, for_leader, options};
+use crate::properties::audit::Audit;
+use crate::properties::participants::Client;
+use crate::properties::progress::Links;
+use crate::scopes::blocks::{put_at, read_at, script, session};
+use crate::scopes::witness::Witness;
+use crate::scopes::{Losses, Scope, ScopeInMode};
+use paxos_model::replica::Options;
+use paxos_model::replica::inputs::{Flow, Measurements, Mode, Proposals, Window};
+use paxos_model::replica::message::{Message, operation_bytes};
+use std::time::Duration;
+
+struct Version {
+    name: &'static str,
+    original: &'static str,
+    description: &'static str,
+    change: fn(&mut Scope),
+    /// Each step of a node has any one of these.
+    measured: fn(usize) -> Vec<Measurements>,
+}
+
+/// All requests go to `route`, and each tick repeats them.
+fn via(route: usize) -> Flow {
+    Flow { route: Some(route.into()), requests_below: u64::MAX, ..Flow::default() }
+}
+
+/// Each chunk has one entry or item.
+fn chunks(chunks: usize) -> Window {
+    Window { chunks, chunk_bytes: 1, ..Window::default() }
+}
+
+fn fixed(flow: Flow, window: Window) -> Vec<Measurements> {
+    vec![Measurements { flow: Some(flow), window: Some(window), ..Measurements::default() }]
+}
+
+fn flows(all: &[Flow]) -> Vec<Measurements> {
+    all.iter().map(|flow| Measurements { flow: Some(*flow), ..Measurements::default() }).collect()
+}
+
+fn windows(all: &[Window]) -> Vec<Measurements> {
+    all.iter().map(|window| Measurements { window: Some(*window), ..Measurements::default() }).collect()
+}
+
+/// No limit, or any one of these.
+fn or_none(changes: &[fn(&mut Measurements)]) -> Vec<Measurements> {
+    let mut all = vec![Measurements::default(); 1 + changes.len()];
+    all[1..].iter_mut().zip(changes).for_each(|(measured, change)| change(measured));
+    all
+}
+
+/// The next batch or round waits for the one before, or follows at once, or a little later.
+const WAITS: [Option<Duration>; 3] = [None, Some(Duration::ZERO), Some(Duration::from_millis(1))];
+
+/// A size that two of [`three_values`] fit into.
+fn two_values() -> usize {
+    let (_, Message::Forward { operations, .. }) = for_leader(0, &[1]) else { unreachable!("it forwards") };
+    operation_bytes::<Audit>(&operations[0]) * 5 / 2
+}
+
+/// Node 0 leads, and gets three values. Its follower learns no decision.
+fn three_values(scope: &mut Scope) {
+    (scope.elections, scope.prefix, scope.progress) = (vec![0, 0], vec![elect()], Vec::new());
+    (scope.losses, scope.overfull, scope.witnesses) = (Losses::Heartbeats, false, vec![Witness::Chosen]);
+    scope.options = Options { window: 3, batch_max: 3, ..options() };
+    scope.clients = vec![Client::Source(vec![for_leader(0, &[1, 2, 3])])];
+}
+
+const VERSIONS: &[Version] = &[
+    Version {
+        name: "flow-relayed",
+        original: "forwarding",
+        description: "A node forwards and repeats its requests through the one peer that its flow names.",
+        change: |scope| scope.restarts = Some(0),
+        measured: |node| fixed(via(node / 2), chunks(1)),
+    },
+    Version {
+        name: "flow-direct",
+        original: "two-replicas",
+        description: "Requests go straight to the leader, and no tick finds them due again.",
+        change: |scope| (scope.restarts, scope.elections, scope.timers.resend) = (Some(0), vec![0, 0], true),
+        measured: |node| fixed(Flow { requests_below: 0, ..via(1 - node) }, chunks(1)),
+    },
+    Version {
+        name: "flow-without-route",
+        original: "refusals",
+        description: "Requests at a follower have no route, and wait until their deadlines pass.",
+        change: |scope| (scope.timers.resend, scope.witnesses) = (true, vec![Witness::Refused]),
+        measured: |_| fixed(Flow::default(), chunks(0)),
+    },
+    Version {
+        name: "flow-of-proposals",
+        original: "sent-again",
+        description: "Large batches do not wait for the pipeline, and a tick repeats all proposals that its flow names.",
+        change: |scope| (scope.options.pipeline, scope.options.batch_max) = (1, 2),
+        measured: |_| {
+            let proposals = Some(Proposals { voter: 1.into(), from: 0, below: 2 });
+            fixed(Flow { proposals, batch_bytes: Some(1), ..Flow::default() }, chunks(1))
+        },
+    },
+    Version {
+        name: "shortcuts-overlap",
+        original: "shortcuts-read",
+        description: "Two rounds of reads overlap at a leader whose follower takes over and answers a write.",
+        change: |scope| {
+            (scope.rounds, scope.options.window, scope.restarts) = (2, 2, Some(0));
+            scope.clients = vec![script([session(0), put_at(1), read_at(0)]), script([read_at(0)])];
+        },
+        measured: |node| fixed(Flow { next_round: Some(Duration::ZERO), ..via(usize::from(node == 0)) }, chunks(1)),
+    },
+    Version {
+        name: "window-of-entries",
+        original: "candidate-behind",
+        description: "A candidate catches up from two nodes, two chunks at a time; one of them skips an entry as under way.",
+        change: |scope| (scope.restarts, scope.progress) = (Some(0), vec![Links::among(&[0, 2])]),
+        measured: |node| fixed(via(0), Window { next: node as u64 % 2, ..chunks(2) }),
+    },
+    Version {
+        name: "window-of-items",
+        original: "snapshot-other-sender",
+        description: "Two leaders send a snapshot, two chunks at a time; one of them skips an item as under way.",
+        change: |scope| {
+            // After its restart, node 2 may ask the other sender.
+            (scope.restarts, scope.restarting) = (Some(1), vec![2]);
+            scope.progress = vec![Links::among(&[1, 2])];
+        },
+        measured: |node| fixed(via(0), Window { snapshot: 3, items: node % 2, ..chunks(2) }),
+    },
+    Version {
+        name: "window-awaited",
+        original: "snapshot-resent",
+        description: "A snapshot is sent in larger chunks, and its sender's ticks do not count against its patience.",
+        change: |_| {},
+        measured: |node| fixed(Flow { awaits_chunk: node == 0, ..via(0) }, Window { chunk_bytes: 150, ..chunks(2) }),
+    },
+    Version {
+        name: "flow-in-partitions",
+        original: "partitions-of-three",
+        description: "Requests take one route at a time, and must be answered over every set of links.",
+        change: |scope| scope.elections = vec![0; 3],
+        measured: |_| fixed(Flow::default(), chunks(1)),
+    },
+    Version {
+        name: "slow-links",
+        original: "partitions-of-three",
+        description: "A leader must emerge and stay although a round trip takes longer than the first election timeout.",
+        change: |scope| {
+            let links = [Links::among(&[1, 2]), Links::among(&[0, 1, 2]), Links::chain(&[0, 2, 1])];
+            scope.progress = links.map(Links::slow).to_vec();
+        },
+        measured: |_| fixed(Flow::default(), chunks(1)),
+    },
+    Version {
+        name: "varied-routes",
+        original: "forwarding",
+        description: "In each step, requests take any route or none, and are due again or not.",
+        change: |scope| (scope.restarts, scope.progress) = (Some(0), Vec::new()),
+        measured: |node| {
+            let [next, last] = [1, 2].map(|hop| via((node + hop) % 3));
+            flows(&[next, last, Flow { requests_below: 0, ..last }, Flow::default()])
+        },
+    },
+    Version {
+        name: "varied-entry-windows",
+        original: "candidate-behind",
+        description: "Each fetch of a candidate is answered with up to three chunks, from any entry on.",
+        change: |scope| (scope.restarts, scope.progress) = (Some(0), Vec::new()),
+        measured: |_| windows(&[chunks(1), chunks(0), chunks(3), Window { next: 1, chunk_bytes: 1000, ..chunks(2) }]),
+    },
+    Version {
+        name: "varied-item-windows",
+        original: "snapshot-resent",
+        description: "Each fetch of a snapshot is answered with up to three chunks, after any that are under way.",
+        change: |scope| scope.progress = Vec::new(),
+        measured: |_| {
+            let under_way = |snapshot| Window { snapshot, items: 2, ..chunks(1) };
+            windows(&[chunks(1), chunks(0), chunks(3), under_way(3), under_way(2), under_way(4)])
+        },
+    },
+    Version {
+        name: "varied-batches",
+        original: "sent-again",
+        description: "Up to three batches of any size overlap or wait, and each tick repeats any of them.",
+        change: three_values,
+        measured: |_| {
+            let due = |from, below| Some(Proposals { voter: 1.into(), from, below });
+            let small = Flow { batch_bytes: Some(1), proposals: due(0, 3), ..Flow::default() };
+            let sized =
+                |next_batch| Flow { next_batch, batch_bytes: Some(two_values()), proposals: due(1, 2), ..small };
+            flows(&[&[Flow::default(), small][..], &WAITS.map(sized)].concat())
+        },
+    },
+    Version {
+        name: "varied-rounds",
+        original: "shortcuts-read",
+        description: "Up to three rounds of reads overlap or wait, at a leader that may be deposed without knowing it.",
+        change: |scope| {
+            (scope.rounds, scope.options.window, scope.restarts) = (3, 3, Some(0));
+            (scope.elections, scope.losses) = (vec![0, 0, 1], Losses::Chain);
+            scope.clients =
+                vec![script([session(0), put_at(2), read_at(0)]), script([read_at(0)]), script([read_at(0)])];
+        },
+        measured: |_| flows(&WAITS.map(|next_round| Flow { next_round, ..Flow::default() })),
+    },
+    Version {
+        name: "varied-credit",
+        original: "sent-again",
+        description: "In each step, a leader has credit for all, some or none of three values, or lacks memory.",
+        change: |scope| {
+            three_values(scope);
+            scope.options.batch_max = 1;
+        },
+        measured: |_| {
+            or_none(&[
+                |it| it.credit = Some(0),
+                |it| it.credit = Some(two_values() as u64),
+                |it| it.lacks_memory = true,
+            ])
+        },
+    },
+    Version {
+        name: "varied-disks",
+        original: "snapshot-resent",
+        description: "In each step, a disk may be full or nearly so, while a node receives a snapshot and restarts.",
+        change: |scope| {
+            (scope.restarts, scope.restarting, scope.progress) = (Some(1), vec![2], Vec::new());
+            scope.options.bytes_max = 150;
+        },
+        measured: |_| or_none(&[|it| it.is_full = true, |it| it.saves_decisions = true]),
+    },
+    Version {
+        name: "varied-memory",
+        original: "snapshot-resent",
+        description: "In each step, a node may free its log by a snapshot, or give up early on a member that is behind.",
+        change: |scope| {
+            scope.options = Options { snapshot_every: 2, patience: 2, bytes_max: 150, ..options() };
+            scope.progress = Vec::new();
+        },
+        measured: |node| match node {
+            0 => or_none(&[
+                |it| it.lacks_memory = true,
+                |it| it.takes_snapshot = true,
+                |it| (it.takes_snapshot, it.tail) = (true, Some(1)),
+            ]),
+            _ => or_none(&[]),
+        },
+    },
+];
+
+/// The versions of these `originals`.
+pub(super) fn scopes(originals: &[Scope]) -> Vec<ScopeInMode> {
+    let scope = |&Version { name, original, description, change, measured }: &Version| {
+        let original = originals.iter().find(|scope| scope.name == original).expect("the original exists");
+        let mut scope = Scope { name, description, small: false, ..original.clone() };
+        change(&mut scope);
+        ScopeInMode { measured: (0..scope.replicas).map(measured).collect(), ..scope.in_mode(Mode::CURRENT) }
+    };
+    VERSIONS.iter().map(scope).collect()
+}

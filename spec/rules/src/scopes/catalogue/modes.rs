@@ -1,0 +1,44 @@
+//! Pairs each scope with its mode. That is the current one, unless a list here names the scope.
+
+use crate::scopes::{Scope, ScopeInMode};
+use paxos_model::replica::Mode;
+
+/// These are about rules that only the mode of 0.3.0 has, such as repeats to all members.
+const OLDER: &[&str] = &["forwarding", "partitions-of-three", "sent-again", "snapshot-asked-again-short"];
+
+/// These nodes are in the mode of 0.3.0, as in a cluster that is being upgraded.
+const MIXED: &[(&str, &[usize])] = &[
+    ("opened-twice", &[1]),
+    ("reads-full-short", &[1, 2]),
+    ("settings-changed", &[1]),
+    ("snapshot-and-on", &[0]),
+    ("snapshot-under-writes", &[0]),
+    ("states-compared", &[2]),
+];
+
+/// These scopes of `--full` are too large in the current mode.
+const TOO_LARGE: &[&str] = &[];
+
+/// These judge `recovery`. Between them they have holes between votes, founders' marks, snapshots
+/// that have arrived in part, registrations and changed settings.
+const RECOVERED: &[&str] = &[
+    "founded-by-two",
+    "hole",
+    "members-in-a-snapshot",
+    "recovered-amid-a-change",
+    "recovered-from-slot-0",
+    "settings-changed",
+    "snapshot-resent",
+];
+
+pub(super) fn pair(scope: Scope) -> ScopeInMode {
+    let name = scope.name;
+    let mode = if OLDER.contains(&name) || TOO_LARGE.contains(&name) { Mode::V0_3 } else { Mode::CURRENT };
+    let mut paired = ScopeInMode { recovers: RECOVERED.contains(&name), ..scope.in_mode(mode) };
+    let mixed = MIXED.iter().filter(|(mixed, _)| *mixed == name).flat_map(|(_, nodes)| *nodes);
+    // A replica that supports no feature level is one of the first release.
+    for node in mixed.chain(&paired.scope.old) {
+        paired.modes[*node] = Mode::V0_3;
+    }
+    paired
+}
