@@ -24,16 +24,17 @@ reordered or lost. \"2+1+0 ballots\" means that node 0 may try to lead twice, an
 
 const CONCLUSION: &str = "
 Shown: within these bounds, at most one value is chosen in a slot, that is, accepted by a majority
-in one ballot. In each scope, rival leaders do propose different values, and two ballots do choose.
+in one ballot, and a replica decides only that value. In each scope, rival leaders do propose
+different values, and two ballots do choose. In the first, leaders and a follower do decide.
 The model and its properties are in spec/agreement/src/actor_model.rs.
 
-Not shown: what replicas decide and answer. `cargo run --bin check` adds that, with longer logs,
+Not shown: what clients are answered. `cargo run --bin check` adds that, with longer logs,
 duplicated messages, linearizable reads and writes, progress, snapshots, membership changes, lost
 disks, storage and the key-value store.
 
 Next: step through it in a browser: cargo run --bin agreement explore
-      break a rule, see it caught:  in model/consensus/src/replica/paxos/acceptor.rs, remove the first
-                                    `if` of `on_accept`, and run this again
+      break a rule, see it caught:  in model/consensus/src/replica/paxos/acceptor.rs, remove the
+                                    first `if` of `on_accept`, and run this again
 ";
 
 /// A scope takes seconds, but a bug in the replica can make the number of states infinite.

@@ -164,7 +164,9 @@ fn every_property_has_its_row_and_every_row_its_property() {
 
 /// The scopes that the third column of the table of guarantees speaks of.
 fn scopes_of(judged_in: &str) -> BTreeSet<String> {
-    let those = |which: &dyn Fn(&Scope) -> bool| set(catalogue::scopes().iter().filter(|s| which(s)).map(|s| s.name));
+    let those = |which: &dyn Fn(&paxos_rules::scopes::ScopeInMode) -> bool| {
+        set(catalogue::in_modes().iter().filter(|s| which(s)).map(|s| s.name))
+    };
     let first = judged_in.split([',', ':', ';']).next().unwrap_or_default();
     let of_store = paxos_rules::store::messages::scopes();
     let with_store = |names: BTreeSet<String>, which: &dyn Fn(u64) -> bool| {

@@ -159,6 +159,10 @@ impl Checkable for WorkQueue {
         let description = "One client adds a job while another one, at another node, asks for one.";
         vec![ScopeOf { name: "add-and-take", description, ..scope }]
     }
+
+    fn mode_of_scopes() -> paxos::model::replica::Mode {
+        paxos::model::replica::Mode::CURRENT
+    }
 }
 
 #[cfg(test)]

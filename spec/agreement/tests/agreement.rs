@@ -38,6 +38,14 @@ fn a_forged_promise_gives_a_counterexample_in_words() {
 }
 
 #[test]
+fn a_follower_that_decides_what_is_not_chosen_is_found() {
+    let msg = Msg(Message::Accepted { ballot: Ballot { round: 1, node: 0.into() }, slot: 0 });
+    let options = Options { in_flight: vec![Envelope { src: 0.into(), dst: 2.into(), msg }], ..Options::default() };
+    let Verdict::Violated { reason, .. } = search(SCOPES[0].bounds, &options).verdict else { panic!("it passes") };
+    assert_eq!(reason, "node 2 has decided `A` in slot 0, but nothing was chosen");
+}
+
+#[test]
 fn a_panic_comes_with_the_steps_that_lead_to_it() {
     // The model runs out of letters for its values as soon as a node leads.
     let bounds = Bounds { elections: &[1, 0], slots: 200, ..SCOPES[0].bounds };

@@ -109,6 +109,7 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "steps-as-specified" => "In each listed case, a node takes exactly the step that the case describes.",
         "machine-as-specified" => "The key-value store does what a naive one does, for each command in each state.",
         "store-as-specified" => "The store with revisions replies, reads and watches as a naive one does.",
+        "runs-keep-all-rules" => "Long random runs with all features violate no property of replicas.",
         "same-when-wide" => "A node acts on numbers of 61 bits as it does on small ones.",
         "same-as-released" => "Below feature level 2, the store is the released one to the byte.",
         "differing-state-stops" => "Exactly those nodes stop whose state differs from that of a majority.",
@@ -155,13 +156,13 @@ mod tests {
     use crate::cli::Catalogue;
     use crate::scopes::run::Scopes;
     use crate::scopes::{catalogue, standalone};
-    use paxos_rules::scopes::{identity, level_2, run::compiled};
+    use paxos_rules::scopes::{identity, level_2, run::compiled_in_mode};
     use std::collections::BTreeSet;
 
     #[test]
     fn every_property_of_every_scope_has_one_sentence() {
         let mut names: BTreeSet<String> =
-            catalogue::scopes().iter().flat_map(|scope| compiled(scope).properties(true)).collect();
+            catalogue::in_modes().iter().flat_map(|scope| compiled_in_mode(scope).properties(true)).collect();
         names.extend(identity::scopes().iter().flat_map(|scope| Scopes.properties(scope.name, true)));
         names.extend(level_2::scopes().iter().flat_map(|scope| Scopes.properties(scope.name, true)));
         names.extend(standalone::all().iter().map(|scope| scope.property.into()));

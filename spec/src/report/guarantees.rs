@@ -49,7 +49,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         topic: "refinement",
         sentence: "Each step follows the abstract protocol (TLA+, proved with Z3).",
         property: "refines-spec",
-        supporting: &["inductive-invariant", "steps-as-specified", "same-when-wide"],
+        supporting: &["inductive-invariant", "steps-as-specified", "same-when-wide", "runs-keep-all-rules"],
     },
     Guarantee {
         topic: "linearizable",

@@ -7,6 +7,7 @@ mod history;
 mod invariant;
 mod laws;
 mod machine;
+mod modes;
 mod prefix;
 mod progress;
 mod referee;

@@ -7,12 +7,21 @@
 
 use paxos_engine::Ghost;
 use paxos_rules::properties::effect::digest;
-use paxos_rules::scopes::{Scope, Variation, catalogue};
+use paxos_rules::scopes::{ScopeInMode, Variation, catalogue};
 use stateright::{Expectation, Model};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Further scopes that can be exhausted without reductions, besides those marked as `small`.
-const ALSO_SMALL: [&str; 5] = ["two-replicas", "catch-up", "candidate-behind", "pre-vote", "step-down"];
+const ALSO_SMALL: [&str; 8] = [
+    "shortcuts-two-leaders",
+    "shortcuts-two-slots",
+    "varied-entry-windows",
+    "two-replicas",
+    "catch-up",
+    "candidate-behind",
+    "pre-vote",
+    "step-down",
+];
 
 #[derive(Default)]
 struct Seen {
@@ -24,7 +33,7 @@ struct Seen {
     witnessed: BTreeSet<&'static str>,
 }
 
-fn visit(scope: &Scope, reduce: bool) -> Seen {
+fn visit(scope: &ScopeInMode, reduce: bool) -> Seen {
     let system =
         scope.system(Variation { reduce, ..Variation::default() }).unwrap_or_else(|broken| panic!("{}", broken.why()));
     let predicates = system.universe().ghost().predicates();
@@ -66,9 +75,9 @@ fn visit(scope: &Scope, reduce: bool) -> Seen {
 #[test]
 #[ignore = "slow without optimisation: `.ci/run slow`"]
 fn the_reductions_hide_nothing_in_small_scopes() {
-    let small = |scope: &Scope| scope.small || ALSO_SMALL.contains(&scope.name);
+    let small = |scope: &ScopeInMode| scope.small || ALSO_SMALL.contains(&scope.name);
     let mut reduced_at_all = false;
-    for scope in catalogue::scopes().iter().filter(|scope| small(scope)) {
+    for scope in catalogue::in_modes().iter().filter(|scope| small(scope)) {
         let (whole, reduced) = (visit(scope, false), visit(scope, true));
         let name = scope.name;
         println!("{name}: {} states, {} reduced, {} projections", whole.states, reduced.states, whole.together.len());

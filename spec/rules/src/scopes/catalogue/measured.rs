@@ -42,6 +42,11 @@ fn flows(all: &[Flow]) -> Vec<Measurements> {
     all.iter().map(|flow| Measurements { flow: Some(*flow), ..Measurements::default() }).collect()
 }
 
+pub(super) fn any_route(node: usize, nodes: usize) -> Vec<Measurements> {
+    let routes = Vec::from_iter((0..nodes).filter(|peer| *peer != node).map(via));
+    [or_none(&[]), flows(&routes)].concat()
+}
+
 fn windows(all: &[Window]) -> Vec<Measurements> {
     all.iter().map(|window| Measurements { window: Some(*window), ..Measurements::default() }).collect()
 }

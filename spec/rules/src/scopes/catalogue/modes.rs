@@ -1,23 +1,30 @@
 //! Pairs each scope with its mode. That is the current one, unless a list here names the scope.
 
+use super::measured::any_route;
 use crate::scopes::{Scope, ScopeInMode};
 use paxos_model::replica::Mode;
 
 /// These are about rules that only the mode of 0.3.0 has, such as repeats to all members.
-const OLDER: &[&str] = &["forwarding", "partitions-of-three", "sent-again", "snapshot-asked-again-short"];
+const OLDER: &[&str] =
+    &["forwarding", "partitions-of-three", "sent-again", "snapshot-asked-again-short", "snapshot-resent"];
 
 /// These nodes are in the mode of 0.3.0, as in a cluster that is being upgraded.
 const MIXED: &[(&str, &[usize])] = &[
+    ("level-not-supported", &[2]),
     ("opened-twice", &[1]),
+    ("overruled-leader", &[0]),
+    ("reads-by-turns", &[1, 2]),
     ("reads-full-short", &[1, 2]),
     ("settings-changed", &[1]),
     ("snapshot-and-on", &[0]),
     ("snapshot-under-writes", &[0]),
-    ("states-compared", &[2]),
 ];
 
 /// These scopes of `--full` are too large in the current mode.
 const TOO_LARGE: &[&str] = &[];
+
+/// In these, a node may also send its requests to a peer that it does not follow.
+const ANY_ROUTE: &[&str] = &["reads-side-by-side", "shortcuts-deposed", "shortcuts-deposed-followed"];
 
 /// These judge `recovery`. Between them they have holes between votes, founders' marks, snapshots
 /// that have arrived in part, registrations and changed settings.
@@ -36,9 +43,11 @@ pub(super) fn pair(scope: Scope) -> ScopeInMode {
     let mode = if OLDER.contains(&name) || TOO_LARGE.contains(&name) { Mode::V0_3 } else { Mode::CURRENT };
     let mut paired = ScopeInMode { recovers: RECOVERED.contains(&name), ..scope.in_mode(mode) };
     let mixed = MIXED.iter().filter(|(mixed, _)| *mixed == name).flat_map(|(_, nodes)| *nodes);
-    // A replica that supports no feature level is one of the first release.
-    for node in mixed.chain(&paired.scope.old) {
+    for node in mixed {
         paired.modes[*node] = Mode::V0_3;
+    }
+    if ANY_ROUTE.contains(&name) {
+        paired.measured = (0..paired.replicas).map(|node| any_route(node, paired.replicas)).collect();
     }
     paired
 }

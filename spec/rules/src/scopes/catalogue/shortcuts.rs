@@ -57,6 +57,17 @@ pub(super) fn scopes() -> Vec<Scope> {
             .with_restart(&[0])
         },
         Scope {
+            elections: vec![1, 1, 0],
+            losses: Losses::Counting,
+            clients: vec![Client::Source(vec![for_leader(0, &[1]), for_leader(0, &[2])])],
+            witnesses: vec![Witness::Chosen, Witness::Recovered],
+            ..rivals(
+                "second-ballot-recovered",
+                "A node proposes two values in two ballots, and its successor hears of both.",
+            )
+            .with_restart(&[0])
+        },
+        Scope {
             name: "shortcuts-leader-demoted",
             description: "A leader that was demoted goes on leading, while a follower writes and reads.",
             slots: 9,

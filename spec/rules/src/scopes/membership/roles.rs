@@ -11,18 +11,20 @@ use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
 use crate::scopes::probe::{applied, configuration, naming, operation, receivers, subsets};
 use crate::scopes::standalone::Alone;
+use paxos_model::mvcc::NEWEST_LEVEL;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::Message;
+use paxos_model::replica::message::{Act, Entry, Message, Operation, ReadId};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Timer};
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 pub(super) const SCOPE: Alone = Alone {
     name: "member-roles",
     description: "A replica campaigns, leads, hands over and leaves as its role says, in each phase of a change.",
-    bounds: "1 replica, a voter or a learner; fixed cases for every change of 4 members' roles, at 6 slots; window 2, horizon 3",
+    bounds: "1 replica, a voter or a learner; fixed cases for every change of 4 members' roles, at 6 slots and 2 feature levels; window 2, horizon 3",
     default: true,
     property: "roles-as-specified",
     explore: || Tally::run(explore),
@@ -104,6 +106,8 @@ impl Situation<'_> {
         let asked = (self.decided..next).flat_map(|slot| self.at(slot).voters.iter().map(move |voter| (slot, *voter)));
         let proposed = accepts(&node.flush());
         node.expect("the slots that it fills, with the nodes that it asks to vote", proposed, asked.collect())?;
+        self.confirms_reads(&node, next)?;
+        self.decides(node.clone())?;
         let sends = node.clone().fire(Timer::Resend);
         let told = receivers(&sends, |message| matches!(message, Message::Heartbeat { .. }));
         node.expect("the nodes that a resend tick sends heartbeats", told, self.others(|members| &members.all))?;
@@ -137,6 +141,71 @@ impl Situation<'_> {
             node.fire(Timer::Election);
             let is_heard = (self.decided..=next).all(|slot| self.at(slot).is_quorum_with(&heard));
             node.expect("whether it still leads", node.leads(), is_heard)?;
+        }
+        Ok(())
+    }
+
+    /// Whatever becomes of a leader itself, only voters count for a read, with or without a round.
+    /// The read waits for all slots below `next`.
+    fn confirms_reads(&self, node: &Probe<'_>, next: Slot) -> Result<(), Broken> {
+        for (origin, vouches) in OTHERS.into_iter().map(|origin| (origin, true)).chain([(1, false)]) {
+            let (mut node, ballot) = (node.clone(), node.ballot());
+            let read = ReadId { origin: origin.into(), incarnation: 1, number: 1 };
+            let answer =
+                |is_due: bool| Sends::from_iter(is_due.then_some((origin, Message::ReadSlot { read, slot: next })));
+            let is_short = vouches && self.decided >= COMPLETE && self.new.is_quorum_with(&[origin].into());
+            let sends = node.deliver(origin, Message::ReadIndex { read, relayed: vouches });
+            node.expect("its answer without a round", sends, answer(is_short))?;
+            for heard in subsets(&OTHERS).filter(|_| !vouches) {
+                let mut node = node.clone();
+                let mut sends = node.flush();
+                sends.extend(
+                    heard.iter().flat_map(|src| node.deliver(*src, Message::HeartbeatAck { ballot, round: 1 })),
+                );
+                sends.retain(|(_, message)| matches!(message, Message::ReadSlot { .. }));
+                node.expect("its answer after a round", sends, answer(self.at(next).is_quorum_with(&heard)))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A leader decides on the votes of a quorum. It stops leading once it hears of another
+    /// decision, by the log or by a snapshot.
+    fn decides(&self, mut node: Probe<'_>) -> Result<(), Broken> {
+        let (ballot, slot, voters) = (node.ballot(), self.decided, &self.at(self.decided).voters);
+        node.forward(&operation(slot, Act::OpenSession));
+        for voting in subsets(&Vec::from_iter(voters.clone())) {
+            let mut node = node.clone();
+            voting.iter().for_each(|src| drop(node.deliver(*src, Message::Accepted { ballot, slot })));
+            node.expect("whether it decides", node.state.durable.decided > slot, 2 * voting.len() > voters.len())?;
+        }
+        let other = Entry::Batch([Operation::Open { node: 3.into(), incarnation: 9 }].into());
+        let pieces = node.state.executor.pieces(None).collect();
+        for news in [
+            Message::Decided { from: slot, entries: vec![other] },
+            Message::Part { slot: slot + 1, after: None, pieces, last: true },
+        ] {
+            let mut node = node.clone();
+            node.deliver(1, news);
+            node.expect("whether it leads on", node.leads(), false)?;
+        }
+        Ok(())
+    }
+
+    /// A follower decides on the vote of its leader only if the two are a quorum of that slot.
+    fn takes_shortcut(&self, node: &Probe<'_>) -> Result<(), Broken> {
+        for leader in OTHERS {
+            let (mut node, ballot, slot) = (node.clone(), Ballot { round: 2, node: leader.into() }, self.decided);
+            node.deliver(leader, Message::Heartbeat { ballot, decided: slot, round: 0 });
+            node.deliver(leader, Message::Accept { ballot, slot, entry: Entry::Noop });
+            for (dst, own) in node.deliver(leader, Message::Accepted { ballot, slot }) {
+                node.deliver(dst, own);
+            }
+            node.expect(
+                "whether it decides",
+                node.state.durable.decided > slot,
+                self.at(slot).is_quorum_with(&[leader].into()),
+            )?;
         }
         Ok(())
     }
@@ -191,7 +260,7 @@ impl Situation<'_> {
         for promising in subsets(&OTHERS).filter(|promising| self.old.is_quorum_with(promising)) {
             let (mut node, first) = (node.clone(), node.ballot());
             node.promise(&promising);
-            node.deliver(3, Message::KnownLevel { ballot: first, level: 1, decided: Some(NAMED) });
+            node.deliver(3, Message::KnownLevel { ballot: first, level: NEWEST_LEVEL, decided: Some(NAMED) });
             let change = operation(NAMED, naming(NAMED, &self.new.configuration()));
             let mut pending = VecDeque::from(node.forward(&change));
             while let Some((dst, message)) = pending.pop_front() {
@@ -231,24 +300,30 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     }
     // The file has other numbers than the log, and must not count.
     let options = Options { window: 1, horizon: 9, pre_vote: false, snapshot_every: 0, ..Options::default() };
-    for voters in [Nodes::from([0, 1, 2]), Nodes::from([1, 2])] {
+    for (voters, level) in
+        [Nodes::from([0, 1, 2]), Nodes::from([1, 2])].into_iter().flat_map(|it| [(it.clone(), NEWEST_LEVEL), (it, 1)])
+    {
         let old = &Members { voters, all: everybody.into() };
-        let replica = current_replica::<Audit>(old.configuration(), options.clone());
+        let mut replica = current_replica::<Audit>(old.configuration(), options.clone());
+        replica.level = level;
         let settings =
             Settings { window: WINDOW, horizon: HORIZON, ..Settings::of_file(&old.configuration(), &options) };
         for new in &changes {
             let change = naming(NAMED, &new.configuration());
             for decided in [NAMED, NAMED + 1, IN_EFFECT - 1, IN_EFFECT, COMPLETE - 1, COMPLETE] {
                 let told = format!(
-                    "of nodes 0 to 3, {:?} vote; slot {NAMED} is to {}; node 0 has decided {decided} slots",
+                    "at level {level}, of nodes 0 to 3, {:?} vote; slot {NAMED} is to {}; node 0 has decided {decided} slots",
                     old.voters,
                     display::act::<Audit>(&change)
                 );
-                let node = Probe::start(tally, &replica, 0, applied(&settings, Some(change.clone()), decided), &told);
+                let mut snapshot = applied(&settings, Some(change.clone()), decided);
+                snapshot.settings.iter_mut().for_each(|settings| Arc::make_mut(settings).level = level);
+                let node = Probe::start(tally, &replica, 0, snapshot, &told);
                 let situation = Situation { old, new, decided };
                 if decided > NAMED {
                     tally.situation();
                     situation.campaigns(node.clone())?;
+                    situation.takes_shortcut(&node)?;
                     situation.follows(node.clone())?;
                     situation.hears_no_leader(node)?;
                 } else if old.voters.contains(&0) {

@@ -5,13 +5,14 @@ use super::transfers::{chunk, decide, fetch, options, sender};
 use super::{Case, Cluster, ballot, elected, heartbeat, read, to};
 use crate::properties::audit::Audit;
 use crate::scopes::probe::{Broken, Probe, Sends, naming, openings, proposes};
+use crate::scopes::sequences::lists;
 use paxos_model::replica::backoff::Backoff;
 use paxos_model::replica::inputs::{Flow, Proposals, Window};
 use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionId, operation_bytes};
 use paxos_model::replica::{Options, Timer};
 use std::time::Duration;
 
-pub(super) const CASES: &[Case] = &[routes, repeats, proposals, windows, patience, backoff];
+pub(super) const CASES: &[Case] = &[routes, repeats, proposals, windows, patience, backoff, backoff_in_turns];
 
 fn fire(node: &mut Probe<'_>, timer: Timer, flow: Flow) -> Sends {
     node.measured.flow = Some(flow);
@@ -170,4 +171,29 @@ fn backoff(cluster: &Cluster<'_>) -> Result<(), Broken> {
         backoff.on_stable();
         node.expect("its timeout after a stable period", seconds(backoff, 99), should)
     })
+}
+
+/// Before each of four timeouts, any node or none begins a ballot, and may get to lead in it.
+fn backoff_in_turns(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let replica = cluster.with(Options { pre_vote: true, ..cluster.options() });
+    for turns in lists(&[None, Some((0, false)), Some((1, false)), Some((1, true)), Some((2, false))], 4) {
+        let mut node = cluster.empty(&replica, 0, "node 0 has decided nothing, and its first election timeout is 1 s");
+        let (mut backoff, mut should) = (Backoff::default(), 1);
+        node.fire(Timer::Election);
+        for turn in turns {
+            if let Some((owner, leads)) = turn {
+                let ballot = node.state.durable.promised.next(usize::into(owner));
+                match (owner, leads) {
+                    (0, _) => node.deliver(1, Message::PreVoted { ballot }),
+                    (_, false) => node.deliver(owner, Message::Prepare { ballot }),
+                    (_, true) => node.deliver(owner, Message::Heartbeat { ballot, decided: 0, round: 0 }),
+                };
+                should *= 2;
+            }
+            backoff.on_timeout(&replica, 0.into(), &node.state);
+            node.fire(Timer::Election);
+            node.expect("its next timeout", backoff.timeout(Duration::from_secs(1), Duration::MAX).as_secs(), should)?;
+        }
+    }
+    Ok(())
 }

@@ -3,6 +3,7 @@
 use crate::scopes::cluster;
 use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Tally};
+use crate::scopes::sequences::lists;
 use paxos_model::kv::{Command, Kv, Put, Query};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::catching_up::has_skipped;
@@ -127,7 +128,9 @@ impl Node {
 
 pub(super) fn cases(tally: &Tally) -> Result<(), Broken> {
     let cases = Cases(tally);
-    [grants, reports, restarts, proposals, memory, retained, recoveries].into_iter().try_for_each(|each| each(&cases))
+    [grants, reports, spending, restarts, proposals, memory, retained, recoveries]
+        .into_iter()
+        .try_for_each(|each| each(&cases))
 }
 
 fn grants(c: &Cases<'_>) -> Result<(), Broken> {
@@ -216,6 +219,27 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
     follower.deliver(1, Message::Heartbeat { ballot: Ballot { round: 1, node: 1.into() }, decided: 9, round: 0 });
     let led = of(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
     c.expect("the space that a follower knows of", [alone, led], [u64::MAX, 5])
+}
+
+/// Every entry since a report uses up its credit, however many are decided or under way.
+fn spending(c: &Cases<'_>) -> Result<(), Broken> {
+    let mut leader = Node::leading(stored(0, 9));
+    (leader.replica.options.window, leader.replica.options.pipeline) = (4, 4);
+    for proposed in 0..=4 {
+        for mut lags in lists(&[0, 1, 3], 3) {
+            let mut reports = Reports::default();
+            (0..).zip(&lags).for_each(|(node, lag)| reports.note(Id::from(node), report(9 - lag, 6 * one())));
+            let what = format!("the credit with {proposed} proposals, if the reports lag by {lags:?} slots");
+            lags.sort_unstable();
+            c.expect(
+                &what,
+                reports.credit(&leader.replica, &leader.state),
+                Some(6u64.saturating_sub(proposed + lags[1]) * one()),
+            )?;
+        }
+        leader.flush(&["v"], one());
+    }
+    Ok(())
 }
 
 /// A node learns of a write, crashes, and starts again alone. The empty key holds the users.

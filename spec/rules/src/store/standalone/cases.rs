@@ -223,10 +223,12 @@ fn jumps() -> Check {
         (3, set - 1, set, set - 1 + gap),
         (2, set, set + 1, set + gap),
     ] {
-        let mut store = Mvcc::default();
-        store.raise_level(level);
-        store.apply(&part(Restore::Begin { revision, clock }));
-        same!(store.revision(), wanted, "the revision after {revision} at level {level}, at the time {clock}");
+        for level in level..=if level == 3 { NEWEST_LEVEL } else { level } {
+            let mut store = Mvcc::default();
+            store.raise_level(level);
+            store.apply(&part(Restore::Begin { revision, clock }));
+            same!(store.revision(), wanted, "the revision after {revision} at level {level}, at the time {clock}");
+        }
     }
     // Only a wrong clock needs the cluster's ID, which is 5, to keep the IDs of leases apart.
     for (clock, wanted) in [(set, set), (0, 1 + gap + 5)] {

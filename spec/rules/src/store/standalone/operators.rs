@@ -130,6 +130,13 @@ fn quotas() -> Check {
         same!(found, wanted.map(|mib: u64| mib << 20), "the data's limit, its quota and the history's limits: {it:?}");
     }
 
+    for sizes in crate::scopes::sequences::lists(&[0, 64, 128, 300, 512, 700, 1024].map(|mib: u64| mib << 20), 3) {
+        let (it, quota) = (Footprint { data: sizes[0], deletion: sizes[1] }, sizes[2]);
+        let [plain, retained] = [false, true].map(|has_retention| it.history_max(quota, has_retention));
+        let left = quota.saturating_sub(it.data + it.deletion).max(quota / 32);
+        same!([quota / 32, plain, retained, left].is_sorted(), true, "whether history fits beside {it:?} in {quota}");
+    }
+
     let widest = Declaration { memory_bytes: Some(u64::MAX), request_bytes: Some(usize::MAX) };
     for behind in 0..=1024 {
         store.apply(&Maintenance::Declare(u64::MAX - behind, widest).into());

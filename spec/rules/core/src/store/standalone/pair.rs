@@ -133,8 +133,14 @@ impl Pair {
         let reply = self.machine.apply(command);
         if let Some(older) = &mut self.at_level_3.0 {
             ensure!(older.apply(command) == reply, "level 3 gives another reply than the newest level");
-            let shown = |it: &Mvcc| (it.revision(), it.compacted(), it.history_bytes(), it.request_limits());
-            ensure!(shown(older) == shown(&self.machine), "level 3 has another history or limit than the newest level");
+            // To compare a large store after each command would take long.
+            if older.data_bytes() + older.history_bytes() < 1 << 14 {
+                let mut raised = older.clone();
+                raised.raise_level(mvcc::NEWEST_LEVEL);
+                ensure!(raised == self.machine, "a raise from level 3 would now give another state");
+                raised.seed(5);
+                same!(raised.last_serial(), older.last_serial().saturating_add(5), "the serial number after a seed");
+            }
         }
         let wanted = self.reference.apply(command);
         fields::note("Command", || command);

@@ -1,0 +1,86 @@
+//! The modes and the measurements of scopes.
+
+use paxos_model::kv::Kv;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::inputs::Measurements;
+use paxos_model::replica::message::Message;
+use paxos_model::replica::{Mode, Options, Replica, Timer};
+use paxos_model::trace::{Input, step};
+use paxos_rules::properties::step::{Extent, Seen, broken_anyway};
+use paxos_rules::scopes::run::{RunOptions, compiled_in_mode};
+use paxos_rules::scopes::{OLDER_MODE, Scope, ScopeInMode, catalogue, cluster};
+use paxos_spec::cli::{Bounds, Catalogue};
+use paxos_spec::scopes::run::Scopes;
+
+fn states(scope: &ScopeInMode) -> u64 {
+    let report = compiled_in_mode(scope).search(&RunOptions::default(), None, &mut |_| {}).report;
+    assert!(report.exhausted, "{report:?}");
+    report.unique_states
+}
+
+#[test]
+fn few_default_scopes_have_an_older_mode_and_those_say_so() {
+    let is_older = |scope: &ScopeInMode| scope.nodes().iter().any(|node| node.mode() != Mode::CURRENT);
+    let all = catalogue::in_modes();
+    assert!(all.iter().all(|scope| is_older(scope) == scope.bounds().contains(OLDER_MODE)));
+    let older = all.iter().filter(|scope| scope.default && is_older(scope)).count();
+    assert!((10..=16).contains(&older), "{older}");
+    assert!(!Scopes.own(&Bounds::default()).unwrap().bounds("own").contains(OLDER_MODE));
+}
+
+#[test]
+fn a_bare_scope_keeps_its_meaning_under_any_name() {
+    let paired = catalogue::find_in_mode("shortcuts-two-slots").unwrap();
+    let renamed = Scope { name: "other", ..paired.scope.clone() };
+    assert!(paired.scope.nodes().iter().all(|node| node.mode() == Mode::V0_3));
+    assert!(states(&renamed.bare()) < states(&paired));
+    assert_eq!(states(&renamed.in_mode(Mode::CURRENT)), states(&paired));
+}
+
+#[test]
+fn measurements_that_change_reach_more_than_any_that_stay() {
+    for name in ["varied-routes", "varied-entry-windows"] {
+        let varied = catalogue::find_in_mode(name).unwrap();
+        let all = states(&varied);
+        for index in 0..varied.measured[0].len() {
+            let measured = varied.measured.iter().map(|of_node| vec![of_node[index]]).collect();
+            assert!(states(&ScopeInMode { measured, ..varied.clone() }) < all, "{name}, {index}");
+        }
+    }
+}
+
+#[test]
+fn only_a_full_node_may_take_a_chunk_without_saving_it() {
+    let configuration = Configuration::of_voters(3);
+    let other = Replica::<Kv>::new(configuration.clone(), Options::default()).in_mode(Mode::CURRENT);
+    let mut full = other.clone();
+    full.measure(Measurements { is_full: true, ..Measurements::default() });
+    let chunk =
+        |slot| Input::Deliver { src: 1.into(), msg: Message::Part { slot, after: None, pieces: vec![], last: false } };
+    let mut before = step(&full, 0.into(), None, &None, &Input::Start).state.unwrap();
+    // The full node takes each step. The rules see it as that node's, and as another node's.
+    for (input, is_for_any) in [(chunk(5), false), (Input::Timeout(Timer::Resend), true), (chunk(9), false)] {
+        let taken = step(&full, 0.into(), Some(&before), &None, &input);
+        let (after, (saved, sends)) = (taken.state.unwrap(), cluster::split(taken.outputs, |_, _| {}));
+        assert!(saved.is_none() && after.durable.arriving.is_some());
+        let seen = Seen {
+            node: 0.into(),
+            input: &input,
+            before: &before,
+            stored_before: &None,
+            after: &after,
+            stored_after: &None,
+            sends: &sends,
+        };
+        let broken = |replica| {
+            Vec::from_iter(
+                broken_anyway(replica, &configuration, &seen, Extent::AtWhatChanges)
+                    .iter()
+                    .map(|(rule, _)| rule.name()),
+            )
+        };
+        assert_eq!(broken(&full), [""; 0]);
+        assert_eq!(broken(&other), if is_for_any { &[][..] } else { &["promises-kept", "snapshots"] });
+        before = after;
+    }
+}
