@@ -48,7 +48,7 @@ pub const SCOPES: [Scope; 5] = [
 ];
 
 /// The scopes of the model with clients, which only `check` searches.
-pub const WITH_CLIENTS: [Scope<linearizable::Bounds>; 2] = [
+pub const WITH_CLIENTS: [Scope<linearizable::Bounds>; 3] = [
     Scope {
         name: "actor-model-client",
         summary: "3 replicas, 0+1+1 ballots, no restarts, 1 client, no duplicates, messages between nodes 1 and 2 lost",
@@ -60,5 +60,11 @@ pub const WITH_CLIENTS: [Scope<linearizable::Bounds>; 2] = [
         summary: "3 replicas, 0+1+1 ballots, no restarts, 2 clients, no duplicates, messages between nodes 1 and 2 lost",
         default: false,
         bounds: linearizable::Bounds { rivals: &[false, true, true], clients: 2, apart: Some([1, 2]) },
+    },
+    Scope {
+        name: "actor-model-three-rivals",
+        summary: "3 replicas, 1+1+1 ballots, no restarts, 1 client, no duplicates, messages between nodes 1 and 2 lost",
+        default: false,
+        bounds: linearizable::Bounds { rivals: &[true, true, true], clients: 1, apart: Some([1, 2]) },
     },
 ];

@@ -13,7 +13,7 @@ pub mod catalogue;
 pub mod comparisons;
 mod identity_cases;
 mod membership;
-mod probe;
+pub(crate) mod probe;
 mod replica_cases;
 pub mod standalone;
 mod widths;

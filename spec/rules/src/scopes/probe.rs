@@ -75,7 +75,7 @@ impl Tally {
 #[derive(Clone)]
 pub(super) struct Probe<'a> {
     tally: &'a Tally,
-    replica: &'a Replica<Audit>,
+    pub(super) replica: &'a Replica<Audit>,
     node: usize,
     /// Where the replica began, in words.
     situation: &'a str,
@@ -231,7 +231,7 @@ pub(super) fn configuration(voters: &[usize], learners: &[usize]) -> Configurati
 }
 
 /// The act that asks for the members of `configuration`.
-pub(super) fn naming(based_on: Slot, configuration: &Configuration) -> Act<Tagged> {
+pub(crate) fn naming(based_on: Slot, configuration: &Configuration) -> Act<Tagged> {
     Act::ChangeMembers { based_on, members: configuration.members.iter().map(|(node, role)| (*node, *role)).collect() }
 }
 
@@ -248,7 +248,7 @@ pub(super) fn operation(slot: Slot, act: Act<Tagged>) -> Operation<Tagged> {
 
 /// The applied state after `slots` slots. Slot 0 opens two sessions and raises the level with
 /// `settings`. Slot 1 has `act`, if there is one. The others are no-ops.
-pub(super) fn applied(settings: &Settings, act: Option<Act<Tagged>>, slots: Slot) -> Executor<Audit> {
+pub(crate) fn applied(settings: &Settings, act: Option<Act<Tagged>>, slots: Slot) -> Executor<Audit> {
     let raise = operation(0, Act::RaiseLevel(settings.clone().into()));
     let second = act.map(|act| Entry::Batch([operation(1, act)].into()));
     let entries = [Entry::Batch(openings(2).chain([raise]).collect())].into_iter().chain(second);

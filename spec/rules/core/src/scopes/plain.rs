@@ -13,8 +13,16 @@ use stateright::Model;
 use stateright::actor::Envelope;
 use std::sync::Arc;
 
-pub const SCOPES: [Alone; PLAIN.len() + WITH_CLIENTS.len()] =
-    [scope::<0>(), scope::<1>(), scope::<2>(), scope::<3>(), scope::<4>(), with_clients::<0>(), with_clients::<1>()];
+pub const SCOPES: [Alone; PLAIN.len() + WITH_CLIENTS.len()] = [
+    scope::<0>(),
+    scope::<1>(),
+    scope::<2>(),
+    scope::<3>(),
+    scope::<4>(),
+    with_clients::<0>(),
+    with_clients::<1>(),
+    with_clients::<2>(),
+];
 
 /// The index is a constant because [`Alone::explore`] can capture nothing.
 const fn scope<const INDEX: usize>() -> Alone {

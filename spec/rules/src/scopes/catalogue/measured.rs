@@ -190,13 +190,19 @@ const VERSIONS: &[Version] = &[
         name: "varied-batches",
         original: "sent-again",
         description: "Up to three batches of any size overlap or wait, and each tick repeats any of them.",
-        change: three_values,
+        change: |scope| {
+            three_values(scope);
+            scope.options.bytes_max = two_values();
+        },
         measured: |_| {
             let due = |from, below| Some(Proposals { voter: 1.into(), from, below });
             let small = Flow { batch_bytes: Some(1), proposals: due(0, 3), ..Flow::default() };
             let sized =
                 |next_batch| Flow { next_batch, batch_bytes: Some(two_values()), proposals: due(1, 2), ..small };
-            flows(&[&[Flow::default(), small][..], &WAITS.map(sized)].concat())
+            flows(
+                &[&[Flow::default(), small, Flow { batch_bytes: Some(usize::MAX), ..small }][..], &WAITS.map(sized)]
+                    .concat(),
+            )
         },
     },
     Version {

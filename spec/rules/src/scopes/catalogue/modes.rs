@@ -21,7 +21,19 @@ const MIXED: &[(&str, &[usize])] = &[
 ];
 
 /// These scopes of `--full` are too large in the current mode.
-const TOO_LARGE: &[&str] = &[];
+const TOO_LARGE: &[&str] = &[
+    "one-slot-two-ballots-restarts",
+    "snapshot-asked-longer",
+    "snapshot-begun-anew",
+    "snapshot-left-behind",
+    "truncated-everywhere",
+    "truncated-twice",
+    "two-clients-everything",
+    "two-clients-restart",
+    "two-clients-two-retries",
+    "two-slots-all-messages",
+    "window-of-three",
+];
 
 /// In these, a node may also send its requests to a peer that it does not follow.
 const ANY_ROUTE: &[&str] = &["reads-side-by-side", "shortcuts-deposed", "shortcuts-deposed-followed"];

@@ -37,7 +37,9 @@ fn asking(tables: &Tables<'_>) {
     let t = t.given(|c| c.registers(0, OWN).settings().level = 3);
     t.is("it is one of three voters", true);
     t.case("it is registered in slot 1", |c| c.settings().since = 1, true);
-    t.case("the level is 2", |c| c.settings().level = 2, false);
+    for level in 1..=paxos_model::mvcc::NEWEST_LEVEL {
+        t.case(&format!("the level is {level}"), |c| c.settings().level = level, level >= 3);
+    }
 
     let t = tables.ask("the successor for which a damaged node asks", |c| start(c, DAMAGE));
     t.is("its cluster has no repairs", Err(NoRepair::Unsupported));
@@ -86,7 +88,15 @@ fn agreeing(tables: &Tables<'_>) {
     voter.case("the settings have changed since", |c| c.settings().since += 1, None);
     voter.case("the level is 2", |c| c.settings().level = 2, None);
     let learner = voter.given(|c| _ = c.members(&[0, 2], &[1]));
-    learner.is("it is demoted", Some("register"));
+    for (promotion, should) in [
+        (Promotion::Votes, Some("register")),
+        (Promotion::Replaces(3.into()), Some("register")),
+        (Promotion::Never, None),
+    ] {
+        let is_to =
+            |c: &mut Case| c.settings().registered.iter_mut().for_each(|(_, known)| known.promotion = promotion);
+        learner.case(&format!("it is demoted, and its promotion is {promotion:?}"), is_to, should);
+    }
     learner.case("that is not complete", |c| c.view.applied = COMPLETE - 1, None);
     let has = |store: StoreNumber| {
         move |c: &mut Case| {

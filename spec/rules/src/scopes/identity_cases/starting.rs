@@ -116,6 +116,16 @@ fn peers(tables: &Tables<'_>) {
     let t = t.given(|c| has_store(c, 2, "c"));
     t.is("a peer has run", by_call);
     t.case("the node has not moved", |c| c.files = &["a", "a"], [false; 4]);
+    let t = tables.ask("under etcd's flags: whether time ends the wait at node 0, 1 and 2", |c| {
+        [0, 1, 2].map(|own: usize| {
+            let mut calling = started(c, &["a", "x"]).0;
+            calling.leave_moves_to_operator(own.into(), c.clone().settings());
+            calling.listened()
+        })
+    });
+    for node in 0..3 {
+        t.case(&format!("only node {node} has run"), |c| has_store(c, node, "s"), [0, 1, 2].map(|own| own == node));
+    }
 
     let t = tables.ask("whether node 1 is met at an abandoned address; what is then called, and saved", |c| {
         let mut calling = started(c, &["abc", "xyz"]).0;

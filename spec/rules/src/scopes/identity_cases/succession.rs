@@ -10,7 +10,11 @@ use paxos_model::identity::succession::{
 fn fence(case: &Case, address: &str, old: Predecessor) -> Option<Fence> {
     let other = Predecessor { cluster: Some(u64::MAX), survivor: 1.into(), store: OTHER };
     let mut identity = case.identity();
-    identity.heed_successor((1.into(), address), &Predecessors::default().after(old).after(other), &case.view);
+    identity.heed_successor(
+        (1.into(), address),
+        &Predecessors::default().after(other).after(old).after(other),
+        &case.view,
+    );
     identity.record().fence
 }
 
@@ -46,9 +50,9 @@ pub(super) fn cases(tables: &Tables<'_>) {
     });
     t.case("clusters have no ID", |c| _ = c.at_level_0(), None);
     let t = tables.ask("at which addresses a survivor is retired", |_| {
-        ["b", "c"].map(|at| retires_survivor(at, &["a".into(), "b".into()]))
+        ["a", "b", "c", "d"].map(|at| retires_survivor(at, &["a", "b", "c"].map(String::from)))
     });
-    t.is("it has run at a and b", [true, false]);
+    t.is("it has run at a, b and c", [true, true, true, false]);
     let t = tables.ask("the fence after the successor of another cluster has answered", |c| {
         fence(c, "a", Predecessor { cluster: Some(u64::MAX - 1), ..own(c) })
     });

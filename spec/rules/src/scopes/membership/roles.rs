@@ -12,14 +12,17 @@ use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
 use crate::scopes::probe::{applied, configuration, naming, operation, receivers, subsets};
 use crate::scopes::standalone::Alone;
 use paxos_model::mvcc::NEWEST_LEVEL;
+use paxos_model::replica::backoff::Backoff;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{Act, Entry, Message, Operation, ReadId};
+use paxos_model::replica::room::{Report, Reports};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Timer};
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(super) const SCOPE: Alone = Alone {
     name: "member-roles",
@@ -107,6 +110,7 @@ impl Situation<'_> {
         let proposed = accepts(&node.flush());
         node.expect("the slots that it fills, with the nodes that it asks to vote", proposed, asked.collect())?;
         self.confirms_reads(&node, next)?;
+        self.counts_space(&node, next)?;
         self.decides(node.clone())?;
         let sends = node.clone().fire(Timer::Resend);
         let told = receivers(&sends, |message| matches!(message, Message::Heartbeat { .. }));
@@ -138,9 +142,13 @@ impl Situation<'_> {
             let others = self.new.voters.iter().copied().filter(|voter| *voter != 0);
             let best = others.max_by_key(|voter| (heard.contains(voter), voted == Some(*voter), Reverse(*voter)));
             node.expect("to whom it hands over", self.successors(&node, &sends), best.into_iter().collect())?;
+            let mut backoff = Backoff::default();
+            backoff.on_timeout(node.replica, 0.into(), &node.state);
             node.fire(Timer::Election);
             let is_heard = (self.decided..=next).all(|slot| self.at(slot).is_quorum_with(&heard));
             node.expect("whether it still leads", node.leads(), is_heard)?;
+            let timeout = backoff.timeout(Duration::from_secs(1), Duration::MAX).as_secs();
+            node.expect("whether its timeout stays", timeout == 1, is_heard)?;
         }
         Ok(())
     }
@@ -165,6 +173,21 @@ impl Situation<'_> {
                 sends.retain(|(_, message)| matches!(message, Message::ReadSlot { .. }));
                 node.expect("its answer after a round", sends, answer(self.at(next).is_quorum_with(&heard)))?;
             }
+        }
+        Ok(())
+    }
+
+    /// The space that counts is that of the voters of the slot in which the leader proposes `next`.
+    fn counts_space(&self, node: &Probe<'_>, next: Slot) -> Result<(), Broken> {
+        for roomy in subsets(&OTHERS) {
+            let mut reports = Reports::default();
+            for member in 0..4 {
+                let has_room = member == 0 || roomy.contains(&member);
+                reports.note(member.into(), if has_room { Report::UNLIMITED } else { Report::default() });
+            }
+            let has =
+                [reports.credit(node.replica, &node.state) > Some(0), reports.free(node.replica, &node.state) > 0];
+            node.expect("whether it has credit and space", has, [self.at(next).is_quorum_with(&roomy); 2])?;
         }
         Ok(())
     }

@@ -1,9 +1,10 @@
 //! Credits, reports and what a leader proposes on them, on both sides of each bound.
 
+mod generated;
+
 use crate::scopes::cluster;
 use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Tally};
-use crate::scopes::sequences::lists;
 use paxos_model::kv::{Command, Kv, Put, Query};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::catching_up::has_skipped;
@@ -128,9 +129,10 @@ impl Node {
 
 pub(super) fn cases(tally: &Tally) -> Result<(), Broken> {
     let cases = Cases(tally);
-    [grants, reports, spending, restarts, proposals, memory, retained, recoveries]
+    [grants, reports, restarts, proposals, memory, retained, recoveries]
         .into_iter()
-        .try_for_each(|each| each(&cases))
+        .try_for_each(|each| each(&cases))?;
+    generated::CASES.into_iter().try_for_each(|each| each(&cases))
 }
 
 fn grants(c: &Cases<'_>) -> Result<(), Broken> {
@@ -164,8 +166,18 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
         c.expect(&format!("what is owed: {what}"), owed(stored, held), (left, from, Credit { from, bytes: held }))?;
     }
     let ballot = Ballot::default();
-    let messages = [Message::Accepted { ballot, slot: 0 }, Message::Prepare { ballot }];
-    c.expect("the messages with a report", messages.map(|it| Report::goes_with::<Kv>(&it)), [true, false])
+    let messages = [
+        Message::Promise { ballot, first: 0, votes: Vec::new() },
+        Message::Accepted { ballot, slot: 0 },
+        Message::Heartbeat { ballot, decided: 0, round: 0 },
+        Message::HeartbeatAck { ballot, round: 0 },
+        Message::Prepare { ballot },
+    ];
+    c.expect(
+        "the messages with a report",
+        messages.map(|it| Report::goes_with::<Kv>(&it)),
+        [true, true, true, true, false],
+    )
 }
 
 fn reports(c: &Cases<'_>) -> Result<(), Broken> {
@@ -219,27 +231,6 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
     follower.deliver(1, Message::Heartbeat { ballot: Ballot { round: 1, node: 1.into() }, decided: 9, round: 0 });
     let led = of(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
     c.expect("the space that a follower knows of", [alone, led], [u64::MAX, 5])
-}
-
-/// Every entry since a report uses up its credit, however many are decided or under way.
-fn spending(c: &Cases<'_>) -> Result<(), Broken> {
-    let mut leader = Node::leading(stored(0, 9));
-    (leader.replica.options.window, leader.replica.options.pipeline) = (4, 4);
-    for proposed in 0..=4 {
-        for mut lags in lists(&[0, 1, 3], 3) {
-            let mut reports = Reports::default();
-            (0..).zip(&lags).for_each(|(node, lag)| reports.note(Id::from(node), report(9 - lag, 6 * one())));
-            let what = format!("the credit with {proposed} proposals, if the reports lag by {lags:?} slots");
-            lags.sort_unstable();
-            c.expect(
-                &what,
-                reports.credit(&leader.replica, &leader.state),
-                Some(6u64.saturating_sub(proposed + lags[1]) * one()),
-            )?;
-        }
-        leader.flush(&["v"], one());
-    }
-    Ok(())
 }
 
 /// A node learns of a write, crashes, and starts again alone. The empty key holds the users.

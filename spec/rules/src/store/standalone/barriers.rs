@@ -72,6 +72,11 @@ impl Node {
                     ensure!(due <= shown, "read {read} sees {shown} writes, but {due} were answered before it");
                 }
                 ensure!(self.is_due || !self.under_way.is_empty() || self.waiting.is_empty(), "a read is left behind");
+                let is_idle = !self.is_due && self.under_way.is_empty();
+                ensure!(
+                    !is_idle || self.barriers == Barriers::default(),
+                    "something is kept of barriers that have ended"
+                );
             }
             Event::Read | Event::Begin | Event::End(_) => {}
         }

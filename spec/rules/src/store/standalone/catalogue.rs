@@ -183,7 +183,7 @@ pub(crate) static SCOPES: &[Alone] = &[
         "store-cases",
         "Requests at and beyond each limit, long and extreme values, and odd keys act as in a naive store.",
         "no replicas; fixed cases, on both sides of each limit",
-        || run_cases(&cases::CASES),
+        || run_cases(&[&cases::CASES[..], &super::generated::CASES].concat()),
     ),
     scope(
         "store-capacity",

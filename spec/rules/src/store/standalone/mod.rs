@@ -6,6 +6,7 @@ mod bulk;
 mod capacity;
 mod cases;
 mod catalogue;
+mod generated;
 mod listings;
 mod odd_member;
 mod operators;

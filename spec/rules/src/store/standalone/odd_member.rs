@@ -3,6 +3,7 @@
 use super::quotas::declare;
 use super::requests::{put, txn};
 use super::{Case, Check, at_level_2, raised};
+use crate::scopes::probe::{applied, naming};
 use crate::scopes::sequences::lists;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{LoginAges, LoginLifetime, Mvcc, NEWEST_LEVEL, TimedBarrier};
@@ -27,7 +28,12 @@ fn quotas(mut store: Mvcc) -> Check {
     for voters in 1..=5 {
         let mut members = Configuration::of_voters(voters);
         members.members.insert(voters.into(), Role::Learner);
-        let settings = Some(Settings::of_file(&members, &Options::default()).into());
+        // The members have just changed from one voter, or from six.
+        let mut former = Configuration::of_voters(6);
+        former
+            .members
+            .extend((1..6).filter(|_| voters > 2).map(|node| (stateright::actor::Id::from(node), Role::Learner)));
+        let settings = applied(&Settings::of_file(&former, &Options::default()), Some(naming(1, &members)), 2).settings;
         let mut state = Executor { machine: store.clone(), settings, ..Executor::default() };
         for declared in lists(&choices, voters + 1) {
             (0..).zip(&declared).for_each(|(node, quota)| drop(state.machine.apply(&declare(node, *quota, None))));
@@ -50,8 +56,14 @@ fn check_quotas(state: &Executor<Mvcc>, members: &Configuration, declared: &[Opt
     }
     let is_awaited = declared[learner].is_none() && !state.machine.is_upgraded() && !quorum_exceeds(u64::MAX - 1);
     same!(Mvcc::may_promote(state, learner as u64), !is_too_small(learner) && !is_awaited, "whether the learner votes");
-    let successors = Vec::from_iter(above(full).filter(|node| *node != 0).map(|node| node as u64));
-    same!(Mvcc::larger_voters(state, 0, full), successors, "the successors of a leader that is out of memory");
+    for leader in [0, learner / 2, learner] {
+        let successors = Vec::from_iter(above(full).filter(|node| *node != leader).map(|node| node as u64));
+        same!(
+            Mvcc::larger_voters(state, leader as u64, full),
+            successors,
+            "the successors of node {leader}, which is out of memory"
+        );
+    }
     Ok(())
 }
 

@@ -46,7 +46,11 @@ impl<M: Specified> Schedule<'_, M> {
             return FairFlow { route: None, voter };
         }
         let leader_of = |id| self.node(id).following.map(|it| it.node).filter(|leader| self.links.both(id, *leader));
-        let relays = |peer: &Id| members.latest().1.members.contains_key(peer) && leader_of(*peer).is_some();
-        FairFlow { route: leader_of(id).or_else(|| peers.find(relays)), voter: None }
+        let relays = |peer: &Id| {
+            members.latest().1.members.contains_key(peer) && leader_of(*peer).is_some_and(|leader| leader != id)
+        };
+        // As a node does, this takes the first of the peers with the latest leader.
+        let relay = || peers.filter(relays).min_by_key(|peer| std::cmp::Reverse(self.node(*peer).following));
+        FairFlow { route: leader_of(id).or_else(relay), voter: None }
     }
 }

@@ -113,7 +113,8 @@ pub fn run_cases(cases: &[Case]) -> Found {
     let mut found = Found { depth: 1, ..Found::default() };
     for (story, check) in cases.iter().take_while(|_| !time_is_up()) {
         (found.unique, found.generated) = (found.unique + 1, found.generated + 1);
-        if let Err(why) = check() {
+        let panicked = |said: Box<_>| Err(format!("it panics: {}", crate::engine::panic_text(&*said)));
+        if let Err(why) = std::panic::catch_unwind(check).unwrap_or_else(panicked) {
             return Found { broken: Some((vec![(*story).into()], why)), ..found };
         }
     }

@@ -1,0 +1,163 @@
+//! The rules for space and memory, for every short list of a few values of their inputs.
+
+use super::{Broken, Cases, Node, one, report, stored, value, write};
+use crate::scopes::sequences::lists;
+use paxos_model::kv::Kv;
+use paxos_model::replica::Timer;
+use paxos_model::replica::ballot::Ballot;
+use paxos_model::replica::catching_up::has_skipped;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::inputs::{Flow, Measurements};
+use paxos_model::replica::message::{Entry, Message, ReadId, SessionId};
+use paxos_model::replica::retained::Retained;
+use paxos_model::replica::room::Reports;
+use paxos_model::replica::snapshot::Arriving;
+use paxos_model::replica::snapshot_items::SnapshotKey;
+use paxos_model::trace::{Input, step};
+use stateright::actor::{Command, Id};
+use std::time::Duration;
+
+type Case = fn(&Cases<'_>) -> Result<(), Broken>;
+
+pub(super) const CASES: [Case; 7] = [spending, noted_sizes, large_votes, retained, recovered_votes, skips, waits];
+
+/// Every entry since a report uses up its credit, however many are decided or under way.
+fn spending(c: &Cases<'_>) -> Result<(), Broken> {
+    let mut leader = Node::leading(stored(0, 9));
+    (leader.replica.options.window, leader.replica.options.pipeline) = (4, 4);
+    for proposed in 0..=4 {
+        for mut lags in lists(&[0, 1, 3], 3) {
+            let mut reports = Reports::default();
+            (0..).zip(&lags).for_each(|(node, lag)| reports.note(Id::from(node), report(9 - lag, 6 * one())));
+            let what = format!("the credit with {proposed} proposals, if the reports lag by {lags:?} slots");
+            lags.sort_unstable();
+            c.expect(
+                &what,
+                reports.credit(&leader.replica, &leader.state),
+                Some(6u64.saturating_sub(proposed + lags[1]) * one()),
+            )?;
+        }
+        leader.flush(&["v"], one());
+    }
+    Ok(())
+}
+
+/// A leader knows the sizes of its last proposals after a snapshot, and keeps no others.
+fn noted_sizes(c: &Cases<'_>) -> Result<(), Broken> {
+    let mut leader = Node::leading(stored(0, 9));
+    (leader.replica.options.window, leader.replica.options.pipeline) = (4, 4);
+    for proposed in 1..=4 {
+        let mut reports = Reports::default();
+        (0..2).for_each(|node| reports.note(node.into(), report(9, 6 * one())));
+        reports.credit(&leader.replica, &leader.state);
+        let before = reports.clone();
+        leader.flush(&["v"], one());
+        reports.note_proposals(&leader.state);
+        let credits =
+            [9 + proposed, 99].map(|slot| reports.credit(&leader.replica, &Node::leading(stored(slot, slot)).state));
+        c.expect(
+            &format!("the credit after {proposed} truncated proposals"),
+            credits,
+            [Some((6 - proposed) * one()), Some(0)],
+        )?;
+        c.expect("what is kept of them much later", reports, before)?;
+    }
+    Ok(())
+}
+
+/// Large votes stay within 24 MiB, but for the one in the first undecided slot.
+fn large_votes(c: &Cases<'_>) -> Result<(), Broken> {
+    let entries = [7, 13].map(|mib: usize| (mib, Entry::Batch([write(1, &"v".repeat(mib << 20))].into())));
+    for slots in [[2, 3, 4], [3, 2, 4], [5, 4, 3], [3, 4, 2]] {
+        for proposed in lists(&entries, 3) {
+            let (mut node, ballot, mut held) = (Node::of(stored(0, 2)), Ballot { round: 1, node: 1.into() }, 0);
+            for (slot, (mib, entry)) in slots.into_iter().zip(proposed) {
+                node.deliver(1, Message::Accept { ballot, slot, entry });
+                let votes = node.state.durable.accepted.contains_key(&slot);
+                c.expect(
+                    &format!("a vote of {mib} MiB in slot {slot}, after {held} MiB"),
+                    votes,
+                    slot == 2 || held + mib < 24,
+                )?;
+                held += if votes { mib } else { 0 };
+            }
+        }
+    }
+    Ok(())
+}
+
+fn retained(c: &Cases<'_>) -> Result<(), Broken> {
+    for served in lists(&[3, 4, 5], 3) {
+        let mut retained = Retained::default();
+        for decided in &served {
+            let mut state = Node::of(stored(0, *decided)).state;
+            state.gateway.current = true;
+            retained.keep(&state);
+        }
+        let shown = retained.latest_state(&Node::of(stored(0, 2)).state).applied;
+        c.expect(&format!("what is shown after restarts at {served:?}"), Some(&shown), served.iter().max())?;
+    }
+    Ok(())
+}
+
+fn recovered_votes(c: &Cases<'_>) -> Result<(), Broken> {
+    let replica = Node::of(Durable::default()).replica;
+    for has_voted in lists(&[false, true], 4) {
+        let (mut voted, mut end) = (stored(0, 2), 2);
+        for (slot, _) in (2..).zip(&has_voted).filter(|(_, has_voted)| **has_voted) {
+            voted.log.insert(slot, value());
+            voted.accepted.insert(slot, Ballot { round: 1, node: 1.into() });
+            end = slot + 1;
+        }
+        c.expect(
+            &format!("the slots with the votes {has_voted:?}"),
+            replica.with_votes(0.into(), voted.into()).applied,
+            end,
+        )?;
+    }
+    Ok(())
+}
+
+/// Any difference in the arriving snapshot is one to which the log does not lead.
+fn skips(c: &Cases<'_>) -> Result<(), Broken> {
+    let with = |progress: Option<(u64, u64)>| {
+        let arriving = progress.map(|(applied, slot)| Arriving::<Kv> {
+            executor: Executor { applied, ..Executor::default() },
+            after: Some(SnapshotKey::Session(SessionId { slot, position: 0 })),
+        });
+        Durable { arriving, ..stored(0, 2) }
+    };
+    for pair in lists(&[None, Some((5, 0)), Some((5, 1)), Some((6, 0))], 2) {
+        c.expect(
+            &format!("whether {pair:?} is a skip"),
+            has_skipped(&with(pair[0]), &with(pair[1])),
+            pair[0] != pair[1],
+        )?;
+    }
+    Ok(())
+}
+
+/// If a batch and a round both wait, the next flush is for the earlier one.
+fn waits(c: &Cases<'_>) -> Result<(), Broken> {
+    let mut leader = Node::leading(stored(0, 2));
+    leader.replica.options.pipeline = 1;
+    for number in 1..3 {
+        leader.deliver(
+            1,
+            Message::ReadIndex { read: ReadId { origin: 1.into(), incarnation: 1, number }, relayed: false },
+        );
+        leader.flush(&["v"], u64::MAX);
+    }
+    for waits in lists(&[None, Some(1), Some(2)].map(|ms| ms.map(Duration::from_millis)), 2) {
+        let flow = Some(Flow { next_batch: waits[0], next_round: waits[1], ..Flow::default() });
+        leader.replica.measure(Measurements { flow, ..Measurements::default() });
+        let taken = step(&leader.replica, 0.into(), Some(&leader.state), &None, &Input::Timeout(Timer::Flush));
+        let set = taken
+            .outputs
+            .iter()
+            .find_map(|it| if let Command::SetTimer(Timer::Flush, time) = it { Some(&time.start) } else { None });
+        c.expect(&format!("the next flush with the waits {waits:?}"), set, waits.iter().flatten().min())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! The rules by which a node chooses what to propose, for every combination of a few values of each
+//! input. A table of examples tends to leave one input at its default.
+
+use super::requests::{put, txn};
+use super::{Case, Check, raised};
+use crate::scopes::sequences::lists;
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{EtcdDirectory, LoginAges, LoginLifetime, Mvcc, Retention, RevisionJump, TimedBarrier};
+use paxos_model::replica::Options;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::settings::Settings;
+use paxos_rules_core::{ensure, same};
+use std::sync::Arc;
+
+pub(super) const CASES: [Case; 5] = [
+    ("logins are aged by any four barriers, quick or slow", logins),
+    ("a recovery has any floor, clock and new members", recoveries),
+    ("the history is trimmed to its share of any quota", shares),
+    ("samples of the history are forgotten at any pace", samples),
+    ("a directory of etcd has any members and indexes", directories),
+];
+
+/// The log grows by one slot in each tick. A barrier sees it as of its beginning or of its end.
+fn logins() -> Check {
+    const TTL: u64 = 8;
+    let lifetime = LoginLifetime::Fixed(TTL);
+    for barriers in lists(&[(1, 0), (5, 0), (5, 5)], 4) {
+        let (mut ages, mut all, mut passed) = (LoginAges::default(), Vec::new(), 0);
+        for (takes, sees) in barriers {
+            let began = passed + 2;
+            passed = began + takes;
+            let barrier = TimedBarrier { began, passed, applied: began + sees };
+            ages.note(barrier, lifetime);
+            all.push(barrier);
+            for (now, slot) in (passed..passed + 3).flat_map(|now| (1..=now).map(move |slot| (now, slot))) {
+                let is_old = all.iter().any(|it| it.applied >= slot && now - it.passed >= TTL);
+                let is_young = all.iter().any(|it| it.applied < slot && now - it.began < TTL);
+                let counts = [0, now - slot, u64::MAX].map(|age| lifetime.admits(ages.age(now, slot, age), None));
+                ensure!(
+                    counts == [!is_old, now - slot < TTL, is_young],
+                    "at {now}, after {all:?}, a login of {slot} counts {counts:?} by a slow, a right and a fast clock"
+                );
+            }
+        }
+        let mut recent = LoginAges::default();
+        let needed = all.iter().rposition(|it| passed - it.passed >= TTL).unwrap_or(0);
+        all[needed..].iter().for_each(|barrier| recent.note(*barrier, lifetime));
+        same!(format!("{ages:?}"), format!("{recent:?}"), "the barriers that are kept");
+    }
+    Ok(())
+}
+
+fn recoveries() -> Check {
+    let now: i64 = 1_800_000_000_000_000;
+    let values = [0, 1 << 40, RevisionJump::short_clock(now), RevisionJump::SHORT_END, now - 1, now, 2 * now];
+    for (index, numbers) in lists(&values, 3).into_iter().enumerate() {
+        for is_short in [false, true] {
+            let (jump, clock, mut stored) =
+                (RevisionJump { is_short, floor: numbers[0] }, numbers[1], Durable::default());
+            stored.snapshot.machine = raised();
+            stored.snapshot.machine.leave_revisions_behind(0, numbers[2]);
+            // Four other members have left.
+            let settings =
+                Settings { next_number: 5, ..Settings::of_file(&Configuration::of_voters(1), &Options::default()) };
+            stored.snapshot.settings = Some(settings.into());
+            let (known, added) = (stored.snapshot.machine.revision(), vec![["a", "b"].map(Arc::from); index % 4]);
+            Mvcc::begin_again(&mut stored, 7, &added, jump, clock);
+            let revision = stored.snapshot.machine.revision();
+            ensure!(revision > known.max(jump.floor), "{jump:?} at the time {clock} leads from {known} to {revision}");
+            let members = stored.snapshot.settings.iter().flat_map(|it| it.latest().members.keys().copied());
+            same!(Vec::from_iter(members.map(usize::from)), [0, 5, 6, 7][..=added.len()].to_vec(), "the new members");
+        }
+    }
+    Ok(())
+}
+
+fn shares() -> Check {
+    let mut store = raised();
+    for key in (0..12).cycle().take(48) {
+        store.apply(&txn([put(&key.to_string(), "x")]));
+    }
+    for (has_retention, mut retention) in [(false, Retention::default()), (true, Retention::by_size_only())] {
+        retention.observe(0, store.revision());
+        for quota in (8..40).map(|kib| kib << 10) {
+            let mut trimmed = store.clone();
+            if let Some(trim) = retention.due(1000, &store, quota, false) {
+                trimmed.apply(&trim.into());
+            }
+            let share = store.footprint().history_max(quota, has_retention).min(store.history_bytes());
+            let left = trimmed.history_bytes();
+            // A record has less than 200 bytes.
+            ensure!(
+                (left..left + 200).contains(&share),
+                "under a quota of {quota}, {left} bytes are left, not {share}"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// What is more than ten minutes old leaves no trace.
+fn samples() -> Check {
+    for pace_ms in [7_001, 60_000, 299_999] {
+        let after = |first: u64| {
+            let mut retention = Retention::default();
+            (first..200).for_each(|tick| retention.observe(tick * pace_ms, tick as i64));
+            retention
+        };
+        ensure!(after(0) == after(100), "with a sample every {pace_ms} ms, old ones are kept");
+    }
+    Ok(())
+}
+
+fn directories() -> Check {
+    for members in (0..=3).flat_map(|count| lists(&[1, 2, 3], count)) {
+        for indexes in lists(&[4, 5, 6], 3) {
+            let (last_write, applied, last) = (indexes[0], indexes[1], indexes[2]);
+            let it = EtcdDirectory { own: 2, members: members.clone(), applied, last_write, last };
+            ensure!(it.has_all_writes() == (members == [2] && indexes.is_sorted()), "{it:?} is misjudged");
+        }
+    }
+    Ok(())
+}
