@@ -141,7 +141,7 @@ mod tests {
         let steps = story::played(&scope.parties(), &broken);
         let example = &Counterexample { steps, explore: String::new(), ..samples::counterexample() };
 
-        let data = super::of_example(&scope, example).unwrap();
+        let data = super::of_example(&scope.bare(), example).unwrap();
         let moments = data["moments"].as_array().unwrap();
         assert_eq!(moments.len(), example.steps.len() + 1);
         let (first, last) = (&moments[0], moments.last().unwrap());

@@ -49,7 +49,7 @@ mod tests {
     fn the_bounds_of_each_scope_tell_its_method() {
         let all = Vec::from_iter(Scopes.scopes().into_iter().map(|it| (Method::of(&Scopes.bounds(&it.name)), it.name)));
         let with = |method| Vec::from_iter(all.iter().filter(|it| it.0 == method).map(|it| it.1.as_str()));
-        assert_eq!(with(Method::Seeded), ["wide-numbers", "store-seeded-wide", "store-seeded"]);
+        assert_eq!(with(Method::Seeded), ["all-features", "wide-numbers", "store-seeded-wide", "store-seeded"]);
         let cases = "member-roles promotions upgrades replica-cases identity-cases storage-cases store-role-cases \
                      store-bulk store-cases store-capacity store-quotas store-listings store-operators \
                      store-small-members store-login-ages store-rewrites";

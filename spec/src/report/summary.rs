@@ -188,8 +188,15 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     text.say("- ", &format!("Anything beyond the bounds, which --table shows. {left_out}"));
     let count = |is_so: fn(&ScopeReport) -> bool| ended.iter().filter(|scope| is_so(scope)).count();
     let (scripted, losing) = (count(ranges::is_scripted), count(ranges::loses_messages));
-    // The bounds of a single scope say this themselves.
-    if ended.len() > 1 && scripted + losing > 0 {
+    let older = count(|scope| scope.bounds.contains(paxos_rules::scopes::OLDER_MODE));
+    // The verdict of the whole check has room for only one line on these.
+    let is_brief = !context.is_other_machine && scripted.min(losing).min(older) > 1;
+    if is_brief {
+        let narrowed =
+            format!("{scripted} scopes start from a script, {losing} omit messages, {older} use 0.3.0's mode");
+        text.say("- ", &format!("Some runs within them: {narrowed}."));
+    } else if ended.len() > 1 && scripted + losing > 0 {
+        // The bounds of a single scope say this themselves.
         let start = format!("a script sets the start of {}", counted(scripted as u64, "scope"));
         let narrowed = match (scripted, losing) {
             (_, 0) => start,
@@ -198,8 +205,7 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         };
         text.say("- ", &format!("Some runs within them: {narrowed}."));
     }
-    let older = count(|scope| scope.bounds.contains(paxos_rules::scopes::OLDER_MODE));
-    if older > 0 {
+    if older > 0 && !is_brief {
         let remedy = " For it, return `Mode::CURRENT` from `Checkable::mode_of_scopes`.";
         let (older, remedy) = (counted(older as u64, "scope"), if context.is_other_machine { remedy } else { "" });
         text.say(

@@ -160,7 +160,12 @@ fn every_field_of_messages_and_of_the_durable_state_is_varied() {
 
 #[test]
 fn every_constant_has_a_mutant() {
-    let free =
-        [("FORMAT", "labels traces; no replica reads it"), ("UNLIMITED", "is no number, but the report of no limit")];
+    let free = [
+        ("FORMAT", "labels traces; no replica reads it"),
+        ("UNLIMITED", "is no number, but the report of no limit"),
+        ("CURRENT", "is no number, but a mode"),
+        ("V0_3", "is no number, but a mode"),
+        ("WITHOUT_LINKS", "is no number, but a mode"),
+    ];
     assert_constants("consensus-constants", "model/consensus/src", &free);
 }

@@ -195,7 +195,7 @@ fn a_full_node_may_keep_the_chunks_of_a_snapshot_in_memory() {
 
 #[test]
 fn a_node_may_start_empty_only_with_another_store() {
-    let store = |number: u64| Some(paxos_model::replica::durable::Durable::of_new_store(number << 40).into());
+    let store = |number: u64| Some(Durable::of_new_store(number << 40).into());
     for (next, is_new) in [(store(2), true), (store(1), false), (store(0), false), (None, false)] {
         let mut cluster = Cluster::default();
         cluster.nodes[2].stored = store(1);
