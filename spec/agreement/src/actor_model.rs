@@ -144,7 +144,8 @@ impl Actor for Bounded {
 
     fn on_timeout(&self, id: Id, state: &mut Cow<'_, State<Kv>>, timer: &Timer, out: &mut Out<Self>) {
         out.set_timer(Timer::Election, model_timeout());
-        // Without acknowledgements a leader would step down at any time. This model leaves that out.
+        // Without acknowledgements a leader would step down at any time. This model leaves that
+        // out.
         if matches!(state.role, Role::Leading(_)) {
             return;
         }

@@ -1,8 +1,8 @@
 //! What clients see: **reads and writes are linearizable**, while rivals compete to lead.
 //!
 //! Like `actor_model.rs`, this file puts the replica that nodes run into stateright's own
-//! [`ActorModel`]. The clients and the judge are stateright's, too: each [`RegisterActor`] writes at
-//! one replica and then reads at the next, and the [`LinearizabilityTester`] sees only their
+//! [`ActorModel`]. The clients and the judge are stateright's, too: each [`RegisterActor`] writes
+//! at one replica and then reads at the next, and the [`LinearizabilityTester`] sees only their
 //! requests and answers.
 //!
 //! No script leads to the start: there is no leader, and the log has only opened the clients'

@@ -68,10 +68,12 @@ pub struct Measurements {
     /// member would wait for it: [`crate::replica::Options::source_patience`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_memory: bool,
-    /// Replaces [`crate::replica::Options::tail`]. The same writes take more slots while batches overlap.
+    /// Replaces [`crate::replica::Options::tail`]. The same writes take more slots while batches
+    /// overlap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tail: Option<u64>,
-    /// Replaces [`crate::replica::Options::tail_bytes`]. A tail need not be larger than the snapshot.
+    /// Replaces [`crate::replica::Options::tail_bytes`]. A tail need not be larger than the
+    /// snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tail_bytes: Option<usize>,
     /// What a flush or a resend tick sends.

@@ -40,10 +40,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// number and the total size of undecided proposals. Then begins a round of heartbeats to
     /// confirm the waiting reads, unless it must wait for a round that is in progress.
     ///
-    /// A batch that is not full waits while [`crate::replica::Options::pipeline`] entries are undecided,
-    /// because a few large entries cost less than many small ones. J. Nagle proposed the same for
-    /// TCP segments (RFC 896). Over long links the [`Flow`] ends both waits early. Values also wait
-    /// for the [credit](crate::replica::room) of a quorum.
+    /// A batch that is not full waits while [`crate::replica::Options::pipeline`] entries are
+    /// undecided, because a few large entries cost less than many small ones. J. Nagle proposed the
+    /// same for TCP segments (RFC 896). Over long links the [`Flow`] ends both waits early. Values
+    /// also wait for the [credit](crate::replica::room) of a quorum.
     pub(crate) fn flush_leader(&mut self) {
         let measured = self.replica.measured;
         let mut credit = if measured.lacks_memory { Some(0) } else { measured.credit };

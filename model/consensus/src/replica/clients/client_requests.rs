@@ -99,8 +99,8 @@ pub struct PendingRead<S: StateMachine> {
 pub struct ClientRequests<S: StateMachine> {
     /// The incarnation number. It tells this node's current session and reads apart from those that
     /// the node began before a restart or before it lost a session; see
-    /// [`crate::replica::durable::Durable::incarnation`]. It is `None` after a start and after the node has
-    /// lost its session. The node then takes a new number when a request next needs one.
+    /// [`crate::replica::durable::Durable::incarnation`]. It is `None` after a start and after the
+    /// node has lost its session. The node then takes a new number when a request next needs one.
     pub incarnation: Option<u64>,
     /// The node's session.
     pub session: NodeSession,

@@ -1,7 +1,7 @@
 //! How requests reach the leader. A node forwards its clients' requests to the leader that it
-//! follows, or to one peer if it cannot reach the leader directly: see [`crate::replica::inputs`]. A follower
-//! that receives them relays them to its leader. No message is relayed twice, so none can
-//! circulate.
+//! follows, or to one peer if it cannot reach the leader directly: see [`crate::replica::inputs`].
+//! A follower that receives them relays them to its leader. No message is relayed twice, so none
+//! can circulate.
 
 use super::client_requests::{NodeSession, PendingWrite, ReadStage};
 use crate::coverage::{CoveragePoint, LaterPoint};
@@ -49,7 +49,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Resends the unanswered requests of this node's clients. A leader puts them into its own
     /// queue. Any other replica sends those that are due along the route of its [`Flow`]. Without
-    /// a flow, it sends the oldest [`crate::replica::Options::bytes_max`] bytes to all other members.
+    /// a flow, it sends the oldest [`crate::replica::Options::bytes_max`] bytes to all other
+    /// members.
     ///
     /// A peer that relays is also sent a `Fetch` for decided entries, because this replica must
     /// apply the log before it can answer its clients. Asking only the leader would not be enough:

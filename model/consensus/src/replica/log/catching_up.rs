@@ -2,7 +2,8 @@
 //!
 //! The node may have missed more values than fit, and then their deletes. Or it needs a snapshot,
 //! and has no space for two states. Decided entries need no save, and neither does a snapshot: the
-//! others have them. So a full node takes both in memory ([`crate::replica::inputs::Measurements::is_full`]).
+//! others have them. So a full node takes both in memory
+//! ([`crate::replica::inputs::Measurements::is_full`]).
 //!
 //! It casts no vote meanwhile, since that would save all of it. It stays full until its store says
 //! that the applied state alone fits in place of the stored one. Its next save stores that.

@@ -219,7 +219,8 @@ pub enum Act<C: Value> {
         /// Every member with its role.
         members: Vec<(Id, Role)>,
     },
-    /// Notes where a member is reached, and what becomes of it; see [`crate::replica::registration`].
+    /// Notes where a member is reached, and what becomes of it; see
+    /// [`crate::replica::registration`].
     Register {
         /// Identifies the settings that this registration is based on, by the slot at which those
         /// settings took effect. If the settings have changed since, the registration is refused.

@@ -144,8 +144,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Runs on each resend tick: see [`crate::replica::inputs::Measurements::takes_snapshot`]. The save makes the
-    /// store let go of the old snapshot, too.
+    /// Runs on each resend tick: see [`crate::replica::inputs::Measurements::takes_snapshot`]. The
+    /// save makes the store let go of the old snapshot, too.
     pub(crate) fn take_early_snapshot(&mut self) {
         let Measurements { takes_snapshot, is_full, .. } = self.replica.measured;
         if takes_snapshot && !is_full && self.state.durable.snapshot.applied < self.state.executor.applied {

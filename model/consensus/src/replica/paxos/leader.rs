@@ -142,7 +142,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// not voted for them.
     ///
     /// The flow chooses among them for the other voters. Without one, and
-    /// for this node's own vote, the oldest are resent, up to [`crate::replica::Options::bytes_max`] bytes.
+    /// for this node's own vote, the oldest are resent, up to
+    /// [`crate::replica::Options::bytes_max`] bytes.
     pub(crate) fn resend_leader(&mut self) {
         self.send_heartbeats();
         if let Role::Leading(leader) = &self.state.role {

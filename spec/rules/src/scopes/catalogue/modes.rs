@@ -5,8 +5,14 @@ use crate::scopes::{Scope, ScopeInMode};
 use paxos_model::replica::Mode;
 
 /// These are about rules that only the mode of 0.3.0 has, such as repeats to all members.
-const OLDER: &[&str] =
-    &["forwarding", "partitions-of-three", "sent-again", "snapshot-asked-again-short", "snapshot-resent"];
+const OLDER: &[&str] = &[
+    "forwarding",
+    "handed-on-in-part",
+    "partitions-of-three",
+    "sent-again",
+    "snapshot-asked-again-short",
+    "snapshot-resent",
+];
 
 /// These nodes are in the mode of 0.3.0, as in a cluster that is being upgraded.
 const MIXED: &[(&str, &[usize])] = &[

@@ -206,7 +206,6 @@ impl Part {
         let timers = [Timer::Election, Timer::Resend, Timer::Flush, Timer::Deadline(1)].map(Input::Timeout);
         let inputs = sent.map(|(src, msg)| Input::Deliver { src, msg }).chain(timers).chain([Input::Start]).collect();
         let replica = current_replica::<Audit>(Configuration::of_voters(NODES), options.clone());
-        // A leader at work has a read that waits for its round.
         let locals = locals(&replica, bounds, node);
         let closed = Closed::new(bounds, &replica, node, &locals);
         let all = if *is_at_work { at_work(&replica, bounds, node, &locals) } else { locals };

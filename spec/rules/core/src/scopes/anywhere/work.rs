@@ -84,7 +84,8 @@ fn asked(
 ) -> Vec<Local> {
     let deliver = |src, msg| Input::Deliver { src, msg };
     let asks = requests().map(|request| deliver(CLIENT.into(), request)).to_vec();
-    let read = vec![deliver(other, Message::ReadIndex { read: round_of(other), relayed: true })];
+    // The sender does not vouch for the leader, so this read waits for its round.
+    let read = vec![deliver(other, Message::ReadIndex { read: round_of(other), relayed: false })];
     let fetch = vec![deliver(other, Message::Fetch { from: 0, arriving: None })];
     let mut all = Vec::new();
     for inputs in [asks, read, fetch] {
