@@ -7,6 +7,12 @@ fn number_in(file: &Path) -> Option<u64> {
     std::fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 
+/// In version 1 of cgroups, the limit that the groups above set, even if they are hidden.
+fn inherited_limit(group: &Path) -> Option<u64> {
+    let text = std::fs::read_to_string(group.join("memory.stat")).ok()?;
+    text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.trim().parse().ok())
+}
+
 /// The least limit of the control groups that `listed` names, and of those above them.
 fn of_cgroups(root: &Path, listed: &str) -> Option<u64> {
     let groups = listed.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
@@ -14,9 +20,12 @@ fn of_cgroups(root: &Path, listed: &str) -> Option<u64> {
     let limits = groups.flat_map(|(names, path)| {
         // A container may see its own group as the root.
         let folders = Path::new(path.trim_start_matches('/')).ancestors().map(move |it| root.join(names).join(it));
-        folders.flat_map(|folder| ["memory.max", "memory.high", "memory.limit_in_bytes"].map(|name| folder.join(name)))
+        folders.flat_map(|folder| {
+            let own = ["memory.max", "memory.high", "memory.limit_in_bytes"].map(|name| number_in(&folder.join(name)));
+            own.into_iter().chain([inherited_limit(&folder)])
+        })
     });
-    limits.filter_map(|file| number_in(&file)).min()
+    limits.flatten().min()
 }
 
 /// The memory of the machine, in bytes.
@@ -68,12 +77,14 @@ mod tests {
             ("a/b/memory.max", "max\n"),
             ("a/c/memory.high", "200\n"),
             ("memory/memory.limit_in_bytes", "500\n"),
+            ("memory/task/memory.stat", "cache 1\nhierarchical_memory_limit 400\nhierarchical_memsw_limit 2\n"),
             ("cpu/memory.max", "1\n"),
         ] {
             let file = root.path().join(file);
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(file, text).unwrap();
         }
+        assert_eq!(of_cgroups(root.path(), "4:memory:/task\n"), Some(400));
         let found = ["0::/a/b\n", "0::/a/c\n", "0::/\n", "3:cpu:/\n2:memory:/docker/unseen\n", ""];
         assert_eq!(found.map(|listed| of_cgroups(root.path(), listed)), [Some(300), Some(200), None, Some(500), None]);
     }
