@@ -510,6 +510,17 @@ impl Client {
 
     /// Opens a session. A write in a session may be sent again, and is done once.
     pub fn open_session(&self) -> Result<String, Failure> {
+        self.open_session_if_ready(self.endpoints.len() > 1)
+    }
+
+    /// The same for a caller whose last request was confirmed by a quorum, so that its node can do
+    /// writes. That node need not be ready: none is while a restore is unfinished.
+    #[doc(hidden)]
+    pub fn open_session_after_read(&self) -> Result<String, Failure> {
+        self.open_session_if_ready(false)
+    }
+
+    fn open_session_if_ready(&self, asks: bool) -> Result<String, Failure> {
         let nothing = |failure: Failure| match failure.without_effect() {
             Failure::Refused(why) => {
                 Failure::Refused(format!("nothing was written, since no session could be opened: {why}"))
@@ -521,7 +532,7 @@ impl Client {
             | Failure::SessionLost(_)) => other,
         };
         // Each attempt opens a session of its own. So a node that can do writes is found first.
-        if self.endpoints.len() > 1 {
+        if asks {
             self.read(self.request("GET", "/readyz", answer::is_ready)).map_err(nothing)?;
         }
         let request = self.request("POST", "/session", answer::is_session);

@@ -132,7 +132,7 @@ fn write(
     (contents, next): (&Contents, &str),
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
-    let session = client.open_session()?;
+    let session = client.open_session_after_read()?;
     let interrupted =
         output::noted(&format!("interrupted: the cluster may have only a part of the data. Go on with {next}"));
     let _last_words = process::LastWords::are(interrupted);

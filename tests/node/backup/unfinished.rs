@@ -7,7 +7,8 @@ use std::process::{Command, Stdio};
 
 #[test]
 fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
-    let (from, to) = (at_level(3), at_level(3));
+    let (from, mut to) = (at_level(3), at_level(3));
+    let down = to.address();
     let (source, target) = (Caller(&from, ""), Caller(&to, ""));
     source.done("PUT", "/kvstore/a", json!({"val": "old"}));
     source.done("PUT", "/kvstore/b", json!({"val": "old"}));
@@ -30,7 +31,9 @@ fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
         assert!(answer.status == 503 && answer.body.to_string().contains("kv restore --resume"), "{path}: {answer:?}");
     }
     assert!(target.kv(&["restore", &file], 1).contains("kv restore --resume"));
-    target.kv(&["restore", "--resume", &file], 0);
+    // With several endpoints, other commands look for a node that is ready.
+    let (status, _, said) = paxos_harness::kv(&[down, to.stores[0].clone()], &["restore", "--resume", &file]);
+    assert_eq!(status, 0, "{said}");
     target.done("GET", "/readyz", Value::Null);
     assert_eq!(target.done("GET", "/kvstore/b", Value::Null)["val"], "old");
 }
