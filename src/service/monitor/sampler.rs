@@ -1,8 +1,9 @@
 //! Collects the health samples of this node: disk, peers, certificate and traffic.
 
-use super::diagnosis::status::{Expiry, Traffic, Vitals};
+use super::diagnosis::status::{Expiry, Replacement, Traffic, Vitals};
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
+use paxos_model::replica::registration::Promotion;
 use paxos_runtime::config::CertificateLogin;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
@@ -67,6 +68,18 @@ impl Sampler {
         }
     }
 
+    fn replacements(&self) -> Vec<Replacement> {
+        let settings = self.node.common().borrow().settings.clone();
+        let number = |node| usize::from(node) as u64;
+        let learners =
+            settings.iter().flat_map(|all| all.registered.iter().filter(|(it, _)| !all.latest().is_voter(*it)));
+        let replacements = learners.filter_map(|(new, known)| match known.promotion {
+            Promotion::Replaces(old) => Some(Replacement { old: number(old), new: number(*new) }),
+            Promotion::Never | Promotion::Votes => None,
+        });
+        replacements.collect()
+    }
+
     pub(super) fn vitals(&self) -> Vitals {
         let deployment = &self.node.deployment;
         let serving = &deployment.serving;
@@ -75,6 +88,8 @@ impl Sampler {
             reading: self.node.vitals().read(),
             connected: self.node.deployment.versions.levels().into_keys().collect(),
             certificate: expiries.min().map(|(days, file)| Expiry { days, file: file.into() }),
+            certificate_error: deployment.tls.iter().chain(&deployment.peer_tls).find_map(|tls| tls.file_error()),
+            replacements: self.replacements(),
             exposed: self.node.deployment.is_exposed,
             tls: deployment.requires_tls,
             takes_certificates: deployment.takes_certificates || serving.tls.demands_certificate,

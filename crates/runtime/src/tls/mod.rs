@@ -53,7 +53,6 @@ pub use paxos_client::tls as agent;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -102,8 +101,8 @@ pub struct Tls {
     present: watch::Sender<Arc<Material>>,
     /// What the files had when they were last read, even if that could not be used.
     seen: Mutex<Texts>,
-    /// Whether the files could not be read the last time.
-    unreadable: AtomicBool,
+    /// Why the files could not be read the last time.
+    unreadable: Mutex<Option<String>>,
     /// Why what was seen last cannot be used; `None` if it is in use.
     unusable: Mutex<Option<String>>,
 }
@@ -129,7 +128,7 @@ impl Tls {
             node,
             present: watch::Sender::new(Arc::new(present)),
             seen: Mutex::new(texts),
-            unreadable: AtomicBool::new(false),
+            unreadable: Mutex::default(),
             unusable: Mutex::default(),
         })
     }
@@ -257,13 +256,13 @@ impl Tls {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let texts = match Texts::read(&self.options, Some(&seen)) {
             Ok(texts) => {
-                if self.unreadable.swap(false, Ordering::Relaxed) {
+                if self.unreadable.lock().unwrap_or_else(PoisonError::into_inner).take().is_some() {
                     tracing::info!("the certificates can be read again");
                 }
                 texts
             }
             Err(why) => {
-                self.unreadable.store(true, Ordering::Relaxed);
+                *self.unreadable.lock().unwrap_or_else(PoisonError::into_inner) = Some(why.clone());
                 const WHAT: &str = "the certificates cannot be read, and stay as they were";
                 if tells {
                     tracing::warn!(%why, "{WHAT}")
@@ -314,6 +313,13 @@ impl Tls {
     /// Whether the files have something that cannot be used.
     fn has_unusable(&self) -> bool {
         self.unusable.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    /// Why the node uses other certificates than those in its files, which its next start reads.
+    pub fn file_error(&self) -> Option<String> {
+        [&self.unreadable, &self.unusable]
+            .iter()
+            .find_map(|why| why.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
     /// See [`TlsOptions::is_required`].

@@ -149,6 +149,11 @@ const ELECTIONS: Kind = (
 );
 const CERTIFICATE: Kind = (Warning, "certificate", "Replace the file. Nodes need no restart.");
 const LAST_DAYS: Kind = (Critical, "certificate", CERTIFICATE.2);
+const UNUSABLE_FILES: Kind = (
+    Warning,
+    "certificate_files",
+    "Put the right files back, and restart no node until then: only its memory has certificates that work.",
+);
 const EVEN: Kind =
     (Warning, "even_voters", "Add a voter with `kv member add`, or take one out with `kv member remove`.");
 const EVEN_WITH_LEARNER: Kind = (
@@ -241,6 +246,7 @@ pub(super) fn of(overview: &Overview) -> Vec<Finding> {
     rules.security();
     rules.membership();
     rules.versions();
+    super::replacements::revise(overview, &mut rules.found);
     rules.found.sort_by_key(|finding| finding.severity);
     rules.found
 }
@@ -611,6 +617,14 @@ impl Rules<'_> {
         for status in self.overview.statuses() {
             if let Some(Vitals { certificate: Some(Expiry { days: days @ ..=WARN_DAYS, file }), .. }) = &status.vitals {
                 ending.entry((*days, file)).or_default().push(status.node);
+            }
+            if let Some(Vitals { certificate_error: Some(why), .. }) = &status.vitals {
+                self.add(
+                    UNUSABLE_FILES,
+                    &[status.node],
+                    format!("node {} cannot use its certificate files", status.node),
+                    why,
+                );
             }
         }
         for ((days, file), nodes) in ending {

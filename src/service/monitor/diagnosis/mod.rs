@@ -7,6 +7,7 @@ mod clusters;
 mod far_leader;
 mod findings;
 mod long_revisions;
+mod replacements;
 mod small_members;
 pub(super) mod status;
 #[cfg(test)]

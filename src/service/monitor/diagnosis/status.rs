@@ -88,6 +88,8 @@ pub(crate) struct Vitals {
     pub(crate) reading: Reading,
     pub(crate) connected: Vec<u64>,
     pub(crate) certificate: Option<Expiry>,
+    pub(crate) certificate_error: Option<String>,
+    pub(crate) replacements: Vec<Replacement>,
     pub(crate) exposed: bool,
     pub(crate) tls: bool,
     pub(crate) takes_certificates: bool,
@@ -107,6 +109,13 @@ pub(crate) struct Vitals {
 pub(crate) struct Expiry {
     pub(crate) days: u64,
     pub(crate) file: String,
+}
+
+/// A learner that `kv member replace` has added, and the member whose place it is to take.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Replacement {
+    pub(crate) old: u64,
+    pub(crate) new: u64,
 }
 
 /// Sums over the requests that a node has answered in its `uptime_ms`.

@@ -62,6 +62,7 @@ fn each_fault_has_its_finding_and_no_other() {
         (1, "vitals exposed", json!(true), "no_tls no_users", 1),
         (1, "vitals certificate", json!({"days": 31, "file": "ca"}), "", 1),
         (1, "vitals certificate", json!({"days": 30, "file": "ca"}), "certificate", 1),
+        (1, "vitals certificate_error", json!("why"), "certificate_files", 1),
         (1, "vitals events", losses(5), "", 1),
         (1, "vitals events", losses(6), "elections", 1),
     ] {
@@ -179,5 +180,18 @@ fn a_leader_is_far_only_if_another_voter_is_much_nearer_to_a_majority() {
     }
     for fine in [with(3, 1, 100, 100), with(3, 1, 70, 100), with(3, 1, 1, 15), with(3, 2, 2, 100), with(5, 3, 2, 100)] {
         assert_eq!(codes(&fine), "");
+    }
+}
+
+#[test]
+fn a_replacement_that_has_begun_is_not_advised_again() {
+    for (replacements, is_advised) in [(json!([]), true), (json!([{"old": 3, "new": 4}]), false)] {
+        let found = diagnose(5, |all| {
+            all.iter_mut().for_each(|it| it["vitals"]["replacements"] = replacements.clone());
+            all[0]["vitals"]["connected"] = json!([1, 2]);
+            all[3..].fill(Value::Null);
+        });
+        assert_eq!(codes(&found), "silent silent");
+        assert!(found.findings.iter().all(|it| it.remedy.contains("kv member replace") == is_advised), "{found:?}");
     }
 }

@@ -1,0 +1,34 @@
+//! Once a replacement has begun, the remedy is to finish it, and not to begin another.
+
+use super::Overview;
+use super::findings::Finding;
+use super::status::Replacement;
+
+/// The codes of the findings whose remedy may be a replacement.
+const CODES: [&str; 4] = ["silent", "fenced", "store_refused", "slow_disk"];
+
+pub(super) fn revise(overview: &Overview, findings: &mut [Finding]) {
+    let latest = overview.statuses().filter(|it| it.takes_part()).max_by_key(|it| it.applied);
+    for &Replacement { old, new } in latest.iter().flat_map(|it| &it.vitals).flat_map(|it| &it.replacements) {
+        let has_started = overview.members.iter().any(|it| it.node == new && (it.in_contact || it.status.is_some()));
+        let next = if has_started {
+            "Wait until it has caught up: `kv member list` shows that.".into()
+        } else {
+            format!(
+                "Stop node {old} if it has the same address, and start node {new} with the `node join` command that was \
+                 printed for it. If it is already running, read its log. To give up, run `kv member remove {new}`."
+            )
+        };
+        let is_meant =
+            |it: &&mut Finding| CODES.contains(&it.code) && (it.nodes == [old] || it.nodes == [new] && !has_started);
+        for finding in findings.iter_mut().filter(is_meant) {
+            finding.remedy = format!("Node {new} is replacing node {old}. {next}");
+            // A fenced node has not heard of it, and adds its own advice to the cause.
+            if finding.code != "silent"
+                && let Some(end) = finding.detail.find(". ")
+            {
+                finding.detail.truncate(end);
+            }
+        }
+    }
+}
