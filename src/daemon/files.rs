@@ -34,7 +34,7 @@ pub fn create_folder(path: &Path) -> io::Result<()> {
     missing.into_iter().try_for_each(sync_entry)
 }
 
-/// Renames within one folder.
+/// Renames within one file system.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to).and_then(|()| sync_entry(to))
 }

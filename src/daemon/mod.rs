@@ -6,12 +6,12 @@
 pub mod allocator;
 pub mod commands;
 pub mod config_file;
+pub mod directory;
 mod etcd_member;
 pub mod files;
 pub mod log;
 pub mod output;
 pub mod placeholders;
-mod retired;
 pub mod serve;
 mod service_manager;
 pub mod signals;

@@ -1,9 +1,10 @@
 //! Runs nodes until a signal stops them: one node of a configuration, or a whole cluster.
 
+use super::directory::{self, StartCheck, origin};
 use super::output::print_line;
 use super::signals::Signals;
 use super::started_with::{StartedWith, absolute};
-use super::{etcd_member, retired, service_manager, spare_bootstrap};
+use super::{etcd_member, service_manager, spare_bootstrap};
 use crate::addresses::NodeSockets;
 use crate::config::{Config, NodeConfig, TlsMode, TlsOptions};
 use crate::first_token;
@@ -148,13 +149,14 @@ pub async fn one_node_until(
     limit_connections(&mut config, 1)?;
     limit_store(&mut config, 1)?;
     let index = seat.index();
-    retired::refuse(&config.node(index).map_err(|error| error.to_string())?.data)?;
+    origin::refuse_retired(&config.node(index).map_err(|error| error.to_string())?.data)?;
     // This may wait for a name. A signal ends the process meanwhile.
     let mut sockets = NodeSockets::bind(&config, index).await?;
     if !sockets.are_on_loopback() {
         refuse_insecure(&config, seat, allowed.insecure)?;
     }
     let (mut opened_trace, metrics) = (open_trace(trace, &config, seat)?, metrics::install()?);
+    directory::succeed(&config, (index, seat.number()), check_start(&config, seat, allowed, false)).await?;
     let setup = Setup::of((&config, index), seat.number(), file.filter(|_| matches!(seat, Seat::InFile(_))));
     loop {
         let serve = async {
@@ -167,7 +169,6 @@ pub async fn one_node_until(
             StartedWith::new(file.filter(|_| is_needed), config.details(index).listen, client_cert_auth)
                 .record(&config.nodes[index].data);
             spare_bootstrap::keep(&config.nodes[index].data);
-            retired::retire_origin(&config.nodes[index]);
             if requires_init {
                 store.1.require_init();
             }
@@ -210,6 +211,17 @@ pub async fn one_node_until(
         repair.accept(record)?;
         (sockets, opened_trace) = (released(bind).await?, released(async || open_trace(trace, &config, seat)).await?);
     }
+}
+
+/// Fails if the node could not start, whatever its store holds. It `binds` the sockets if asked to.
+pub fn check_start(config: &Config, seat: Seat, allowed: Allowed, binds: bool) -> StartCheck<'_> {
+    Box::pin(async move {
+        let NodeConfig { data, rpc, .. } = &config.nodes[seat.index()];
+        limit_connections(&mut config.clone(), 1)?;
+        crate::tls::check_files(config, seat.number(), rpc)?;
+        crate::storage::refuse_network(data, allowed.allow_network_disk)?;
+        Ok(if binds { Some(NodeSockets::bind(config, seat.index()).await?) } else { None })
+    })
 }
 
 /// Adds the commands to an error after which the node must be replaced.

@@ -11,7 +11,7 @@ const FILE: &str = "started_with.json";
 const REMEDY: &str = "Name the file with the node's options: --config FILE";
 
 /// The options with which a node was last started.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StartedWith {
     /// The file with the options, as an absolute path.
     pub(crate) config: Option<PathBuf>,

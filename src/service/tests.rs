@@ -32,17 +32,28 @@ impl Peers<Mvcc> for NoPeers {
 
 /// A cluster of one node, at feature level 0.
 fn start() -> NodeHandle<Mvcc> {
-    let (configuration, options) = (Configuration::of_voters(1), Options::default());
+    start_among(1)
+}
+
+fn start_among(voters: usize) -> NodeHandle<Mvcc> {
+    let (configuration, options) = (Configuration::of_voters(voters), Options::default());
     let settings = Settings { id: Id::from(0), configuration, options, inputs_max: 64 };
     node::start(settings, MemoryStore::of_machine("c", 0), Arc::new(NoPeers), None).expect("it starts").0
 }
 
 /// The service of that node, and the sender that would stop it.
 fn service_of(link: Link) -> (Service, watch::Sender<bool>) {
+    service_among(1, link)
+}
+
+fn service_among(voters: usize, link: Link) -> (Service, watch::Sender<bool>) {
+    let file =
+        paxos_model::replica::settings::Settings::of_file(&Configuration::of_voters(voters), &Options::default());
     let started = Instant::now().into_std();
     let about = About { node: 0, cluster: "c".into(), store: "s".into(), members: vec![], data: "/".into(), started };
     let (stop, stopped) = watch::channel(false);
-    let node = Node::new(link, about, Deployment { authorizes: true, ..Deployment::default() }, stopped);
+    let node =
+        Node::new(link, about, Deployment { authorizes: true, file: file.into(), ..Deployment::default() }, stopped);
     let timeout = DefaultTimeout::Fixed(Duration::from_secs(1));
     (Service::of_node(node, Timers::default(), PrometheusBuilder::new().build_recorder().handle(), timeout), stop)
 }
@@ -232,4 +243,26 @@ fn a_default_deadline_follows_the_cluster_and_a_chosen_one_does_not() {
     assert_eq!(default.for_request(fast, 0), ms(5000));
     assert_eq!(default.for_request(slow, 1 << 20), ms(9000) + slow.request(1 << 20));
     assert_eq!([chosen.for_request(slow, 1 << 20), chosen.for_admin(slow)], [ms(400); 2]);
+}
+
+#[tokio::test]
+async fn a_node_without_a_leader_gives_a_local_backup_exactly_when_its_search_has_ended() {
+    // The loop hears nobody. A service that counts one voter takes its quorum for connected.
+    for (voters, wait) in [(3, Duration::from_secs(4)), (1, Duration::from_secs(30))] {
+        let (service, _stop) = service_among(voters, Link::from(start_among(3)));
+        let ask = async |uptime| {
+            let deadline = Instant::now() + Duration::from_millis(100);
+            service.backups.local.until_allowed_by(&|| uptime, deadline).await.map_err(|error| error.to_string())
+        };
+        let early = ask(wait - Duration::from_millis(1)).await;
+        assert_eq!(early, Err("this node has not caught up since its start: try again".into()));
+        assert_eq!(ask(wait).await, Ok(()));
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_has_caught_up_gives_a_local_backup_at_once() {
+    let (service, _stop) = service_of(Link::from(start()));
+    let deadline = Instant::now() + Duration::from_secs(60);
+    service.backups.local.until_allowed_by(&|| Duration::ZERO, deadline).await.unwrap();
 }

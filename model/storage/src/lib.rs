@@ -16,6 +16,7 @@
 //! | `recovery.rs` | which records count after a restart: torn write, or damage |
 //! | `delta.rs` | what a record holds |
 //! | `checkpoint.rs`, `compaction.rs` | which snapshot is stored, and which entries are dropped |
+//! | `planner/` | the steps of a recovery, a swap or a restore, which replace a whole store |
 //!
 //! **Guarantee.** After any crash, recovery gives the last commit that returned or the one in
 //! flight. If a sector is damaged, it gives the same or says "damaged".
@@ -31,6 +32,7 @@ pub mod delta;
 mod disk;
 pub mod equivalence;
 mod journal;
+pub mod planner;
 pub mod recovery;
 pub mod sector;
 mod storage;

@@ -40,6 +40,8 @@ mod lease_timers;
 pub mod limits;
 mod listing;
 #[doc(hidden)]
+pub mod local_backup;
+#[doc(hidden)]
 pub mod lock;
 mod login_ages;
 mod password;

@@ -20,6 +20,7 @@ use super::{Bytes, LEVEL_3, Mvcc};
 use crate::coverage::StorePoint;
 use paxos_consensus::kv::{Entry, VERSION_MAX};
 use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Replica;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::executor::Executor;
 use serde::{Deserialize, Serialize};
@@ -228,6 +229,21 @@ impl Mvcc {
             self.keyspace.compact(to.max(self.revision() + 1));
             self.head.last_serial = self.head.last_serial.max(to.unsigned_abs());
         }
+    }
+
+    /// The first state of the cluster that is recovered from what node `id` has `stored`. The votes
+    /// are applied before the jump, so the writes that the node has served keep their revisions.
+    #[doc(hidden)]
+    pub fn recover(
+        (replica, id): (&Replica<Mvcc>, usize),
+        stored: Arc<Durable<Mvcc>>,
+        (cluster_id, added): (u64, &[[Arc<str>; 2]]),
+        jump: RevisionJump,
+        clock: i64,
+    ) -> Durable<Mvcc> {
+        let mut recovered = replica.recover(id.into(), replica.decide_votes(id.into(), stored));
+        Mvcc::begin_again(&mut recovered, cluster_id, added, jump, clock);
+        recovered
     }
 
     /// Turns `recovered`, the result of `Replica::recover`, into the first state of a cluster with

@@ -158,6 +158,16 @@ fn which_scopes_run() {
 }
 
 #[test]
+fn the_limits_of_a_search_do_not_change_its_bounds() {
+    // The fake catalogue answers with the bounds that it is given.
+    let bounds = |arguments: &[&str]| check(&Fake::default(), arguments).2;
+    assert!(bounds(&["run"]).contains(r#"lose: Some("heartbeats")"#));
+    for limit in ["--threads=1", "--seconds=5", "--memory-mib=100"] {
+        assert_eq!(bounds(&["run", limit]), bounds(&["run"]));
+    }
+}
+
+#[test]
 fn options_reach_the_engine() {
     let fake = Fake::default();
     let arguments = "one-slot --threads 3 --seconds 5 --memory-mib 100 --no-reductions --breadth-first --salt 9";

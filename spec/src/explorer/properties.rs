@@ -100,6 +100,12 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "delete-is-answered" => {
             "Whichever disks are full, local reads go on, and a delete is answered once faults end."
         }
+        "recovery-keeps-served" => "A recovery keeps the values and revisions that the survivor has served.",
+        "refusal-changes-nothing" => "A recovery, swap or restore that cannot succeed changes no file.",
+        "some-start-serves" => "After an interrupted recovery, swap or restore, a start serves the data.",
+        "no-write-undone" => "A store from an abandoned attempt undoes no later write.",
+        "forgotten-flag-splits-nothing" => "A forgotten --force-new-cluster makes no second cluster.",
+        "procedures-succeed" => "Each documented recovery, swap and restore succeeds, the second time too.",
         "lease-ids-differ" => "A cluster that replaces another gives out none of its lease IDs.",
         "revisions-rise" => "After a lost majority, no revision and no fencing token is given out again.",
         "old-cluster-ends" => "An old node that meets its cluster's successor is fenced, and a drill fences nobody.",

@@ -157,7 +157,17 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         topic: "recovery",
         sentence: "A cluster that is rebuilt from one node has that node's state.",
         property: "recovery",
-        supporting: &["revisions-rise", "lease-ids-differ", "old-cluster-ends"],
+        supporting: &[
+            "recovery-keeps-served",
+            "refusal-changes-nothing",
+            "some-start-serves",
+            "no-write-undone",
+            "forgotten-flag-splits-nothing",
+            "procedures-succeed",
+            "revisions-rise",
+            "lease-ids-differ",
+            "old-cluster-ends",
+        ],
     },
     Guarantee {
         topic: "state machine",

@@ -9,11 +9,6 @@ use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::Value;
 
-/// The size of a page of LMDB, at least. A record of more than half a page takes whole pages.
-const PAGE: u64 = 4096;
-/// The least that a store keeps with each key beside its value.
-const RECORD_BYTES: u64 = 32;
-
 /// A node leaves a tenth of its file system free, and at most so many bytes.
 const MARGIN_MAX: u64 = 64 << 20;
 
@@ -38,8 +33,7 @@ impl Needs {
             Line::Roles(roles) => return self.roles = roles.clone().try_into().unwrap_or_default(),
             _ => return,
         };
-        let bytes = bytes as u64 + RECORD_BYTES;
-        self.bytes += if bytes > PAGE / 2 { bytes.next_multiple_of(PAGE) } else { bytes };
+        self.bytes += paxos_runtime::storage::bytes_on_disk(bytes);
     }
 
     /// Fails with all that the cluster lacks. `is_enforced` says whether the backup's users are.

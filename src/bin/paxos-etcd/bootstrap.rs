@@ -3,7 +3,8 @@
 
 use super::flags::Flags;
 use super::urls::{self, Url};
-use paxos::config::{Config, cluster_name};
+use paxos::config::Config;
+use paxos::model::identity::lineage;
 use paxos_runtime::transport::joining::{Place, find_place};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -11,7 +12,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// What the first start has decided.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Bootstrap {
     pub(crate) cluster: String,
     pub(crate) node: u64,
@@ -53,7 +54,7 @@ pub(crate) fn own_urls(flags: &Flags) -> Result<Vec<Url>, String> {
 /// The name of the cluster that the flags found.
 pub(crate) fn name_of_token(flags: &Flags) -> String {
     let token = flags.text("initial-cluster-token");
-    if cluster_name::is_unambiguous(token) { token.into() } else { format!("{:x}", digest(token)) }
+    if lineage::is_unambiguous(token) { token.into() } else { format!("{:x}", digest(token)) }
 }
 
 impl Bootstrap {

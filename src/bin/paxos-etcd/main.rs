@@ -3,17 +3,17 @@
 //! `table.rs` says what becomes of each flag, and `flags.rs` reads them from the command line, the
 //! environment or a YAML file. `urls.rs`, `security.rs` and `options.rs` make a configuration of
 //! them. `directory.rs` knows the data directory, and `bootstrap.rs` decides which node an empty
-//! one belongs to. `etcd_data.rs` takes over etcd's files, and `force.rs` forces a new cluster.
+//! one belongs to. `founder.rs` does so for etcd's files. `start.rs` puts these together.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 mod bootstrap;
 mod directory;
-mod etcd_data;
 mod flags;
-mod force;
+mod founder;
 mod options;
 mod security;
+mod start;
 mod table;
 mod urls;
 mod yaml;
@@ -99,7 +99,7 @@ fn run(flags: &Flags) -> Result<(), String> {
     let allowed = Allowed { insecure: true, allow_network_disk: flags.is_set("allow-network-disk") };
     serve::block_on(async {
         let signals = Signals::listen()?;
-        let (config, seat) = options::configure(flags).await?;
+        let (config, seat) = start::prepare(flags, allowed).await?;
         let start = Start { requires_init: false, may_repair: true };
         serve::one_node_until(signals, (config, None), seat, start, &TraceFlags::default(), allowed).await
     })

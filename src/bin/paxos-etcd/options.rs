@@ -1,17 +1,16 @@
 //! Makes the configuration of a node of etcd's flags, and of what its first start has decided.
 
 use super::bootstrap::Bootstrap;
-use super::directory::Directory;
-use super::etcd_data::{self, EtcdData};
 use super::flags::Flags;
+use super::security;
 use super::urls::{self, Url};
-use super::{force, security};
-use paxos::addresses::NodeSockets;
 use paxos::config::{Config, Listen, NodeConfig, OwnLimits, PasswordLogin, Serving};
+use paxos::daemon::directory::EtcdDirectory;
 use paxos::daemon::serve::Seat;
-use paxos::daemon::spare_bootstrap;
 use paxos::model::mvcc::{Kept, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, RequestLimits, RevisionJump};
 use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
+use paxos_runtime::storage::BELOW_ETCD;
+use std::path::Path;
 use std::time::Duration;
 
 /// A smaller store has no room for its log.
@@ -82,7 +81,7 @@ fn logins(flags: &Flags) -> Result<LoginLifetime, String> {
     }
 }
 
-pub(crate) fn revision_jump(flags: &Flags) -> Result<RevisionJump, String> {
+fn revision_jump(flags: &Flags) -> Result<RevisionJump, String> {
     let most = RevisionJump::known_max();
     let floor = flags.number("revision-floor")?.try_into().ok().filter(|floor| *floor <= most);
     let floor = floor.ok_or_else(|| flags.wrong("revision-floor", &format!("at most {most}")))?;
@@ -134,96 +133,116 @@ fn founders(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig) -> Result<Ve
     (0..).zip(&bootstrap.founders).map(founder).collect()
 }
 
-/// The configuration of the node, and which node it is. A new member first asks its cluster.
-pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
-    let (directory, name, mut config) = (Directory::open(flags)?, flags.text("name"), Config::default());
-    force::finish(&directory)?;
-    let mut of_etcd = EtcdData::find(&directory)?;
-    spare_bootstrap::restore(&directory.store());
-    if name.len() > LABEL_BYTES_MAX {
-        return Err(flags.wrong("name", &format!("at most {LABEL_BYTES_MAX} bytes long")));
-    }
-    let advertises = flags.given("advertise-client-urls").is_some();
-    let client_urls = urls::of(flags, if advertises { "advertise-client-urls" } else { "listen-client-urls" })?;
-    let (quota_bytes, kept, ports) = (tune(flags, &mut config)?, kept(flags)?, urls::ports(flags)?);
-    let limits = OwnLimits {
-        operations: limit(flags, "max-txn-ops", RequestLimits::CEILING.operations)?,
-        bytes: limit(flags, "max-request-bytes", RequestLimits::CEILING.bytes)?,
-    };
-    let progress = watch_progress(flags)?.unwrap_or(paxos::config::WATCH_PROGRESS);
-    let hosts = |urls: &[Url]| Vec::from_iter(urls.iter().map(|url| url.host().trim_matches(['[', ']']).to_owned()));
-    let peer_urls = urls::of(flags, "initial-advertise-peer-urls")?;
-    let peer_tls = security::of_peers(flags, &ports, (&directory.member.join("fixtures/peer"), hosts(&peer_urls)))?;
-    let (options, tls) =
-        security::of_clients(flags, &ports, (&directory.member.join("fixtures/client"), hosts(&client_urls)))?.unzip();
-    let mut serving = Serving { is_like_etcd: true, ports, peer_tls, kept, quota_bytes, ..Serving::default() };
-    (config.tls, serving.tls) = (options, tls.unwrap_or_default());
-    (serving.is_auth_open, serving.has_etcd_snapshots, serving.logins) = (true, true, logins(flags)?);
-    // etcd goes by its default, too, if bcrypt has no such cost.
-    serving.bcrypt_cost = Some(flags.number("bcrypt-cost")?).filter(|cost| (4..=31).contains(cost)).map(|it| it as u32);
-    serving.tls.asks_in_plain = !client_urls[0].is_https;
-    serving.password_login = password_login(flags);
-    serving.revision_jump = revision_jump(flags)?;
-    if serving.has_gateway_certificate_login() {
-        tracing::warn!("unlike in etcd, certificates log in at the gateway: --enable-grpc-gateway=false closes it");
+/// What the flags say, whichever member this is.
+pub(crate) struct Options<'a> {
+    flags: &'a Flags,
+    config: Config,
+    serving: Serving,
+    limits: OwnLimits,
+    progress: Duration,
+    client_urls: Vec<Url>,
+    peer_urls: Vec<Url>,
+}
+
+impl<'a> Options<'a> {
+    /// Reads all flags but those of TLS.
+    pub(crate) fn read(flags: &'a Flags) -> Result<Options<'a>, String> {
+        let (name, mut config) = (flags.text("name"), Config::default());
+        if name.len() > LABEL_BYTES_MAX {
+            return Err(flags.wrong("name", &format!("at most {LABEL_BYTES_MAX} bytes long")));
+        }
+        let advertises = flags.given("advertise-client-urls").is_some();
+        let client_urls = urls::of(flags, if advertises { "advertise-client-urls" } else { "listen-client-urls" })?;
+        let (quota_bytes, kept, ports) = (tune(flags, &mut config)?, kept(flags)?, urls::ports(flags)?);
+        let limits = OwnLimits {
+            operations: limit(flags, "max-txn-ops", RequestLimits::CEILING.operations)?,
+            bytes: limit(flags, "max-request-bytes", RequestLimits::CEILING.bytes)?,
+        };
+        let progress = watch_progress(flags)?.unwrap_or(paxos::config::WATCH_PROGRESS);
+        let peer_urls = urls::of(flags, "initial-advertise-peer-urls")?;
+        let mut serving = Serving { is_like_etcd: true, ports, kept, quota_bytes, ..Serving::default() };
+        (serving.is_auth_open, serving.has_etcd_snapshots, serving.logins) = (true, true, logins(flags)?);
+        // etcd goes by its default, too, if bcrypt has no such cost.
+        serving.bcrypt_cost =
+            Some(flags.number("bcrypt-cost")?).filter(|cost| (4..=31).contains(cost)).map(|it| it as u32);
+        serving.password_login = password_login(flags);
+        serving.revision_jump = revision_jump(flags)?;
+        Ok(Options { flags, config, serving, limits, progress, client_urls, peer_urls })
     }
 
-    if force::recover(flags, &directory, &config.clone().with_serving(serving.clone()))? {
-        of_etcd = EtcdData::find(&directory)?;
+    /// Reads the flags of TLS. Self-signed certificates are made below `folder`.
+    pub(crate) fn secure(&mut self, folder: &Path) -> Result<(), String> {
+        let Options { flags, config, serving, client_urls, peer_urls, .. } = self;
+        let hosts =
+            |urls: &[Url]| Vec::from_iter(urls.iter().map(|url| url.host().trim_matches(['[', ']']).to_owned()));
+        serving.peer_tls =
+            security::of_peers(flags, &serving.ports, (&folder.join("fixtures/peer"), hosts(peer_urls)))?;
+        let (options, tls) =
+            security::of_clients(flags, &serving.ports, (&folder.join("fixtures/client"), hosts(client_urls)))?.unzip();
+        (config.tls, serving.tls) = (options, tls.unwrap_or_default());
+        serving.tls.asks_in_plain = !client_urls[0].is_https;
+        if serving.has_gateway_certificate_login() {
+            tracing::warn!("unlike in etcd, certificates log in at the gateway: --enable-grpc-gateway=false closes it");
+        }
+        Ok(())
     }
-    let bootstrap = match (directory.remembered(flags)?, &of_etcd) {
-        (Some(bootstrap), _) => bootstrap,
-        (None, Some(data)) => data.bootstrap(flags, limits.over(RequestLimits::default()), config.store_max_mib)?,
-        (None, None) => Bootstrap::of_flags(flags, &config.clone().with_serving(serving.clone())).await?,
-    };
-    if of_etcd.is_none() && !bootstrap.founders.is_empty() {
-        directory.refuse_placeholders_alone()?;
+
+    /// A configuration without nodes.
+    pub(crate) fn config(&self) -> Config {
+        self.config.clone().with_serving(self.serving.clone())
     }
-    // Only a first start knows that it has peers, which will check its certificate.
-    if let Some((_, rules)) = &mut serving.peer_tls {
-        rules.starts_untrusted = bootstrap.others.is_empty() || !directory.is_undecided();
+
+    /// The limits of requests, and that of the store in MiB.
+    pub(crate) fn limits(&self) -> (RequestLimits, usize) {
+        (self.limits.over(RequestLimits::default()), self.config.store_max_mib)
     }
-    serving.seed = bootstrap.snapshot.map(|_| etcd_data::seed(&directory));
-    if bootstrap.others.iter().any(|other| other == name) {
-        return Err(format!(
-            "{} holds the store of another member than {name:?}. A member never starts on a copy of another's",
-            directory.store().display()
-        ));
+
+    /// The configuration of the member that `bootstrap` describes, and which node it is.
+    pub(crate) fn of_member(
+        &self,
+        bootstrap: &Bootstrap,
+        directory: &EtcdDirectory,
+        has_store: bool,
+    ) -> Result<(Config, Seat), String> {
+        let Options { flags, limits, progress, ref client_urls, ref peer_urls, .. } = *self;
+        let (config, mut serving) = (self.config.clone(), self.serving.clone());
+        let (name, data) = (flags.text("name"), directory.path.join(BELOW_ETCD));
+        // Only a first start knows that it has peers, which will check its certificate.
+        if let Some((_, rules)) = &mut serving.peer_tls {
+            rules.starts_untrusted = bootstrap.others.is_empty() || has_store;
+        }
+        serving.seed = bootstrap.snapshot.map(|_| directory.seed());
+        if bootstrap.others.iter().any(|other| other == name) {
+            return Err(format!(
+                "{} holds the store of another member than {name:?}. A member never starts on a copy of another's",
+                data.display()
+            ));
+        }
+        (serving.labels, serving.founders) = (labels(name, client_urls, bootstrap), bootstrap.digest_of_founders());
+        // As in etcd, a member that has joined starts even if this flag is unusable.
+        let named = urls::initial_cluster(flags).unwrap_or_default().into_iter();
+        serving.named_peers = named.map(|(name, urls)| (name, urls[0].address.clone())).collect();
+        let is_listed = |url: &Url| flags.list("initial-cluster").iter().any(|it| it.ends_with(&url.address));
+        // After `member update`, the flags have the address at which the node is now.
+        let has_moved = flags.given("initial-advertise-peer-urls").is_some()
+            && !bootstrap.peer_urls.split(',').any(|url| url.ends_with(&format!("//{}", peer_urls[0].address)))
+            && (is_listed(&peer_urls[0]) || !flags.text("initial-cluster").contains(&bootstrap.peer_urls));
+        // If this is a copy, the founders that the flags leave out are its originals.
+        let is_outdated = |name: &String| has_moved && serving.named_peers.iter().all(|(listed, _)| listed != name);
+        serving.outdated_peers =
+            (0..).zip(&bootstrap.founders).filter(|(_, (name, _))| is_outdated(name)).map(|(node, _)| node).collect();
+        let rpc = if has_moved { peer_urls[0].address.clone() } else { first_address(&bootstrap.peer_urls)? };
+        let own = NodeConfig { data, rpc, store: client_urls[0].address.clone(), transport: None };
+        let (config, seat) = if bootstrap.founders.is_empty() {
+            let config = config.of_joining(bootstrap.cluster.clone(), own, Listen::default());
+            let config = config.and_then(|config| config.with_peer_hosts(bootstrap.hosts.clone()));
+            (config.map_err(|error| error.to_string())?, Seat::Joins(bootstrap.node, bootstrap.cluster_id))
+        } else {
+            let (cluster, nodes) = (bootstrap.cluster.clone(), founders(flags, bootstrap, &own)?);
+            (Config { cluster, nodes, ..config }, Seat::InFile(bootstrap.node as usize))
+        };
+        let config = config.with_serving(serving).with_own_limits(limits).with_watch_progress(progress);
+        config.validate().map_err(|error| error.to_string())?;
+        Ok((config, seat))
     }
-    (serving.labels, serving.founders) = (labels(name, &client_urls, &bootstrap), bootstrap.digest_of_founders());
-    // As in etcd, a member that has joined starts even if this flag is unusable.
-    let named = urls::initial_cluster(flags).unwrap_or_default().into_iter();
-    serving.named_peers = named.map(|(name, urls)| (name, urls[0].address.clone())).collect();
-    let is_listed = |url: &Url| flags.list("initial-cluster").iter().any(|it| it.ends_with(&url.address));
-    // After `member update`, the flags have the address at which the node is now.
-    let has_moved = flags.given("initial-advertise-peer-urls").is_some()
-        && !bootstrap.peer_urls.split(',').any(|url| url.ends_with(&format!("//{}", peer_urls[0].address)))
-        && (is_listed(&peer_urls[0]) || !flags.text("initial-cluster").contains(&bootstrap.peer_urls));
-    // If this is a copy, the founders that the flags leave out are its originals.
-    let is_outdated = |name: &String| has_moved && serving.named_peers.iter().all(|(listed, _)| listed != name);
-    serving.outdated_peers =
-        (0..).zip(&bootstrap.founders).filter(|(_, (name, _))| is_outdated(name)).map(|(node, _)| node).collect();
-    let rpc = if has_moved { peer_urls[0].address.clone() } else { first_address(&bootstrap.peer_urls)? };
-    let own = NodeConfig { data: directory.store(), rpc, store: client_urls[0].address.clone(), transport: None };
-    let (config, seat) = if bootstrap.founders.is_empty() {
-        let config = config.of_joining(bootstrap.cluster.clone(), own, Listen::default());
-        let config = config.and_then(|config| config.with_peer_hosts(bootstrap.hosts.clone()));
-        (config.map_err(|error| error.to_string())?, Seat::Joins(bootstrap.node, bootstrap.cluster_id))
-    } else {
-        let (cluster, nodes) = (bootstrap.cluster.clone(), founders(flags, &bootstrap, &own)?);
-        (Config { cluster, nodes, ..config }, Seat::InFile(bootstrap.node as usize))
-    };
-    let config = config.with_serving(serving).with_own_limits(limits).with_watch_progress(progress);
-    config.validate().map_err(|error| error.to_string())?;
-    if let Some(data) = of_etcd {
-        // A start that is bound to fail leaves the directory to etcd.
-        paxos::tls::check_files(&config, bootstrap.node, &config.nodes[seat.index()].rpc)?;
-        paxos::storage::refuse_network(&directory.member, flags.is_set("allow-network-disk"))?;
-        NodeSockets::bind(&config, seat.index()).await?;
-        directory.change(|| data.take_over(&directory))?;
-    }
-    directory.remember(&bootstrap)?;
-    force::record(flags, &directory)?;
-    security::publish_self_signed(&directory);
-    Ok((config, seat))
 }

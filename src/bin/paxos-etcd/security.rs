@@ -1,8 +1,8 @@
 //! Makes the options for TLS of etcd's flags. A flag that would have no effect is refused.
 
-use super::directory::Directory;
 use super::flags::Flags;
 use paxos::config::{Audience, CertificateLogin, Port, TlsMode, TlsOptions, TlsRules};
+use paxos::daemon::directory::EtcdDirectory;
 use paxos::daemon::files;
 use paxos::tls::authority::{Authority, Wanted};
 use std::fs;
@@ -63,7 +63,7 @@ fn self_signed(flags: &Flags, (directory, hosts): SelfSigned<'_>) -> Result<[Pat
 }
 
 /// Copies the self-signed certificates to where etcd has them, and scripts read them.
-pub(crate) fn publish_self_signed(directory: &Directory) {
+pub(crate) fn publish_self_signed(directory: &EtcdDirectory) {
     for side in ["fixtures/client", "fixtures/peer"] {
         let (from, to) = (directory.member.join(side), directory.path.join(side));
         let publish = || {

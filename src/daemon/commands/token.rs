@@ -3,7 +3,7 @@
 use crate::daemon::output::print_line;
 use crate::first_token;
 use crate::private_files::create_directory;
-use paxos_runtime::storage::{data_directory, identity_in};
+use paxos_runtime::storage::{STORE_FILE, data_directory, identity_in, is_in_use};
 use std::path::{Path, PathBuf};
 
 /// What to say of a path that comes with the number of a node, and is a directory.
@@ -30,7 +30,7 @@ pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Re
         None if from.is_dir() => data_directory(from),
         None => return Err(no_directory(from)),
     };
-    crate::daemon::retired::refuse(&data)?;
+    crate::daemon::directory::origin::refuse_retired(&data)?;
     let token = if prepare { first_token::prepare(&data, user) } else { first_token::make(&data, user) }?;
     // The token alone, so that a script can take it.
     print_line(format_args!("{token}"));
@@ -40,6 +40,13 @@ pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Re
         "From then on, everybody needs one"
     };
     tracing::info!("{user:?} may administer the cluster with this token a few seconds after the node runs. {then}");
+    if data.join(STORE_FILE).exists() && !is_in_use(&data) {
+        tracing::warn!(
+            "the node is stopped. The token takes effect at its next start, even if {user:?} has been removed or has got \
+             another token by then. To withdraw it, delete {}",
+            data.join(first_token::FILE).display()
+        );
+    }
     if index.is_none() && identity_in(&data).is_err() {
         let data = data.display();
         tracing::warn!("{data} has no store. Unless a node starts with that data directory, this token has no effect");

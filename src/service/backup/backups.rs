@@ -2,12 +2,12 @@
 
 use super::etcd_snapshot::Export;
 use super::format::{PART_BYTES, Parts, check_format_1};
+use super::local::LocalBackups;
 use crate::service::auth::{Audit, Authorizer};
 use crate::service::level::{Gate, fits_format_1, require_revisions_in};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, Rejection, Unavailable};
 use crate::service::store::{Store, settings_of};
-use futures_util::future::select;
 use paxos_model::identity::History;
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Required};
 use paxos_model::replica::configuration::Configuration;
@@ -19,20 +19,15 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::timeout_at;
 
 /// The most backups that one node streams at a time. Each backup holds a copy of the state that
 /// shares memory with the live state. So entries that are overwritten meanwhile cannot be freed
 /// until the client has read the backup.
 const BACKUPS_MAX: usize = 2;
-/// How long a node looks for a leader after its start before it gives a local backup without one.
-/// It is below the default deadline of a request.
-const LEADER_WAIT: Duration = Duration::from_secs(4);
 
 /// What a backup holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +86,7 @@ pub(crate) struct Backups {
     pub(super) store: Arc<Store>,
     /// One permit for each backup that may still begin.
     permits: Arc<Semaphore>,
-    started: Instant,
+    pub(in crate::service) local: LocalBackups,
 }
 
 impl Backups {
@@ -103,35 +98,14 @@ impl Backups {
         store: Arc<Store>,
     ) -> Backups {
         let permits = Arc::new(Semaphore::new(BACKUPS_MAX));
-        Backups { node, auth, gate, audit, store, permits, started: Instant::now() }
+        let local = LocalBackups::new(node.clone(), gate.clone());
+        Backups { node, auth, gate, audit, store, permits, local }
     }
 
     fn permit(&self) -> Result<OwnedSemaphorePermit, Error> {
         let busy =
             |_| Unavailable::Busy.because(format!("{BACKUPS_MAX} backups are being read, as many as there may be"));
         self.permits.clone().try_acquire_owned().map_err(busy)
-    }
-
-    /// A node that was down may have missed the removal of a user. So it catches up once after its
-    /// start, unless it finds no leader. A short `deadline` fails, and does not shorten the search.
-    async fn until_caught_up_or_alone(&self, deadline: Instant) -> Result<(), Error> {
-        let caught_up = async {
-            let mut status = self.node.status().clone();
-            while self.node.barrier(deadline, Consistency::Local).await.is_err() {
-                self.node.check_serving()?;
-                status.changed().await.map_err(|_| Error::overloaded())?;
-            }
-            Ok(())
-        };
-        let alone = async {
-            sleep_until(self.started + LEADER_WAIT).await;
-            let mut status = self.node.status().clone();
-            status.wait_for(|status| status.leader.is_none()).await.map(drop).map_err(|_| Error::overloaded())
-        };
-        match timeout_at(deadline, select(pin!(alone), pin!(caught_up))).await {
-            Ok(first) => first.factor_first().0,
-            Err(_) => Err(Unavailable::NotReady.because("this node has not caught up since its start: try again")),
-        }
     }
 
     /// A snapshot in etcd's format, without its SHA-256: its length, and its parts. They end early
@@ -187,10 +161,9 @@ impl Backups {
     ) -> Result<Backup, Error> {
         let required = Required::Read(KeyRange::all());
         let consistency = if source.is_local { Consistency::Local } else { Consistency::Linearizable };
-        let waited = if source.is_local { self.until_caught_up_or_alone(context.deadline).await } else { Ok(()) };
+        let waited = if source.is_local { self.local.until_allowed(context.deadline).await } else { Ok(()) };
         self.gate.authorize(context, &required, consistency).await?;
-        // A removed or fenced node never learns that a user was removed.
-        self.node.check_serving().and(waited)?;
+        waited?;
         let permit = self.permit()?;
         // Even a local barrier needs a quorum after a start.
         let slot = if source.is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };

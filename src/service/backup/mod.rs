@@ -4,6 +4,7 @@ mod backups;
 mod bbolt;
 pub mod etcd_snapshot;
 pub mod format;
+mod local;
 mod restore;
 pub(crate) mod revision_jump;
 

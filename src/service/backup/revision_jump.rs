@@ -1,6 +1,7 @@
 //! Gives a [`RevisionJump`] the time, and tells the operator what its result means.
 
 use paxos_model::mvcc::{Mvcc, Revision, RevisionJump};
+use paxos_model::replica::Replica;
 use paxos_model::replica::durable::Durable;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,14 +12,18 @@ pub(super) fn clock_us() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros().try_into().unwrap_or(i64::MAX))
 }
 
-/// Turns `recovered` into the first state of a new cluster, with the `added` members.
-pub(crate) fn begin_again(recovered: &mut Durable<Mvcc>, added: &[[Arc<str>; 2]], jump: RevisionJump) {
-    Mvcc::begin_again(recovered, rand::random::<u64>().max(1), added, jump, clock_us());
-    log(jump, recovered.snapshot.machine.revision());
+/// The first state of a new cluster with the `added` members: see [`Mvcc::recover`].
+pub(crate) fn recover(
+    node: (&Replica<Mvcc>, usize),
+    stored: Arc<Durable<Mvcc>>,
+    added: &[[Arc<str>; 2]],
+    jump: RevisionJump,
+) -> Durable<Mvcc> {
+    Mvcc::recover(node, stored, (rand::random::<u64>().max(1), added), jump, clock_us())
 }
 
 /// Logs a jump to `revision`. The node cannot know whether clients have seen a higher one.
-pub(super) fn log(jump: RevisionJump, revision: Revision) {
+pub(crate) fn log(jump: RevisionJump, revision: Revision) {
     if !jump.is_short {
         return;
     }

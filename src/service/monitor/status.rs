@@ -25,11 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
-
-/// How long a probe waits for a new node's registration, on fast links and disks. Kubernetes gives
-/// a probe one second.
-const REGISTRATION_TIME: Duration = Duration::from_millis(500);
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a request waits for the disk to tell how much it holds.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -170,11 +166,9 @@ impl Monitor {
 
     async fn readiness(&self, context: &Context<'_>) -> Result<(), Error> {
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await;
-        if confirmed.is_ok() {
-            // Only a registered store is repaired. The node serves without, so this cannot fail.
-            let half = context.deadline.saturating_duration_since(Instant::now()) / 2;
-            let time = self.node.timeouts().extend(REGISTRATION_TIME).min(half).max(REGISTRATION_TIME);
-            let _ = timeout(time, self.gate.until_registered()).await;
+        // Only a registered store is repaired, so a rollout must not go on before that.
+        if confirmed.is_ok() && timeout_at(context.deadline, self.gate.until_registered()).await.is_err() {
+            return Err(Unavailable::NotReady.because("the node is registering its data directory in the log"));
         }
         let peers: Vec<String> = self.refused_by().iter().map(|peer| format!("node {peer}")).collect();
         let refused = (!peers.is_empty()).then(|| {

@@ -132,12 +132,21 @@ impl Node {
         } else {
             Some(self.turns.for_write(self.timeouts(), Mvcc::size(&command), context.deadline).await?)
         };
-        if memory::pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
-            let relieved = memory::until(|pressure| pressure < Pressure::Exhausted);
-            let end = context.deadline.min(Instant::now() + MEMORY_WAIT);
-            Box::pin(timeout_at(end, relieved)).await.map_err(|_| no_memory())?;
-        }
-        let done = self.act_for(context.waiter, context.deadline, context.operation(), Act::Apply(command)).await;
+        let mut end = None;
+        let done = loop {
+            if memory::pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
+                let relieved = memory::until(|pressure| pressure < Pressure::Exhausted);
+                let end = *end.get_or_insert_with(|| context.deadline.min(Instant::now() + MEMORY_WAIT));
+                Box::pin(timeout_at(end, relieved)).await.map_err(|_| no_memory())?;
+            }
+            let act = Act::Apply(command.clone());
+            let done = self.act_for(context.waiter, context.deadline, context.operation(), act).await;
+            // The memory may have run out while the value waited for the node loop.
+            let is_refused = matches!(done, Err(Error::Unavailable(Unavailable::StoreFull, _)));
+            if !(is_refused && memory::pressure() == Pressure::Exhausted && Mvcc::adds_data(&command)) {
+                break done;
+            }
+        };
         match done.inspect_err(|_| metrics::counter!("paxos_writes_failed_total").increment(1))? {
             Done::Applied(reply) => Ok(reply),
             other => Err(Error::unexpected(&other)),

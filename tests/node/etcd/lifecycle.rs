@@ -102,6 +102,51 @@ fn a_forced_cluster_grows_although_the_flag_is_forgotten() {
 }
 
 #[test]
+fn a_start_that_fails_neither_forces_a_cluster_nor_counts_as_the_previous_one() {
+    let (mut members, list) = Members::serving(2);
+    let fail = |members: &mut Members, flags: &[&str]| {
+        members.cluster.kill(0);
+        let files = || fs::read_dir(members.path("m0.etcd/member")).unwrap().count();
+        let (before, _taken) = (files(), TcpListener::bind(&members.cluster.stores[0]).unwrap());
+        assert_refused(members.command(0, &list, flags), "cannot listen");
+        assert_eq!(files(), before);
+    };
+    fail(&mut members, FORCE);
+    members.start(0, &list, &[]);
+    members.until_listed(0, &[0, 1]);
+    members.restart(0, &list, FORCE);
+    fail(&mut members, &[]);
+}
+
+#[test]
+fn a_forced_store_takes_the_place_only_of_the_one_that_was_set_aside_for_it() {
+    let (mut members, list) = Members::serving(2);
+    members.cluster.kill(1);
+    members.restart(0, &list, FORCE);
+    members.cluster.kill(0);
+    let member = members.path("m0.etcd/member");
+    let rename = |from: &str, to: &str| fs::rename(member.join(from), member.join(to)).unwrap();
+    rename("paxos", "paxos.new");
+    rename("before-recovery", "lost");
+    assert_refused(members.command(0, &list, &[]), "may lack later writes");
+    rename("lost", "before-recovery");
+    members.start(0, &list, &[]);
+    members.until_listed(0, &[0]);
+    assert!(members.has(0, "old"));
+}
+
+#[test]
+fn the_only_copy_logs_no_mismatch_beside_another_cluster() {
+    let (mut members, _) = Members::serving(2);
+    members.restart(1, &members.list([1]), &["--data-dir=other", "--initial-cluster-token=other"]);
+    members.until_logged(0, "this node was rejected");
+    let uptime = || members.get(0, "/status").1["uptime_seconds"].as_u64().unwrap();
+    let end = uptime() + 2;
+    until("several chances of that line", || (uptime() >= end).then_some(()));
+    assert!(!members.log(0).contains("ID mismatch"));
+}
+
+#[test]
 fn a_member_reports_that_it_is_ready_once_it_serves_and_has_its_files() {
     let mut members = Members::new(2);
     let (list, manager) = (members.list(0..2), UnixDatagram::bind(members.path("notify")).unwrap());

@@ -463,9 +463,7 @@ fn an_upgraded_store_keeps_memory_for_the_end_of_its_largest_lease() {
     let client = connect(&cluster, 0);
     let leased = |part: usize| txn(2, (0..128).map(|n| put(&format!("k{part}/{n}"), 1).with_number(3, 7)));
     let hurried = client.with("grpc-timeout", "10S");
-    let mut errors = (0..10_000).filter_map(|part| hurried.call(TXN, leased(part)).err());
-    // A write that was admitted just before the memory ran out waits until its deadline.
-    let (code, why) = errors.next().filter(|(code, _)| *code != 14).or_else(|| errors.next()).unwrap();
+    let (code, why) = (0..10_000).find_map(|part| hurried.call(TXN, leased(part)).err()).unwrap();
     let kib = cluster.memory_kib(0, "RssAnon");
     assert!(code == 8 && kib < 160 << 10, "{code} at {kib} KiB: {why}");
     client.call("/etcdserverpb.Lease/LeaseRevoke", message().with_number(1, 7)).unwrap();

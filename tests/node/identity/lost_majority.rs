@@ -8,10 +8,9 @@ use paxos_harness::{Cluster, first_line, program, text, until};
 use serde_json::{Value, json};
 use std::fs;
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
 
 /// A node that was started with a printed command. It is killed when this is dropped.
-struct Started(Child);
+pub(super) struct Started(Child);
 
 impl Drop for Started {
     fn drop(&mut self) {
@@ -20,7 +19,7 @@ impl Drop for Started {
     }
 }
 
-fn start(cluster: &Cluster, command: &str) -> Started {
+pub(super) fn start(cluster: &Cluster, command: &str) -> Started {
     let mut node = Command::new(program("node"));
     node.args(command.split(' ').skip(1)).current_dir(cluster.directory.path());
     let mut started = Started(node.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("the node is built"));
@@ -34,12 +33,12 @@ fn commands(said: &str, words: &str) -> Vec<String> {
     said.lines().filter(|line| line.starts_with(words)).map(|line| line.replace('\'', "")).collect()
 }
 
-fn recover(cluster: &Cluster) -> String {
+pub(super) fn recover(cluster: &Cluster) -> String {
     let said = node(cluster, &["recover", "config.json", "0", "--into", "new", "--accept-lost-writes"]);
     commands(&said, "node join").remove(0)
 }
 
-fn stopped_after_a_write() -> Cluster {
+pub(super) fn stopped_after_a_write() -> Cluster {
     let mut cluster = three(&[]);
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "old"));
     (0..3).for_each(|node| cluster.kill(node));
@@ -160,33 +159,39 @@ fn a_local_backup_skips_a_node_that_has_lost_its_disk() {
     assert!(status == 0 && printed.contains(r#""entries":1,"#), "{printed} {said}");
 }
 
+/// The service's own tests have the times at which a node gives up asking.
 #[test]
-#[allow(clippy::disallowed_methods, reason = "the node waits by the clock")]
 fn a_node_that_was_down_asks_its_peers_before_it_gives_a_local_backup() {
-    for is_removed in [false, true] {
+    for (is_removed, code) in [(false, "unauthorized"), (true, "removed")] {
         let mut cluster = three(&[]);
         let admin = Client::admin(&cluster);
         let (eve, admin) = (admin.user("eve", "read:").token, admin.token);
-        let run = |at: &[String], token: &str, words: &[&str]| {
-            let mut kv = Command::new(program("kv"));
-            kv.env("PAXOS_TOKEN", token).arg(format!("--endpoint=http://{}", at[0]));
-            kv.args(words).output().unwrap().status.success()
+        let backup = |cluster: &Cluster| {
+            let mut curl = Command::new("curl");
+            curl.args(["-s", "--noproxy", "*", "-H", &format!("authorization: Bearer {eve}")]);
+            curl.arg(format!("http://{}/backup?consistency=local&timeout_ms=60000", cluster.stores[2]));
+            text(&curl.output().unwrap().stdout)
         };
-        let backup = ["--timeout-ms=3000", "backup", "--local", "-"];
-        until("a backup", || run(&cluster.stores[2..], &eve, &backup).then_some(()));
+        let at = format!("--endpoint=http://{}", cluster.stores[0]);
+        let run = |words: &[&str]| {
+            Command::new(program("kv"))
+                .env("PAXOS_TOKEN", &admin)
+                .arg(&at)
+                .args(words)
+                .output()
+                .unwrap()
+                .status
+                .success()
+        };
+        until("a backup", || backup(&cluster).find("checksum"));
         assert!(cluster.terminate(2).success());
         if is_removed {
-            until("the removal", || run(&cluster.stores, &admin, &["member", "remove", "2", "--wait"]).then_some(()));
+            until("the removal", || run(&["member", "remove", "2", "--wait"]).then_some(()));
         }
-        assert!(run(&cluster.stores, &admin, &["--timeout-ms=60000", "user", "remove", "eve"]));
-        (0..2).for_each(|node| cluster.hang(node));
-        let start = Instant::now();
+        assert!(run(&["--timeout-ms=60000", "user", "remove", "eve"]));
         cluster.start(2);
-        // On a busy machine the node's four seconds may pass before it hears from a peer.
-        let is_refused = |words: &[&str]| !run(&cluster.stores[2..], &eve, words) || start.elapsed().as_secs() >= 4;
-        assert!(is_refused(&["--timeout-ms=100", "backup", "--local", "-"]));
-        (0..2).for_each(|node| cluster.signal(node, "CONT"));
-        assert!(is_refused(&backup));
+        let said = backup(&cluster);
+        assert!(said.contains(&format!(r#""code":"{code}""#)), "{said}");
     }
 }
 

@@ -3,7 +3,8 @@
 //! fenced.
 
 pub(crate) mod lost_majority;
-pub(crate) mod repair;
+pub(crate) mod recovered_again;
+mod repair;
 pub(crate) mod replaced;
 
 use crate::access::security::ask;

@@ -271,17 +271,12 @@ fn the_scrub_reports_damage_and_the_commit_that_meets_it_begins_the_repair() {
     are_healthy(&cluster, &[1], "v");
 }
 
-/// A probe gives up on a slow registration, so a busy machine may miss some nodes.
 #[test]
-#[allow(clippy::disallowed_methods, reason = "the probe is timed")]
 fn a_new_node_is_ready_once_it_can_be_repaired() {
     let cluster = Cluster::started(3, &[]);
-    let is_repairable = |node| {
-        let waited = until("readiness", || {
-            let asked = std::time::Instant::now();
-            cluster.ask(node, "GET", "/readyz", None).filter(|it| it.status == 200).map(|_| asked.elapsed())
-        });
-        record(&cluster, node).unwrap()["is_repairable"] == true || waited.as_millis() >= 500
-    };
-    assert!((0..3).all(is_repairable));
+    // A short deadline ends amid the registration.
+    for (node, path) in ["/readyz?timeout_ms=20", "/readyz?timeout_ms=200", "/readyz"].into_iter().enumerate() {
+        until("readiness", || cluster.ask(node, "GET", path, None).filter(|it| it.status == 200));
+        assert_eq!(record(&cluster, node).unwrap()["is_repairable"], true);
+    }
 }

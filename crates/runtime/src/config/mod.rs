@@ -8,8 +8,6 @@
 //! that list to check the documentation.
 
 mod address;
-#[doc(hidden)]
-pub mod cluster_name;
 mod initial_level;
 mod json;
 mod node;
@@ -53,7 +51,7 @@ const SLOTS_PER_MIB: u64 = 1024;
 pub(crate) const REQUEST_TIMEOUT_MS: u32 = 5000;
 /// The longest cluster name, in bytes. A datagram has no room for a longer one.
 #[doc(hidden)]
-pub const CLUSTER_NAME_MAX: usize = 64;
+pub const CLUSTER_NAME_MAX: usize = paxos_model::identity::lineage::CLUSTER_NAME_MAX;
 
 /// The limits that maintenance keeps.
 #[derive(Clone, Copy, Debug)]

@@ -144,6 +144,12 @@ pub fn last_address_in(directory: &Path, node: u64) -> Option<String> {
     Files::new(directory).read_record().ok()??.addresses.remove(&node)
 }
 
+/// Whether a node has ever started on the data in `directory`.
+#[doc(hidden)]
+pub fn has_run_in(directory: &Path) -> Result<bool, String> {
+    Ok(Files::new(directory).read_record()?.is_some_and(|content| content.record.runs.latest().is_some()))
+}
+
 /// Whether the node with the data in `directory` has joined its cluster, and so is in no file.
 #[doc(hidden)]
 pub fn has_joined_in(directory: &Path) -> Result<bool, String> {

@@ -331,8 +331,8 @@ impl<M: Hosted> ActorThread<M> {
             while let Ok(to) = self.hand_overs.try_recv() {
                 self.driver.hand_over(to, now());
             }
-            self.drain();
             self.follow_memory();
+            self.drain();
             self.driver.run_timers(now());
             self.order_disk();
             if let Some(slot) = self.publish_status() {
@@ -467,6 +467,7 @@ impl<M: Hosted> ActorThread<M> {
         let time = STOP_TIME.max(self.driver.hang_time());
         let end = now() + time;
         self.router.keepalive().begin_turn(0);
+        self.driver.save_learned(now());
         loop {
             self.order_disk();
             self.driver.drop_own();
@@ -509,6 +510,9 @@ impl<M: Hosted> ActorThread<M> {
     fn publish_vitals(&mut self, now: Instant) {
         if now >= self.vitals_due {
             self.vitals_due = now + CHECK_INTERVAL;
+            if self.driver.state().following.is_some() {
+                self.router.vitals.leader_known_at.store(Some(now));
+            }
             self.contact.silent_time = self.driver.timeouts().leaderless();
             let (durable, heard, silent_time) =
                 (&self.driver.state().durable, self.contact.last_heard(), self.contact.silent_time);

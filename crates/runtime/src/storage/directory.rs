@@ -106,12 +106,23 @@ pub fn is_in_use(path: &Path) -> bool {
 ///
 /// Dropping it unlocks the file explicitly. Closing the file would not be enough: a child process
 /// that was just forked still has the file open.
-pub(crate) struct Lock(fs::File);
+pub struct Lock(fs::File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
         let _ = self.0.unlock();
     }
+}
+
+/// Keeps writers out of the directory `path`, and changes nothing in it. `None` if it has a writer
+/// already, or no lock file.
+pub fn lock_for_reading(path: &Path) -> Option<Lock> {
+    fs::File::open(path.join(LOCK)).ok().filter(|file| file.try_lock_shared().is_ok()).map(Lock)
+}
+
+/// Whether `path` has no file that keeps a new store from being created there.
+pub fn is_free_for_store(path: &Path) -> bool {
+    !path.exists() || super::lmdb::create::refuse_remains(path).is_ok()
 }
 
 /// Locks the directory `path` for this process.
@@ -126,7 +137,7 @@ pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
         match file.try_lock() {
             Ok(()) => return Ok(Lock(file)),
             Err(fs::TryLockError::Error(error)) => return Err(unusable(error)),
-            // Only processes in `is_in_use` share the lock, each for a moment.
+            // Processes in `is_in_use` share the lock, each for a moment.
             Err(fs::TryLockError::WouldBlock) if file.try_lock_shared().is_ok() => {
                 file.unlock().map_err(unusable)?;
                 pause(PAUSE);

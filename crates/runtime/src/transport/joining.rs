@@ -5,10 +5,12 @@
 use super::peers::address_book::AddressBook;
 use super::wire::codec::Seal;
 use super::wire::tcp_frames::{HELLO_MAX, read, write};
+use crate::addresses::Listeners;
 use crate::config::{Config, split};
 use crate::identity::pins::Pins;
 use crate::tls::{self, Secured, Tls};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_all};
+use futures_util::{StreamExt, stream};
 use paxos_model::identity::Vacancy;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -26,6 +28,10 @@ const PAUSE: Duration = Duration::from_millis(250);
 const TAKEN_TIME: Duration = Duration::from_secs(3);
 /// How long it asks in all.
 const ASKING_TIME: Duration = Duration::from_secs(60);
+/// How long a node that restores alone asks for the other founders.
+const FOUNDERS_TIME: Duration = Duration::from_secs(2);
+/// How many questions it answers at once meanwhile.
+const CALLERS_MAX: usize = 16;
 
 #[derive(Serialize, Deserialize)]
 struct Answer {
@@ -149,5 +155,44 @@ pub async fn find_place(
         }
         logged = said;
         sleep(PAUSE).await;
+    }
+}
+
+/// The address among `others` at which a node of the cluster of `config` answers, if one does soon.
+///
+/// Meanwhile this node, which has the address `own` and has not started, answers the same question
+/// on its `listeners`. So nodes that ask at the same time find each other.
+pub async fn find_founder(
+    others: &[String],
+    (own, listeners): (&str, &Listeners),
+    config: &Config,
+) -> Result<Option<String>, String> {
+    if others.is_empty() {
+        return Ok(None);
+    }
+    let tls =
+        config.serving().peer_tls.map(|(options, rules)| tls::open(config, (&options, rules), 0, own)).transpose()?;
+    let until_found = async |other: &String| {
+        while !ask(other, (own.into(), (0, 0)), tls.as_ref()).await.is_ok_and(|it| it.cluster == config.cluster) {
+            sleep(PAUSE).await;
+        }
+        other.clone()
+    };
+    let answer = async |stream: TcpStream| {
+        let mut stream = match &tls {
+            Some(tls) => tls.accept_peer(stream).await.ok()?,
+            None => Secured::plain(stream),
+        };
+        question_in(&read(&mut stream, Seal::NONE, HELLO_MAX).await.ok()?)?;
+        let answer = Answer { vacancy: Vacancy::Unknown, cluster: config.cluster.clone(), hosts: BTreeMap::new() };
+        write(&mut stream, &postcard::to_stdvec(&answer).ok()?).await.ok()
+    };
+    let callers = stream::unfold((), async |()| Some((listeners.accept().await.ok()?.0, ())));
+    tokio::select! {
+        (found, ..) = select_all(others.iter().map(|other| Box::pin(until_found(other)))) => Ok(Some(found)),
+        () = callers.for_each_concurrent(CALLERS_MAX, async |stream| _ = answer(stream).await) => {
+            Err(format!("cannot accept connections at {own}"))
+        }
+        () = sleep(FOUNDERS_TIME) => Ok(None),
     }
 }

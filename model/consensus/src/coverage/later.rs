@@ -78,7 +78,7 @@ crate::coverage_points! {
     WitnessLacksQuorum,
     /// A pause ends after a listening period without a call.
     PauseEnds,
-    /// A cluster of one that has moved no longer counts as a wiped member.
+    /// A cluster of one that has moved does not count as a wiped member.
     MovedOnPurpose,
     /// From level 1 on, the witness of another cluster meets a disk that has voted.
     OtherClusterOnlyRefused,
@@ -86,4 +86,12 @@ crate::coverage_points! {
     MovedNodeCalled,
     /// A forgotten `--force-new-cluster` makes no new cluster.
     ForceFlagForgotten,
+    /// A restored disk waits, because another founder has restored the snapshot alone.
+    FounderRestoredAlone,
+    /// A tick saves decisions that do not follow from the stored votes.
+    LearnedSaved,
+    /// A start finishes an operation that was interrupted after its deciding step.
+    OperationFinished,
+    /// A new store is given up, because the store from which it was made has gone on.
+    AttemptOutdated,
 }

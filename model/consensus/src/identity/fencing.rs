@@ -67,7 +67,17 @@ pub(super) enum Call {
 impl Identity {
     /// Whether this node is fenced, pauses, or awaits admission.
     pub fn is_excluded(&self) -> bool {
-        self.record.fence.is_some() || self.record.origin == Origin::Awaiting || self.waits_for.is_some()
+        self.record.fence.is_some()
+            || self.record.origin == Origin::Awaiting
+            || self.waits_for.is_some()
+            || self.lone_founder.is_some()
+    }
+
+    /// Whether this disk has neither a vote nor a snapshot, so that erasing it loses nothing.
+    /// Any other may have the only copy, even if another cluster answers for all its peers.
+    #[doc(hidden)]
+    pub fn has_nothing_to_lose(view: &View) -> bool {
+        view.history == History::Blank && !view.is_restored
     }
 
     /// Whether this disk is empty, and the operator has not initialized it for a new cluster.

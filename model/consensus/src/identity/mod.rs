@@ -81,6 +81,8 @@ mod fencing;
 mod handshake;
 mod joining;
 mod legacy;
+#[doc(hidden)]
+pub mod lineage;
 mod opening;
 mod participation;
 mod pausing;
@@ -221,6 +223,8 @@ pub struct Identity {
     has_listened: bool,
     /// The witness for which a restored disk waits.
     waits_for: Option<Id>,
+    /// The founder that has restored this disk's snapshot without the others.
+    lone_founder: Option<Id>,
     /// Whether a witness has prolonged a pause in this listening period.
     was_called: bool,
 }
@@ -232,7 +236,7 @@ impl Identity {
         if let Some(run) = run {
             record.runs.begin(run);
         }
-        Identity { node, record, has_listened: false, waits_for: None, was_called: false }
+        Identity { node, record, has_listened: false, waits_for: None, lone_founder: None, was_called: false }
     }
 
     /// What must be saved.

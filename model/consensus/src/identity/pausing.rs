@@ -6,6 +6,9 @@
 //! - **A cluster of one that bootstrapped by itself at a member's address.** `kubeadm upgrade`
 //!   leaves each member with flags that name only itself, so that is what a wiped member starts.
 //!   This pause is saved: a supervisor restarts a node that is not ready.
+//!
+//! A restored disk also waits if another founder has restored the snapshot alone, as with a
+//! forgotten `--force-new-cluster`. That wait outlasts silence, since the founder may only restart.
 
 use super::fencing::Call;
 use super::{Fence, Greeting, Identity, Known, Origin, Testimony, View};
@@ -23,6 +26,25 @@ impl Identity {
     #[doc(hidden)]
     pub fn waits_for(&self) -> Option<Id> {
         self.waits_for
+    }
+
+    /// A node with this cluster's name has answered at the address of founder `dialed`. `founders`
+    /// has the digests of this node's list of founders and of the peer's; 0 for a node that joined.
+    #[doc(hidden)]
+    pub fn heed_founders(&mut self, dialed: Id, founders: [u64; 2], view: &View) {
+        let [own, other] = founders;
+        if own == other {
+            self.lone_founder.take_if(|founder| *founder == dialed);
+        } else if other != 0 && view.is_restored && self.may_be_lost_disk(view) {
+            LaterPoint::FounderRestoredAlone.hit();
+            self.lone_founder = Some(dialed);
+        }
+    }
+
+    /// The founder for which this restored disk waits, because it has restored the snapshot alone.
+    #[doc(hidden)]
+    pub fn lone_founder(&self) -> Option<Id> {
+        self.lone_founder
     }
 
     /// Whether this disk bootstrapped implicitly, empty and alone, and never had another member.

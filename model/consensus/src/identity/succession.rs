@@ -9,7 +9,6 @@
 //! the same reason the survivor's old disk is retired only by a successor that takes its address.
 
 use super::{Fence, Identity, Standing, StoreNumber, View};
-use crate::coverage::LaterPoint;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
@@ -37,6 +36,11 @@ impl Predecessors {
     /// The predecessors of a cluster that is recovered from `latest`, which had these.
     pub fn after(&self, latest: Predecessor) -> Predecessors {
         Predecessors([latest].into_iter().chain(self.0.iter().copied()).take(PREDECESSORS_MAX).collect())
+    }
+
+    /// The disks from which the cluster has descended, the latest first.
+    pub fn disks(&self) -> Vec<StoreNumber> {
+        self.0.iter().map(|old| old.store).collect()
     }
 
     /// Whether the cluster has replaced none.
@@ -77,14 +81,6 @@ impl Identity {
 /// made. That disk had last run at one of the addresses `before`.
 pub fn retires_survivor(address: &str, before: &[String]) -> bool {
     before.iter().any(|old| old == address)
-}
-
-/// Whether a start with `--force-new-cluster` replaces the node's cluster. A flag that the start
-/// before had, too, was forgotten, and the cluster may have grown since.
-#[doc(hidden)]
-pub fn forces_new_cluster(had_flag: bool, has_peers: bool) -> bool {
-    LaterPoint::ForceFlagForgotten.hit_if(had_flag && has_peers);
-    !had_flag && has_peers
 }
 
 /// Whether the operator may admit new disks without a quorum, in a cluster at feature `level`. The

@@ -31,14 +31,21 @@ pub struct Mode {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub controls_flow: bool,
+    /// Whether what a node has learned without a vote is saved soon: see [`super::unsaved`].
+    /// A trace needs no such field, since it has the resulting [`Measurements::saves_decisions`].
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub saves_learned: bool,
 }
 
 impl Mode {
     /// The mode of the nodes of this release.
-    pub const CURRENT: Mode = Mode { takes_shortcuts: true, saves_permissions: true, controls_flow: true };
+    pub const CURRENT: Mode =
+        Mode { takes_shortcuts: true, saves_permissions: true, controls_flow: true, saves_learned: true };
 
     /// The mode of the releases up to 0.3.0, and of [`Replica::new`].
-    pub const V0_3: Mode = Mode { takes_shortcuts: false, saves_permissions: false, controls_flow: false };
+    pub const V0_3: Mode =
+        Mode { takes_shortcuts: false, saves_permissions: false, controls_flow: false, saves_learned: false };
 
     /// The mode of a node on a program's own transport, which does not measure its links.
     #[doc(hidden)]
@@ -51,8 +58,9 @@ pub struct Measurements {
     /// The result of [`super::room::Reports::credit`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credit: Option<u64>,
-    /// Whether the replica saves its decisions on each resend tick. A store frees the space of a
-    /// deleted key only once it knows that the delete is decided.
+    /// Whether a resend tick saves the decisions. A store that is short of space needs that: it
+    /// frees a deleted key only once it knows that the delete is decided. So does a store whose
+    /// votes do not imply them: see [`super::unsaved`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub saves_decisions: bool,
     /// Whether a commit has found no space. The replica then saves no decision and no snapshot by

@@ -55,7 +55,7 @@ mod paxos;
 // The public paths of the modules have no folder.
 pub use clients::{client_requests, forwarding};
 #[doc(hidden)]
-pub use log::{catching_up, retained, room};
+pub use log::{catching_up, retained, room, unsaved};
 pub use log::{comparison, durable, executor, operation, snapshot, snapshot_items};
 pub use membership::{configuration, founding, level, members, recovery, registration, settings};
 #[doc(hidden)]

@@ -35,6 +35,7 @@ pub fn all() -> Vec<Alone> {
         .chain(full_node_behind::SCOPES)
         .chain(cases)
         .chain(crate::storage::SCOPES.iter().copied())
+        .chain(crate::storage::OPERATOR)
         .chain(crate::store::standalone::SCOPES.iter().copied())
         .chain(crate::store::LOST_MAJORITY)
         .collect()

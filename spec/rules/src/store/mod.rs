@@ -6,8 +6,12 @@ pub use paxos_rules_core::store::{LOST_MAJORITY, messages, replicated};
 
 /// The names of all scopes that run the store, or storage. No other scope depends on either.
 pub fn scope_names() -> Vec<&'static str> {
-    let standalone =
-        standalone::SCOPES.iter().chain(crate::storage::SCOPES).chain(&LOST_MAJORITY).map(|scope| scope.name);
+    let standalone = standalone::SCOPES
+        .iter()
+        .chain(crate::storage::SCOPES)
+        .chain(&crate::storage::OPERATOR)
+        .chain(&LOST_MAJORITY)
+        .map(|scope| scope.name);
     let messages = messages::scopes().into_iter().map(|scope| scope.name);
     replicated::scopes().iter().map(|scope| scope.name).chain(messages).chain(standalone).collect()
 }

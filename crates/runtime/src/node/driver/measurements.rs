@@ -4,7 +4,7 @@ use super::{ReplicaDriver, Step, is_learner};
 use crate::machine::Hosted;
 use crate::memory::Pressure;
 use paxos_model::replica::inputs::Measurements;
-use paxos_model::replica::message::Message;
+use paxos_model::replica::message::{Act, Message};
 use paxos_model::replica::{State, Timer};
 use std::time::Instant;
 
@@ -29,10 +29,16 @@ impl<M: Hosted> ReplicaDriver<M> {
             Step::Timer(Timer::Flush) => {
                 measured.flow = self.flow.as_ref().map(|flow| flow.flush(state, now));
                 measured.credit = self.reports.credit(&self.replica, state);
+                // A value that this node has admitted cannot be refused any more, and would wait
+                // until its deadline. Memory is kept free for it, and no further one is admitted.
+                let is_value = |act: &Act<M::Command>| matches!(act, Act::Apply(it) if M::brings_values(it));
+                measured.lacks_memory =
+                    measured.lacks_memory && !state.gateway.writes.values().any(|write| is_value(&write.act));
             }
             Step::Timer(Timer::Resend) => {
                 let (admitted, vitals) = (self.router.clients().admitted(), &self.router.vitals);
                 measured.flow = self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, vitals, now));
+                measured.saves_decisions |= self.unsaved.tick(self.replica.mode(), &self.stored, &state.durable);
                 measured.takes_snapshot = std::mem::take(&mut self.frees_log);
                 // A transfer keeps a whole old state, so it gets no more time while memory lacks.
                 measured.flow.iter_mut().for_each(|flow| flow.awaits_chunk &= !measured.lacks_memory);

@@ -37,6 +37,7 @@ use paxos_model::replica::inputs::Mode;
 use paxos_model::replica::message::{Message, Request};
 use paxos_model::replica::retained::Retained;
 use paxos_model::replica::room::{self, Reports};
+use paxos_model::replica::unsaved::Unsaved;
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Command as Output, Id, Out};
@@ -107,6 +108,7 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     router: Arc<OutputRouter<M>>,
     /// What the store holds.
     stored: StoredOf<M>,
+    unsaved: Unsaved,
     participation: Participation,
     /// See [`ReplicaDriver::take_progress`].
     has_progressed: bool,
@@ -169,6 +171,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             retained: Retained::default(),
             router,
             stored: StoredOf::<M>::default(),
+            unsaved: Unsaved::default(),
             participation: Participation::default(),
             has_progressed: true,
             intake: Intake::default(),
@@ -186,6 +189,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.flow.iter_mut().for_each(FlowControl::restart);
         self.router.keepalive().follow(None);
         self.stored = stored.clone().unwrap_or_default();
+        self.unsaved = Unsaved::default();
         self.has_progressed = true;
         let mut out = Out::new();
         let state = self.replica.on_start(self.id, stored, &mut out);
@@ -399,6 +403,16 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// The messages of this node to itself that wait to be handled, in order.
     pub fn own(&self) -> impl Iterator<Item = &MessageOf<M>> {
         self.to_self.ready.iter()
+    }
+
+    /// Saves the decisions that a recovery from this disk would lack, since the node is stopping.
+    pub(super) fn save_learned(&mut self, now: Instant) {
+        let (durable, waiting) = (self.state().durable.clone(), self.batch.after_save.len());
+        if self.unsaved.stop(self.replica.mode(), &self.stored, &durable) && !self.space.is_full() {
+            self.step(Step::Timer(Timer::Resend), now);
+            // The node may be fenced.
+            self.batch.after_save[waiting..].iter_mut().for_each(|(dst, _)| *dst = Id::from(NOBODY));
+        }
     }
 
     /// Drops the node's messages to itself, since the node is stopping.

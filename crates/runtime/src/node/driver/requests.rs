@@ -3,6 +3,7 @@
 use super::{CLIENT, ReplicaDriver, Step};
 use crate::RequestOf;
 use crate::machine::Hosted;
+use crate::memory::Pressure;
 use crate::node::flow::UNMEASURED_BYTES;
 use crate::node::handle::NumberedRequest;
 use crate::node::requests::pending_requests::ClientAnswer;
@@ -47,14 +48,14 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
-    /// Whether `request` brings a value for which this node or a quorum has no space, or a quorum
-    /// has no memory.
+    /// Whether `request` brings a value for which this node or a quorum has no space or no memory.
     fn lacks_space_for(&mut self, request: &RequestOf<M>) -> bool {
         let Request::Write { act: Act::Apply(command), .. } = request else { return false };
         let at_quorum = self.free_at_quorum.unwrap_or_else(|| self.reports.free(&self.replica, self.state()));
         self.free_at_quorum = Some(at_quorum);
         let free = self.space.free().min(at_quorum);
-        M::brings_values(command) && (self.intake.lacks_memory || M::size(command) as u64 >= free)
+        let lacks_memory = self.intake.lacks_memory || self.pressure == Pressure::Exhausted;
+        M::brings_values(command) && (lacks_memory || M::size(command) as u64 >= free)
     }
 
     /// Extends the deadline of the write that has `number` in the replica, if it may be extended.

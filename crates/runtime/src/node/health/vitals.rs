@@ -44,6 +44,8 @@ pub struct Vitals {
     /// Each request reads these two several times, so reading them must take no lock.
     intake: AtomicCell<Intake>,
     timeouts: AtomicCell<Timeouts>,
+    /// When the node last knew a leader.
+    pub leader_known_at: AtomicCell<Option<Instant>>,
     /// Whether the node has just started, and is about to register its store in the log.
     pub(crate) is_registering: watch::Sender<bool>,
 }

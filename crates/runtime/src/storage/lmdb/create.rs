@@ -58,7 +58,7 @@ pub(crate) fn create_beside_others(path: &Path, identity: &Identity, bytes_max: 
 }
 
 /// Fails if `path` holds a file that belongs to a store whose data file is missing.
-fn refuse_remains(path: &Path) -> Result<(), OpenError> {
+pub(crate) fn refuse_remains(path: &Path) -> Result<(), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
     for item in fs::read_dir(path).map_err(unusable)? {
         let item = item.map_err(unusable)?;

@@ -54,7 +54,7 @@ pub(crate) fn probe(path: &Path, bytes: u64) -> io::Result<()> {
 
 /// The free bytes that the file system of `path` reports for this process, or `u64::MAX` if
 /// unknown. This ignores thin provisioning and some quotas.
-pub(crate) fn free_bytes(path: &Path) -> u64 {
+pub fn free_bytes(path: &Path) -> u64 {
     rustix::fs::statvfs(path).map_or(u64::MAX, |status| status.f_bavail.saturating_mul(status.f_frsize))
 }
 

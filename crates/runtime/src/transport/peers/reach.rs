@@ -2,7 +2,6 @@
 
 use super::address_book::AddressBook;
 use crate::addresses::Name;
-use crate::config::cluster_name::descends_from;
 use crate::config::{TlsMode, split};
 use crate::identity::explanation;
 use crate::identity::introduction::Refused;
@@ -16,8 +15,9 @@ use crate::transport::wire::handshake::Handshake;
 use crate::transport::wire::rejection::Rejection;
 use crate::transport::wire::tcp_frames::{HELLO_MAX, read, write};
 use paxos_client::tls_errors::REVOKED;
+use paxos_model::identity::lineage::descends_from;
 use paxos_model::identity::repair::Request;
-use paxos_model::identity::{Contact, Greeting, Refusal};
+use paxos_model::identity::{Contact, Greeting, Identity, Refusal};
 use stateright::actor::Id;
 use std::convert::Infallible;
 use std::io;
@@ -173,11 +173,14 @@ async fn introduce(
             pins.apply_in(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
         }
     }
-    // Peers that were wiped form a cluster of the same name. Then this node has the only data, and
-    // must not log the line after which an image erases it.
+    if let Some(peer) = peer.as_ref().filter(|peer| peer.hello.cluster == book.me.cluster && pins.is_restored) {
+        let founders = [pins.roster.founders(), peer.founders];
+        pins.apply(|identity, view| identity.heed_founders(id(node), founders, view));
+    }
     let is_of_other_cluster = matches!(verdict, Err(Rejection::Cluster(_)))
         || peer.as_ref().is_some_and(|peer| peer.hello.cluster != book.me.cluster);
-    if is_of_other_cluster && !is_probe {
+    // A node with data must not log the line after which an image erases it.
+    if is_of_other_cluster && !is_probe && pins.apply(|_, view| Identity::has_nothing_to_lose(view)) {
         pins.refused.note_displaced(node);
     }
     // After a refusal for its names, a handshake is only that evidence.

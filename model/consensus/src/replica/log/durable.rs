@@ -6,7 +6,8 @@
 //!
 //! `decided` and `snapshot` are saved lazily, together with whatever is saved next. A crash may
 //! take them back to an older value; no decision is lost, because it follows from the durable votes
-//! of a quorum. A replica that is no voter saves them on each resend tick.
+//! of a quorum. A replica that is no voter saves them on each resend tick. A voter does so if its
+//! own votes do not imply them, because a recovery has no quorum to ask.
 //!
 //! Each chunk of another replica's snapshot is saved as it arrives.
 

@@ -11,3 +11,4 @@ pub mod retained;
 pub mod room;
 pub mod snapshot;
 pub mod snapshot_items;
+pub mod unsaved;

@@ -3,7 +3,8 @@
 //!
 //! The node becomes the only member. It keeps its decided entries and its votes. As a quorum by
 //! itself, it leads, proposes the undecided entries that it voted for, and fills the holes between
-//! them with no-ops.
+//! them with no-ops. Nodes apply those entries beforehand instead, so that they have the results
+//! with which they were answered.
 //!
 //! From the node's first undecided slot on, the new log may differ from the old one, so it may
 //! contradict any answer that depended on those slots:
@@ -63,6 +64,15 @@ impl<S: StateMachine> Replica<S> {
             executor.apply(slot, durable.log.get(&slot).unwrap_or(&Entry::Noop), self.configurations.at(slot));
         }
         executor
+    }
+
+    /// `stored` with all its votes applied. Nodes pass this to [`Replica::recover`]: a vote that is
+    /// applied later meets other members and revisions than those with which it was answered.
+    #[doc(hidden)]
+    pub fn decide_votes(&self, id: Id, stored: Arc<Durable<S>>) -> Durable<S> {
+        let snapshot = self.with_votes(id, stored.clone());
+        let Durable { promised, incarnation, .. } = *stored;
+        Durable { promised, incarnation, decided: snapshot.applied, snapshot, ..Durable::default() }
     }
 }
 

@@ -8,6 +8,8 @@
 //! 3. A new node is added. It has the survivor's state at every slot, and answers a read.
 //! 4. If the horizon is short, the new node becomes a voter, and a write at it is done.
 //!
+//! The same must hold if its votes are applied first, as nodes do.
+//!
 //! Both nodes run without a configuration file, as `node join` starts them. The new cluster has no
 //! faults, and one order of its messages is tried.
 
@@ -49,7 +51,15 @@ pub(crate) fn broken<M: Specified>(
     node: Id,
     stored: &Stored<AuditOf<M>>,
 ) -> Option<String> {
-    let ran = coverage::unseen(|| catch_unwind(AssertUnwindSafe(|| recover(replica, node, stored))));
+    let both = || {
+        recover(replica, node, stored)?;
+        let decided = Arc::new(replica.decide_votes(node, stored.clone()));
+        if decided.promised < stored.promised || decided.incarnation < stored.incarnation {
+            return Err("it may use a number again".into());
+        }
+        if stored.accepted.is_empty() { Ok(()) } else { recover(replica, node, &decided) }
+    };
+    let ran = coverage::unseen(|| catch_unwind(AssertUnwindSafe(both)));
     let why = ran.unwrap_or_else(|said| Err(format!("a handler panics: {}", panic_text(&*said)))).err()?;
     Some(format!("A cluster is recovered from what node {} has stored, and {why}.", usize::from(node)))
 }

@@ -13,13 +13,16 @@
 //! | `search.rs` | the model that stateright searches |
 //! | `catalogue.rs` | the scopes |
 //! | `cases.rs` | the exact actions for some commits, and damage other than one sector |
+//! | `operator/` | the planner, under an operator who replaces whole stores |
 
 mod cases;
 mod catalogue;
 mod disk;
+mod operator;
 mod saves;
 mod search;
 mod words;
 mod world;
 
 pub use catalogue::SCOPES;
+pub use operator::SCOPES as OPERATOR;

@@ -42,9 +42,10 @@ const ELSEWHERE: usize = 3;
 /// many revisions.
 const PAUSE: i64 = 1000;
 /// The time of the first command.
-const CLOCK: i64 = 1 << 50;
+pub(super) const CLOCK: i64 = 1 << 50;
 
-pub const SCOPES: [Alone; 3] = [
+pub const SCOPES: [Alone; 4] = [
+    super::served::SCOPE,
     Alone {
         name: "lost-majority",
         description: "After each way back from a lost majority, also twice, no revision is given out again.",
@@ -126,7 +127,7 @@ impl fmt::Display for Step {
 #[derive(Clone, Debug, Default, Hash)]
 struct Replicas(VecMap<usize, (State<Mvcc>, Arc<Durable<Mvcc>>)>);
 
-fn replica(nodes: usize) -> Replica<Mvcc> {
+pub(super) fn replica(nodes: usize) -> Replica<Mvcc> {
     current_replica(Configuration::of_voters(nodes), Options { pre_vote: false, ..Options::default() })
 }
 
@@ -264,10 +265,16 @@ impl World {
         Durable::clone(&self.old.0[&0].1)
     }
 
+    /// The new store of node 0, whose file has so many nodes, and the ID of its old cluster.
+    fn recovered(&self, file: usize, stored: Durable<Mvcc>, clock: i64) -> (Durable<Mvcc>, Option<u64>) {
+        let (replica, stored) = (replica(file), Arc::new(stored));
+        let cluster = replica.with_votes(0.into(), stored.clone()).settings.map(|settings| settings.cluster_id);
+        (Mvcc::recover((&replica, 0), stored, (self.clock as u64, &[]), RevisionJump::default(), clock), cluster)
+    }
+
     fn recover(&mut self, address: usize, found: &mut Findings) {
-        let mut recovered = replica(3).recover(0.into(), self.stop_survivor());
-        let cluster = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
-        Mvcc::begin_again(&mut recovered, self.clock as u64, &[], RevisionJump::default(), self.clock);
+        let stored = self.stop_survivor();
+        let (recovered, cluster) = self.recovered(3, stored, self.clock);
         let new = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
         found.require(OLD_CLUSTER_ENDS, new != cluster, || "the new cluster has the ID of the old one".into());
         let predecessors =
@@ -280,15 +287,14 @@ impl World {
     }
 
     fn recover_new(&mut self) {
-        let Some(new) = &mut self.new else { return };
+        let Some(mut new) = self.new.take() else { return };
         self.clock += PAUSE;
-        let mut recovered = replica(new.file).recover(0.into(), Durable::clone(&new.replicas.0[&0].1));
-        let cluster = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
+        let (recovered, cluster) = self.recovered(new.file, Durable::clone(&new.replicas.0[&0].1), self.clock);
         new.predecessors =
             new.predecessors.after(Predecessor { cluster, survivor: 0.into(), store: self.clock as u128 });
-        Mvcc::begin_again(&mut recovered, self.clock as u64, &[], RevisionJump::default(), self.clock);
         (new.replicas, new.file) = Default::default();
         new.replicas.start(&replica(0), 0, recovered);
+        self.new = Some(new);
     }
 
     fn restore(&mut self) {
@@ -376,9 +382,8 @@ impl Coarse for World {
             Recover(address) => self.recover(address, &mut found),
             RecoverNew => self.recover_new(),
             RecoverWithoutClock => {
-                let mut recovered = replica(3).recover(0.into(), self.stop_survivor());
-                Mvcc::begin_again(&mut recovered, self.clock as u64, &[], RevisionJump::default(), 0);
-                self.start_unaware(0, recovered);
+                let stored = self.stop_survivor();
+                self.start_unaware(0, self.recovered(3, stored, 0).0);
             }
             Rebuild => {
                 self.stop_survivor();

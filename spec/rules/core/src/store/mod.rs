@@ -12,6 +12,7 @@ mod lost_majority;
 pub mod messages;
 mod recorded;
 pub mod replicated;
+mod served;
 pub mod standalone;
 mod words;
 

@@ -20,6 +20,7 @@ const MIXED: &[(&str, &[usize])] = &[
     ("opened-twice", &[1]),
     ("overruled-leader", &[0]),
     ("reads-by-turns", &[1, 2]),
+    ("reads-full", &[1, 2]),
     ("reads-full-short", &[1, 2]),
     ("settings-changed", &[1]),
     ("snapshot-and-on", &[0]),

@@ -9,6 +9,7 @@ mod admission;
 mod counting;
 mod facts;
 mod fencing;
+mod lineage;
 mod repair;
 mod replacement;
 mod starting;

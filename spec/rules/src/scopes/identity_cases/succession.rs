@@ -1,10 +1,8 @@
 //! When the successor of a cluster fences a node of it.
 
 use super::{Case, OTHER, PEER, Tables};
-use paxos_model::identity::Fence;
-use paxos_model::identity::succession::{
-    Predecessor, Predecessors, forces_new_cluster, may_accept_lost_writes, retires_survivor,
-};
+use paxos_model::identity::succession::{Predecessor, Predecessors, may_accept_lost_writes, retires_survivor};
+use paxos_model::identity::{Fence, History, Identity, Origin};
 
 /// The fence of the node after it has dialed node 1 at `address`, and heard of `old`.
 fn fence(case: &Case, address: &str, old: Predecessor) -> Option<Fence> {
@@ -67,11 +65,32 @@ pub(super) fn cases(tables: &Tables<'_>) {
     tables
         .ask("at which levels writes may be given up", |_| [1, 2].map(may_accept_lost_writes))
         .is("1 and 2", [true, false]);
-    for (situation, had_flag, has_peers, should) in [
-        ("the flag is new", false, true, true),
-        ("the flag was forgotten, and the cluster has grown", true, true, false),
-        ("the node is alone already", false, false, false),
-    ] {
-        tables.expect(&situation, "whether it forces a new cluster", forces_new_cluster(had_flag, has_peers), should);
-    }
+    let t = tables.ask("from which disks a cluster descends", |c| {
+        Predecessors::default().after(own(c)).after(Predecessor { store: OTHER, ..own(c) }).disks()
+    });
+    t.is("it was recovered twice", vec![OTHER, PEER]);
+    lone_founders(tables);
+    super::lineage::cases(tables);
+}
+
+fn lone_founders(tables: &Tables<'_>) {
+    let restored =
+        |c: &mut Case| (c.view.history, c.view.is_restored, c.record.origin) = (History::Blank, true, Origin::Implicit);
+    // Node 1 answers as a founder, as a node that has joined, alone, and as a founder again.
+    let t = tables.ask("whether a founder waits after each answer", |c| {
+        let mut identity = c.identity();
+        [(1, 3), (1, 0), (1, 1), (2, 3), (1, 3)].map(|(node, founders): (usize, u64)| {
+            identity.heed_founders(node.into(), [3, founders], &c.view);
+            identity.is_excluded() && identity.lone_founder() == Some(1.into())
+        })
+    });
+    let t = t.given(restored);
+    t.is("it is restored, and has not voted", [false, false, true, true, false]);
+    t.case("it has voted", |c| c.view.history = History::Voted, [false; 5]);
+    t.case("it has no snapshot", |c| c.view.is_restored = false, [false; 5]);
+    let t = tables.ask("whether its disk may be erased", |c| Identity::has_nothing_to_lose(&c.view));
+    t.is("it has data", false);
+    t.case("it has only a snapshot", restored, false);
+    t.case("it has only a vote", |c| c.view.history = History::Voted, false);
+    t.case("it is empty", |c| c.view.history = History::Blank, true);
 }

@@ -222,6 +222,12 @@ pub(crate) static SCOPES: &[Alone] = &[
         waiting::explore,
     ),
     scope(
+        "store-local-backups",
+        "A node that was down gives its old state to a removed user only after it has looked for a leader in vain.",
+        "no replicas; leaders, connections, a fence and up to 31 seconds in any order",
+        super::local_backups::explore,
+    ),
+    scope(
         "store-barriers",
         "Reads share read barriers, and each sees the writes that were answered before it arrived.",
         "no replicas; 4 reads and 2 writes in every order, with any number of barriers at a time",

@@ -8,6 +8,7 @@ mod cases;
 mod catalogue;
 mod generated;
 mod listings;
+mod local_backups;
 mod odd_member;
 mod operators;
 mod owners;

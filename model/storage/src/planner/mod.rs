@@ -1,0 +1,163 @@
+//! Plans the operations that replace a store: `node recover`, `--force-new-cluster`, the swap of
+//! etcd's binary, and the start on a restored snapshot.
+//!
+//! People run these twice, halfway, or with a flag left over. So a node first reads the [`Facts`].
+//! [`plan`] turns them into a [`Refusal`] or a list of steps, which the node then carries out.
+//!
+//! Invariants:
+//!
+//! - Every check comes before the first change.
+//! - One atomic step decides an operation. Before it, the old files are untouched, and may serve
+//!   again. After it, any later start finishes the operation.
+//! - A new store names its [`Source`], and is used only if that has not changed.
+//! - An ordinary start has no check, and does not read the store a second time.
+
+mod facts;
+mod steps;
+
+pub use facts::{EtcdFiles, Facts, NewStore, Request, Source, Survivor};
+pub use steps::{Need, Outcome, Plan, Refusal, Step};
+
+use Step::{
+    ActivateNew, BeginNew, BlockEtcd, Check, ClearEtcd, DiscardNew, DiscardSeed, FillNew, ForgetSurvivor, LinkSeed,
+    RecordFlag, RecordMember, Retire, SetNewAside, SetStoreAside,
+};
+use paxos_consensus::coverage::LaterPoint;
+
+impl Request {
+    /// Whether the plan depends on what the store holds. A flag that the previous start had, too,
+    /// was forgotten, and the cluster may have grown since. The store then stays closed, so that a
+    /// damaged one still gets its repair.
+    pub fn reads_store(self, had_flag: bool) -> bool {
+        let Request::Start { forces } = self else { return true };
+        LaterPoint::ForceFlagForgotten.hit_if(forces && had_flag);
+        forces && !had_flag
+    }
+}
+
+/// What to do about `request`.
+pub fn plan(request: Request, facts: &Facts) -> Result<Plan, Refusal> {
+    match request {
+        Request::Recover { accepts_loss } => recover(accepts_loss, facts),
+        Request::Succeed => succeed(facts),
+        Request::Start { forces } => start(forces, facts),
+    }
+}
+
+fn recover(accepts_loss: bool, facts: &Facts) -> Result<Plan, Refusal> {
+    if facts.is_in_use {
+        return Err(Refusal::InUse);
+    }
+    let survivor = facts.survivor.as_ref().filter(|it| it.has_data).ok_or(Refusal::NoData)?;
+    let mut steps = vec![Check(Need::Permission), Check(Need::Space)];
+    match &facts.new {
+        NewStore::Used { .. } => return Err(Refusal::NewIsUsed),
+        _ if !accepts_loss => return Err(Refusal::LossNotAccepted),
+        NewStore::Built { from, has_same_options: true, .. } if *from == survivor.source => {
+            return Ok(Plan { result: Outcome::Resumed, steps: Vec::new() });
+        }
+        NewStore::Built { .. } | NewStore::Unfinished => steps.push(SetNewAside),
+        NewStore::Absent => {}
+    }
+    steps.extend([BeginNew, FillNew]);
+    Ok(Plan { result: Outcome::Recovered, steps })
+}
+
+/// Until the new store has run, the operator may give up, and the old cluster may serve on.
+fn succeed(facts: &Facts) -> Result<Plan, Refusal> {
+    let disk = match &facts.new {
+        NewStore::Absent | NewStore::Unfinished => return Err(Refusal::NewIsUnfinished),
+        NewStore::Built { from, command, .. } => {
+            if has_gone_on(facts, from, *command) {
+                LaterPoint::AttemptOutdated.hit();
+                return Err(Refusal::NewIsOutdated);
+            }
+            Some(from.disk)
+        }
+        NewStore::Used { from } => *from,
+    };
+    // The directory may have been emptied, or given to another node.
+    let is_there = facts.survivor.as_ref().is_some_and(|survivor| Some(survivor.source.disk) == disk);
+    let steps = vec![Check(Need::Start), Check(Need::Permission), if is_there { Retire } else { ForgetSurvivor }];
+    Ok(Plan { result: Outcome::Resumed, steps })
+}
+
+/// Whether the store that `command` starts, which was made `from` the survivor, may lack writes.
+fn has_gone_on(facts: &Facts, from: &Source, command: u32) -> bool {
+    let Some(survivor) = &facts.survivor else { return facts.set_aside.iter().any(|old| old.disk == from.disk) };
+    let now = &survivor.source;
+    if now.disk != from.disk {
+        return survivor.ancestors.contains(&from.disk);
+    }
+    let has_other_successor = ![None, from.retired_for, Some(command)].contains(&now.retired_for);
+    (now.decided, &now.votes) != (from.decided, &from.votes) || has_other_successor
+}
+
+fn start(forces: bool, facts: &Facts) -> Result<Plan, Refusal> {
+    if facts.is_retired {
+        return Err(Refusal::Retired);
+    }
+    if facts.is_in_use {
+        // The other process may be about to end, so an ordinary start goes on to the store's lock.
+        let unchanged = Plan { result: Outcome::Unchanged, steps: Vec::new() };
+        return if forces == facts.had_flag { Ok(unchanged) } else { Err(Refusal::InUse) };
+    }
+    let (result, mut changes) = if facts.has_store { with_store(facts)? } else { without_store(forces, facts)? };
+    match facts.new {
+        _ if result == Outcome::Resumed => {}
+        NewStore::Absent => {}
+        NewStore::Unfinished => changes.insert(0, DiscardNew),
+        NewStore::Built { .. } | NewStore::Used { .. } => changes.insert(0, SetNewAside),
+    }
+    let needs_seed = matches!(result, Outcome::Seeded { .. }) || result == Outcome::Unchanged && facts.uses_seed;
+    if facts.has_seed && !needs_seed {
+        changes.push(DiscardSeed);
+    }
+    let needs = [
+        // A start that fails must not count as the one before a start with the flag.
+        (Need::Start, !changes.is_empty() || forces != facts.had_flag),
+        (Need::Permission, result != Outcome::Unchanged),
+        (Need::Space, changes.contains(&FillNew) || changes.contains(&LinkSeed)),
+        // A restore erases the note of the previous start, so the flag may be a forgotten one.
+        (Need::NoOtherFounder, result == Outcome::Seeded { is_alone: true }),
+    ];
+    let checks = needs.into_iter().filter(|(_, is_needed)| *is_needed).map(|(need, _)| Check(need));
+    Ok(Plan { result, steps: checks.chain(changes).chain([RecordMember, RecordFlag(forces)]).collect() })
+}
+
+fn with_store(facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
+    if facts.etcd == EtcdFiles::Data {
+        return Err(Refusal::TwoStores);
+    }
+    let Some(survivor) = &facts.survivor else { return Ok((Outcome::Unchanged, Vec::new())) };
+    if !survivor.has_peers {
+        Ok((Outcome::Unchanged, Vec::new()))
+    } else if facts.has_seed && facts.uses_seed && !survivor.is_seeded {
+        Ok((Outcome::Seeded { is_alone: true }, vec![SetStoreAside]))
+    } else if survivor.has_data {
+        Ok((Outcome::Recovered, vec![BeginNew, FillNew, SetStoreAside, ActivateNew]))
+    } else {
+        Err(Refusal::NoData)
+    }
+}
+
+fn without_store(forces: bool, facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
+    let seeded = Outcome::Seeded { is_alone: forces };
+    let is_decided = match &facts.new {
+        NewStore::Built { from, .. } => Some(facts.set_aside.contains(from)),
+        NewStore::Used { from } => Some(facts.set_aside.iter().any(|old| Some(old.disk) == *from)),
+        NewStore::Absent | NewStore::Unfinished => None,
+    };
+    match (facts.etcd, is_decided) {
+        (EtcdFiles::Data, Some(true)) => Err(Refusal::TwoStores),
+        (EtcdFiles::Data, _) => Ok((seeded, vec![LinkSeed, BlockEtcd, ClearEtcd])),
+        (_, Some(true)) => {
+            LaterPoint::OperationFinished.hit();
+            Ok((Outcome::Resumed, vec![ActivateNew]))
+        }
+        (_, Some(false)) => Err(Refusal::NewIsOutdated),
+        (_, None) if !facts.has_seed => Ok((Outcome::Unchanged, Vec::new())),
+        (EtcdFiles::Blocked, None) => Ok((seeded, vec![BlockEtcd, ClearEtcd])),
+        (EtcdFiles::Absent, None) => Err(Refusal::SeedIsOutdated),
+    }
+}

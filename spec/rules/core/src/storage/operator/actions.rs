@@ -1,0 +1,122 @@
+//! What the operator does, and what goes wrong.
+
+use super::host::IN_PLACE;
+use paxos_model::storage::planner::Need;
+use std::fmt;
+
+/// A command that the planner sees.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Command {
+    /// On etcd's files, this is the swap or the start on a restored snapshot.
+    Start {
+        forces: bool,
+    },
+    Recover {
+        into: usize,
+        accepts_loss: bool,
+        has_floor: bool,
+    },
+    StartRecovered(usize),
+}
+
+impl Command {
+    /// The directory of its new store.
+    pub(super) fn attempt(self) -> usize {
+        match self {
+            Command::Start { .. } => IN_PLACE,
+            Command::Recover { into, .. } | Command::StartRecovered(into) => into,
+        }
+    }
+
+    pub(super) fn has_floor(self) -> bool {
+        matches!(self, Command::Recover { has_floor: true, .. })
+    }
+}
+
+/// The numbers are positions in the plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    None,
+    Lacks(Need),
+    StillRuns,
+    KilledAfter(usize),
+    KilledAmid(usize),
+    FullAt(usize),
+    /// The node has created its store, and has no data yet.
+    KilledEmpty,
+    /// The node has its data, and has not deleted the seed yet.
+    KilledSeeded,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Action {
+    Run(Command, Fault),
+    /// The node that runs answers a write, and saves the decision or only the vote.
+    Write {
+        is_decided: bool,
+    },
+    Grow,
+    Drill(usize),
+    StartEtcd,
+    /// 0.4.0 leaves the files of an interrupted operation where they are.
+    StartRelease,
+    Restore {
+        has_peers: bool,
+    },
+    CopyOver,
+    LoseData,
+    OthersStart,
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match *self {
+            Action::Run(command, fault) => return write!(f, "{command}{fault}"),
+            Action::Write { is_decided: true } => "a client writes",
+            Action::Write { is_decided: false } => "a client writes, and the node saves only its vote",
+            Action::Grow => "members are added",
+            Action::Drill(into) => return write!(f, "a node runs on new{into}, at another address"),
+            Action::StartEtcd => "etcd starts on the directory",
+            Action::StartRelease => "0.4.0 starts on the store",
+            Action::Restore { has_peers: true } => {
+                "`member` is replaced with a new snapshot, restored for three members"
+            }
+            Action::Restore { has_peers: false } => "`member` is replaced with a new snapshot, restored for one member",
+            Action::CopyOver => "a restored snapshot is copied into `member`, beside the files that are there",
+            Action::LoseData => "the store, or etcd's files, are moved away",
+            Action::OthersStart => "the other members of the restore start, and dial this host",
+        })
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let flag = |is_set, name| if is_set { name } else { "" };
+        match *self {
+            Command::Start { forces } => write!(f, "`paxos-etcd{}`", flag(forces, " --force-new-cluster")),
+            Command::Recover { into, accepts_loss, has_floor } => {
+                let flags = [flag(accepts_loss, " --accept-lost-writes"), flag(has_floor, " --revision-floor N")];
+                write!(f, "`node recover --into new{into}{}`", flags.concat())
+            }
+            Command::StartRecovered(into) => write!(f, "a start on new{into}"),
+        }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match *self {
+            Fault::None => "",
+            Fault::Lacks(Need::Start) => ", with a mistyped path",
+            Fault::Lacks(Need::Permission) => ", as a user who may write only some of the files",
+            Fault::Lacks(Need::Space) => ", without space for a second store",
+            Fault::Lacks(Need::NoOtherFounder) => ", beside another founder",
+            Fault::StillRuns => ", while the node still runs",
+            Fault::KilledAfter(at) => return write!(f, ", killed after step {}", at + 1),
+            Fault::KilledAmid(at) => return write!(f, ", killed amid step {}", at + 1),
+            Fault::FullAt(at) => return write!(f, ", and the disk is full in step {}", at + 1),
+            Fault::KilledEmpty => ", killed before its store has data",
+            Fault::KilledSeeded => ", killed before it has deleted the seed",
+        })
+    }
+}

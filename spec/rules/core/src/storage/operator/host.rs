@@ -1,0 +1,165 @@
+//! The files of one host: what the planner is told of them, and what each step does to them.
+
+use super::actions::{Command, Fault};
+use paxos_model::kv::Kv;
+use paxos_model::replica::durable::Durable;
+use paxos_model::storage::planner::{EtcdFiles, Facts, NewStore, Outcome, Request, Source, Step, Survivor};
+
+/// A set of writes, one bit for each.
+pub(super) type Writes = u8;
+
+/// A store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Disk {
+    pub(super) id: u8,
+    /// The disks from which it descends, one bit for each.
+    pub(super) ancestors: u8,
+    pub(super) data: Writes,
+    /// Those of its writes that are stored only as votes.
+    pub(super) voted: Writes,
+    pub(super) has_peers: bool,
+    pub(super) uses_seed: bool,
+    /// The new store that has taken its place.
+    pub(super) retired_for: Option<u8>,
+}
+
+impl Disk {
+    fn source(&self) -> Source {
+        let (decided, end) = ((self.data & !self.voted).count_ones().into(), self.data.count_ones().into());
+        let mut stored = Durable::<Kv> { decided, ..Durable::default() };
+        (decided..end).for_each(|slot| _ = stored.accepted.insert(slot, stored.promised));
+        Source::of(self.id.into(), &stored, self.retired_for.map(u32::from))
+    }
+}
+
+/// The directory of a new store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Attempt {
+    /// `None` until it is filled.
+    pub(super) disk: Option<Disk>,
+    /// The survivor as it was.
+    pub(super) from: Disk,
+    pub(super) has_floor: bool,
+    pub(super) names_survivor: bool,
+    pub(super) has_run: bool,
+}
+
+/// A `db` of etcd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Db {
+    pub(super) data: Writes,
+    pub(super) has_peers: bool,
+}
+
+/// The index of `member/paxos.new` among the attempts. The others are directories for `--into`.
+pub(super) const IN_PLACE: usize = 2;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Host {
+    pub(super) store: Option<Disk>,
+    pub(super) attempts: [Option<Attempt>; 3],
+    pub(super) set_aside: [Option<Disk>; 2],
+    pub(super) etcd: Option<Db>,
+    pub(super) is_blocked: bool,
+    /// Whether etcd's WAL is there. Beside a placeholder it only takes space.
+    pub(super) has_wal: bool,
+    pub(super) seed: Option<Db>,
+    pub(super) has_marker: bool,
+    /// How many disks were made.
+    pub(super) disks: u8,
+}
+
+impl Host {
+    pub(super) fn facts(&self, command: Command, request: Request, fault: Fault) -> Facts {
+        let survivor = self.store.filter(|_| request.reads_store(self.has_marker)).map(|disk| Survivor {
+            source: disk.source(),
+            ancestors: (0..8).filter(|id| disk.ancestors >> id & 1 == 1).collect(),
+            has_data: disk.data != 0,
+            has_peers: disk.has_peers,
+            is_seeded: disk.data != 0,
+        });
+        let new = match self.attempts[command.attempt()] {
+            None => NewStore::Absent,
+            Some(Attempt { disk: None, .. }) => NewStore::Unfinished,
+            Some(it) if it.has_run || !it.names_survivor => NewStore::Used { from: Some(it.from.id.into()) },
+            Some(Attempt { disk: Some(disk), from, has_floor, .. }) => NewStore::Built {
+                from: from.source(),
+                command: disk.id.into(),
+                has_same_options: has_floor == command.has_floor(),
+            },
+        };
+        let without_data = if self.is_blocked { EtcdFiles::Blocked } else { EtcdFiles::Absent };
+        Facts {
+            has_store: self.store.is_some(),
+            is_in_use: fault == Fault::StillRuns,
+            is_retired: self.store.is_some_and(|disk| disk.retired_for.is_some()),
+            survivor,
+            new,
+            set_aside: self.set_aside.iter().flatten().map(Disk::source).collect(),
+            etcd: if self.etcd.is_some() { EtcdFiles::Data } else { without_data },
+            has_seed: self.seed.is_some(),
+            uses_seed: self.store.is_some_and(|disk| disk.uses_seed),
+            had_flag: self.has_marker,
+        }
+    }
+
+    pub(super) fn new_disk(&mut self) -> Disk {
+        self.disks += 1;
+        Disk { id: self.disks, ..Disk::default() }
+    }
+
+    /// Does `step`. `None` if the files do not allow it.
+    pub(super) fn change(&mut self, step: Step, command: Command) -> Option<()> {
+        let (at, attempt) = (command.attempt(), self.attempts[command.attempt()]);
+        match step {
+            Step::Check(_) => {}
+            Step::DiscardNew | Step::SetNewAside => self.attempts[at] = None,
+            Step::BeginNew => {
+                let (from, has_floor) = (self.store.filter(|_| attempt.is_none())?, command.has_floor());
+                self.attempts[at] = Some(Attempt { from, has_floor, names_survivor: true, ..Attempt::default() });
+            }
+            Step::FillNew => {
+                let Disk { id, ancestors, data, .. } = attempt?.from;
+                self.attempts[at].as_mut()?.disk =
+                    Some(Disk { ancestors: ancestors | 1 << id, data, ..self.new_disk() });
+            }
+            Step::SetStoreAside => self.set_aside = [Some(self.store.take()?), self.set_aside[0]],
+            Step::ActivateNew => {
+                self.store = Some(attempt?.disk.filter(|_| self.store.is_none())?);
+                self.attempts[at] = None;
+            }
+            Step::Retire | Step::ForgetSurvivor => {
+                self.begin(step, command)?;
+                self.attempts[at].as_mut()?.names_survivor = false;
+            }
+            Step::LinkSeed => self.seed = Some(self.etcd?),
+            Step::BlockEtcd | Step::RecordMember => (self.etcd, self.is_blocked) = (None, true),
+            Step::ClearEtcd => (self.etcd, self.has_wal) = (None, false),
+            Step::DiscardSeed => self.seed = None,
+            Step::RecordFlag(has_flag) => self.has_marker = has_flag,
+        }
+        Some(())
+    }
+
+    /// Does the first part of `step`. `None` if it has no state between its beginning and its end.
+    pub(super) fn begin(&mut self, step: Step, command: Command) -> Option<()> {
+        let attempt = &mut self.attempts[command.attempt()];
+        match step {
+            Step::SetNewAside if command.attempt() != IN_PLACE => attempt.as_mut()?.disk = None,
+            Step::Retire => self.store.as_mut()?.retired_for = Some(attempt.as_ref()?.disk?.id),
+            Step::ForgetSurvivor => {}
+            Step::LinkSeed => self.seed = None,
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// A node opens the directory for which the planner has foreseen `result`.
+    pub(super) fn open(&mut self, result: Outcome) {
+        if self.store.is_none() {
+            let uses_seed = matches!(result, Outcome::Seeded { .. });
+            let is_alone = result == Outcome::Seeded { is_alone: true } || self.seed.is_some_and(|it| !it.has_peers);
+            self.store = Some(Disk { has_peers: !is_alone, uses_seed, ..self.new_disk() });
+        }
+    }
+}

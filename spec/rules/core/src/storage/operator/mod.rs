@@ -1,0 +1,97 @@
+//! Checks [`paxos_model::storage::planner`] under an operator who recovers, forces, swaps and
+//! restores: twice, halfway, with mistakes, and with a flag left over.
+//!
+//! The planner is the one that nodes run. The files are abstract: a store is a set of writes.
+//! The scopes visit the same states, and each judges one property.
+
+mod actions;
+mod host;
+mod run;
+mod world;
+
+use crate::scopes::identity::Findings;
+use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
+use crate::scopes::standalone::{Alone, Found, scope::property};
+use actions::Action;
+use world::{WITNESSES, World};
+
+const REFUSAL_CHANGES_NOTHING: &str = "refusal-changes-nothing";
+const DATA_SURVIVES: &str = "some-start-serves";
+const NO_WRITE_UNDONE: &str = "no-write-undone";
+const FLAG_SPLITS_NOTHING: &str = "forgotten-flag-splits-nothing";
+const PROCEDURES_SUCCEED: &str = "procedures-succeed";
+
+pub const SCOPES: [Alone; 5] = [
+    scope(
+        "storage-operator-refused",
+        REFUSAL_CHANGES_NOTHING,
+        "A recovery, swap or restore that cannot succeed changes no file.",
+    ),
+    scope(
+        "storage-operator-killed",
+        DATA_SURVIVES,
+        "After a kill or a full disk at any step, a start serves the data.",
+    ),
+    scope("storage-operator-gives-up", NO_WRITE_UNDONE, "A store from an abandoned attempt undoes no later write."),
+    scope(
+        "storage-operator-forgets",
+        FLAG_SPLITS_NOTHING,
+        "A forgotten `--force-new-cluster` makes no second cluster.",
+    ),
+    scope("storage-operator-succeeds", PROCEDURES_SUCCEED, "Each documented procedure succeeds, the second time too."),
+];
+
+const fn scope(name: &'static str, property: &'static str, description: &'static str) -> Alone {
+    let bounds = "no replicas; 1 host in 3 conditions, 2 operations, 1 kill or full disk, 2 writes, any ordinary starts and refusals";
+    Alone { name, description, bounds, default: true, property, explore }
+}
+
+fn explore() -> Found {
+    let starts = World::all().map(|(what, world)| (vec![what.to_owned()], Ok(world)));
+    let mut model = SpaceModel::new(Operator(property()), PROCEDURES_SUCCEED, starts.into());
+    model.witnesses = WITNESSES.into();
+    model.found()
+}
+
+/// The property that is judged; all, if `None`.
+struct Operator(Option<&'static str>);
+
+impl Operator {
+    fn select(&self, findings: &mut Findings) {
+        findings.violated.retain(|name, _| self.0.is_none_or(|judged| judged == *name));
+    }
+}
+
+impl Space for Operator {
+    type State = World;
+    type Action = Action;
+
+    fn actions(&self, world: &World) -> Vec<Action> {
+        world.actions()
+    }
+
+    fn take(&self, world: &World, action: &Action, findings: &mut Findings) -> Check<Next<World>> {
+        let mut next = *world;
+        next.apply(*action, findings);
+        self.select(findings);
+        Ok(if next == *world && findings.violated.is_empty() { Next::Skipped } else { Next::To(next) })
+    }
+
+    fn inspect(&self, _: &World, world: &World, findings: &mut Findings) -> Check {
+        world.inspect(findings);
+        self.select(findings);
+        Ok(())
+    }
+
+    fn fingerprint(&self, world: &World, salt: u64) -> u64 {
+        salted(salt, world)
+    }
+
+    fn tell(&self, action: &Action) -> String {
+        action.to_string()
+    }
+
+    fn show(&self, world: &World) -> String {
+        format!("{world:#?}")
+    }
+}

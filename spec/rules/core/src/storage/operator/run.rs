@@ -1,0 +1,95 @@
+//! Runs one command on a host, as both binaries do: inspect, plan, apply, and then start the node.
+
+use super::actions::{Command, Fault};
+use super::host::{Disk, Host};
+use paxos_model::storage::planner::{Need, Outcome, Plan, Refusal, Request, Step, plan};
+
+/// How a command has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// It has failed for a reason that was there before it began.
+    Refused,
+    Interrupted,
+    /// `node recover` has printed the command for this store.
+    Built(Disk),
+    /// A node runs on this store.
+    Runs(Disk),
+}
+
+impl Host {
+    pub(super) fn plan(&self, command: Command, fault: Fault) -> Result<Plan, Refusal> {
+        let request = match command {
+            Command::Start { forces } => Request::Start { forces },
+            Command::Recover { accepts_loss, .. } => Request::Recover { accepts_loss },
+            Command::StartRecovered(into) if self.attempts[into].is_some_and(|it| it.names_survivor) => {
+                Request::Succeed
+            }
+            Command::StartRecovered(_) => return Ok(Plan { result: Outcome::Unchanged, steps: Vec::new() }),
+        };
+        plan(request, &self.facts(command, request, fault))
+    }
+
+    pub(super) fn has_check(&self, command: Command) -> bool {
+        self.plan(command, Fault::None).is_ok_and(|plan| plan.steps.iter().any(|step| matches!(step, Step::Check(_))))
+    }
+
+    /// `others_run` says whether the other members of a restore do.
+    pub(super) fn run(&mut self, command: Command, fault: Fault, others_run: bool) -> Ending {
+        let Ok(plan) = self.plan(command, fault) else { return Ending::Refused };
+        let is_operation = plan.result != Outcome::Unchanged;
+        let mut has_changed = false;
+        for (at, step) in plan.steps.iter().copied().enumerate() {
+            if let Step::Check(need) = step {
+                if fault == Fault::Lacks(need) || need == Need::NoOtherFounder && others_run {
+                    return Ending::Refused;
+                }
+                continue;
+            }
+            // A need that no check has found shows only after the first change.
+            let fails = fault == Fault::Lacks(Need::Permission) && is_operation && has_changed;
+            if fails || fault == Fault::Lacks(Need::Space) && step == Step::FillNew {
+                return Ending::Refused;
+            }
+            has_changed = true;
+            match fault {
+                Fault::FullAt(full) if full == at && plan.may_fail(step) => continue,
+                Fault::FullAt(full) if full == at => return Ending::Interrupted,
+                Fault::KilledAmid(killed) if killed == at => {
+                    self.begin(step, command);
+                    return Ending::Interrupted;
+                }
+                _ => self.change(step, command).unwrap_or_else(|| panic!("the files do not allow {step:?}")),
+            }
+            if fault == Fault::KilledAfter(at) {
+                return Ending::Interrupted;
+            }
+        }
+        let attempt = self.attempts[command.attempt()].as_mut();
+        match (command, fault) {
+            (Command::Recover { .. }, _) => Ending::Built(attempt.and_then(|it| it.disk).unwrap_or_default()),
+            (_, Fault::Lacks(Need::Start) | Fault::StillRuns) => Ending::Refused,
+            (_, Fault::Lacks(Need::Permission)) if is_operation => Ending::Refused,
+            (_, Fault::Lacks(Need::Space)) if plan.steps.contains(&Step::LinkSeed) => Ending::Refused,
+            (Command::StartRecovered(_), _) => attempt.map_or(Ending::Refused, |attempt| {
+                attempt.has_run = true;
+                Ending::Runs(attempt.disk.unwrap_or_default())
+            }),
+            (Command::Start { .. }, _) => self.start(plan.result, fault),
+        }
+    }
+
+    fn start(&mut self, result: Outcome, fault: Fault) -> Ending {
+        self.open(result);
+        let Some(store) = self.store.as_mut().filter(|_| fault != Fault::KilledEmpty) else {
+            return Ending::Interrupted;
+        };
+        if let Some(seed) = self.seed.filter(|_| store.uses_seed) {
+            store.data |= seed.data;
+            if fault == Fault::KilledSeeded {
+                return Ending::Interrupted;
+            }
+            self.seed = None;
+        }
+        Ending::Runs(*store)
+    }
+}

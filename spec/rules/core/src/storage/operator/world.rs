@@ -1,0 +1,332 @@
+//! A host, its operator, and what its clients were told. The properties read only this record and
+//! the files, and never the planner's facts.
+
+use super::actions::{Action, Command, Fault};
+use super::host::{Db, Disk, Host, IN_PLACE, Writes};
+use super::run::Ending;
+use super::{DATA_SURVIVES, FLAG_SPLITS_NOTHING, NO_WRITE_UNDONE, PROCEDURES_SUCCEED, REFUSAL_CHANGES_NOTHING};
+use crate::scopes::identity::Findings;
+use paxos_model::identity::{Identity, Origin, Participation, Record, View};
+use paxos_model::storage::planner::{Need, Outcome, Step};
+
+/// The commands that replace a store, or try to. Ordinary starts are not counted.
+const OPERATIONS_MAX: u8 = 2;
+/// The first data, and two later writes.
+const ALL_WRITES: Writes = 0b111;
+
+pub(super) const WITNESSES: [&str; 4] = [FINISHED, GIVEN_UP, SECOND_TIME, FLAG_IGNORED];
+const FINISHED: &str = "sometimes a start without the flag finishes an interrupted recovery";
+const GIVEN_UP: &str = "sometimes the old cluster takes a write beside a store that was made from it";
+const SECOND_TIME: &str = "sometimes a second operation leads to a node that serves a later write";
+const FLAG_IGNORED: &str = "sometimes a cluster that has grown restarts with a forgotten flag";
+
+/// What a process runs on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Place {
+    Store,
+    Etcd,
+    Recovered(usize),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct World {
+    host: Host,
+    runs: Option<Place>,
+    others_run: bool,
+    /// The writes that clients were told of.
+    written: Writes,
+    /// Those of them that were answered from `member`, or restored there.
+    of_member: Writes,
+    /// For each `--into`: the writes that were answered elsewhere since `node recover` made it.
+    missed: [Writes; 2],
+    /// For each `--into`: whether no other store has been put to use since then.
+    is_latest: [bool; 2],
+    /// Whether the previous start had the flag. `None` if it was interrupted, and may count or not.
+    had_flag: Option<bool>,
+    /// Whether the operator has taken files away, or mixed two directories.
+    is_mishandled: bool,
+    operations: u8,
+    has_failed: bool,
+}
+
+impl World {
+    /// The hosts with which the search begins, each with its description.
+    pub(super) fn all() -> [(&'static str, World); 3] {
+        let of = |host| World { host, written: 1, of_member: 1, had_flag: Some(false), ..World::default() };
+        let store = Some(Disk { data: 1, has_peers: true, ..Disk::default() });
+        let etcd = |has_peers| Host { etcd: Some(Db { data: 1, has_peers }), has_wal: true, ..Host::default() };
+        [
+            ("a member of a cluster is stopped", of(Host { store, is_blocked: true, ..Host::default() })),
+            ("the only member of etcd is stopped", of(etcd(false))),
+            ("a snapshot is restored for three members", of(etcd(true))),
+        ]
+    }
+
+    /// Whether `command` is no operation, by what its operator knows.
+    fn is_ordinary(&self, command: Command) -> bool {
+        match command {
+            Command::Start { forces } => self.host.store.is_some() && (!forces || self.had_flag == Some(true)),
+            Command::Recover { .. } => false,
+            Command::StartRecovered(_) => true,
+        }
+    }
+
+    pub(super) fn actions(&self) -> Vec<Action> {
+        let (host, may_operate) = (&self.host, self.operations < OPERATIONS_MAX);
+        let recover = |into, accepts_loss, has_floor| Command::Recover { into, accepts_loss, has_floor };
+        let mut commands = vec![Command::Start { forces: false }, Command::Start { forces: true }];
+        commands.extend([recover(0, false, false), recover(0, true, false)]);
+        if host.attempts[0].is_some() {
+            commands.extend([recover(0, true, true), recover(1, true, false), Command::StartRecovered(0)]);
+        }
+        commands.extend(host.attempts[1].map(|_| Command::StartRecovered(1)));
+        let mut actions = Vec::new();
+        for command in commands.into_iter().filter(|command| may_operate || self.is_ordinary(*command)) {
+            actions.extend(self.faults(command).into_iter().map(|fault| Action::Run(command, fault)));
+        }
+        let is_usable = host.store.is_some_and(|it| it.data != 0 && it.retired_for.is_none()) && host.etcd.is_none();
+        let may_write = self.runs.is_some() && self.written != ALL_WRITES;
+        let may_mishandle = may_operate && !self.is_mishandled;
+        let others = [
+            (Action::Write { is_decided: true }, may_write),
+            (Action::Write { is_decided: false }, may_write && self.runs == Some(Place::Store)),
+            (Action::Grow, self.runs == Some(Place::Store)),
+            (Action::Drill(0), host.attempts[0].is_some_and(|it| it.disk.is_some())),
+            (Action::StartEtcd, host.etcd.is_some_and(|db| !db.has_peers) && !self.is_mishandled),
+            (Action::StartRelease, is_usable && host.attempts[IN_PLACE].is_some()),
+            (Action::Restore { has_peers: false }, may_operate && self.runs.is_some()),
+            (Action::Restore { has_peers: true }, may_operate && self.runs.is_some()),
+            (Action::CopyOver, may_mishandle && host.is_blocked),
+            (Action::LoseData, may_mishandle),
+            (Action::OthersStart, host.etcd.or(host.seed).is_some_and(|db| db.has_peers)),
+        ];
+        actions.extend(others.into_iter().filter(|(_, is_possible)| *is_possible).map(|(action, _)| action));
+        actions
+    }
+
+    /// A mistake is no fault, so it can come any number of times.
+    fn faults(&self, command: Command) -> Vec<Fault> {
+        let mut faults = vec![Fault::None];
+        faults.extend([Need::Start, Need::Permission, Need::Space].map(Fault::Lacks));
+        if self.runs == Some(Place::Store) && !matches!(command, Command::StartRecovered(_)) {
+            faults.push(Fault::StillRuns);
+        }
+        if let (false, Ok(plan)) = (self.has_failed, self.host.plan(command, Fault::None)) {
+            let changes = (0..plan.steps.len()).filter(|at| !matches!(plan.steps[*at], Step::Check(_)));
+            faults.extend(changes.flat_map(|at| [Fault::KilledAmid(at), Fault::KilledAfter(at), Fault::FullAt(at)]));
+            if matches!(plan.result, Outcome::Seeded { .. }) {
+                faults.extend([Fault::KilledEmpty, Fault::KilledSeeded]);
+            }
+        }
+        faults
+    }
+
+    pub(super) fn apply(&mut self, action: Action, found: &mut Findings) {
+        let host = &mut self.host;
+        match action {
+            Action::Run(command, fault) => self.run(command, fault, found),
+            Action::Write { is_decided } => self.write(is_decided, found),
+            Action::Grow => host.store.iter_mut().for_each(|disk| disk.has_peers = true),
+            Action::Drill(into) => host.attempts[into].iter_mut().for_each(|it| it.has_run = true),
+            Action::StartEtcd => self.runs = Some(Place::Etcd),
+            Action::StartRelease => {
+                (self.runs, host.has_marker, self.had_flag) = (Some(Place::Store), false, Some(false))
+            }
+            Action::Restore { has_peers } => {
+                let etcd = Some(Db { data: self.written, has_peers });
+                // Nothing is left by which a recovered store could tell that it is outdated.
+                *host = Host { etcd, has_wal: true, disks: host.disks, ..Host::default() };
+                (self.runs, self.others_run, self.is_mishandled, self.missed, self.is_latest) = Default::default();
+                (self.of_member, self.had_flag) = (self.written, Some(false));
+            }
+            Action::CopyOver => {
+                (host.etcd, host.is_blocked) = (Some(Db { data: self.of_member, has_peers: false }), false);
+                (self.runs, self.is_mishandled) = (None, true);
+            }
+            Action::LoseData => {
+                (host.store, host.etcd, host.has_wal, self.runs, self.missed) = Default::default();
+                self.is_mishandled = true;
+            }
+            Action::OthersStart => self.others_run = true,
+        }
+    }
+
+    fn write(&mut self, is_decided: bool, found: &mut Findings) {
+        let (write, host) = (self.written + 1, &mut self.host);
+        self.written |= write;
+        let disk = match self.runs {
+            Some(Place::Recovered(into)) => host.attempts[into].as_mut().and_then(|it| it.disk.as_mut()),
+            _ => {
+                self.of_member |= write;
+                found.seen.extend(host.attempts.iter().flatten().find(|it| !it.has_run).map(|_| GIVEN_UP));
+                host.etcd.iter_mut().for_each(|db| db.data |= write);
+                host.store.as_mut()
+            }
+        };
+        if let Some(disk) = disk {
+            disk.data |= write;
+            disk.voted = if is_decided { 0 } else { disk.voted | write };
+        }
+        // A recovered store learns of other writes only from the survivor's directory.
+        let survivor = host.store.filter(|it| self.runs == Some(Place::Store) || it.retired_for.is_some());
+        for into in 0..2 {
+            if let Some(from) = host.attempts[into].filter(|it| !it.has_run && it.names_survivor).map(|it| it.from) {
+                let is_warned = from.retired_for.is_some();
+                let is_heir = |it: Disk| it.id == from.id || it.ancestors >> from.id & 1 == 1;
+                self.missed[into] |= if survivor.is_some_and(is_heir) && !is_warned { write } else { 0 };
+            }
+        }
+        self.is_latest = [false; 2];
+    }
+
+    fn run(&mut self, command: Command, fault: Fault, found: &mut Findings) {
+        let before = *self;
+        let ending = self.host.run(command, fault, self.others_run);
+        if matches!(fault, Fault::None) || fault == Fault::Lacks(Need::Space) && before.is_ordinary(command) {
+            self.judge_success(&before, command, ending, found);
+        }
+        let mut unchanged = before.host;
+        // A start on an empty directory may leave placeholders.
+        unchanged.is_blocked |=
+            self.host.is_blocked && (unchanged.store, unchanged.etcd, unchanged.seed) == (None, None, None);
+        let may_not_act = fault == Fault::StillRuns || matches!(command, Command::Recover { accepts_loss: false, .. });
+        if ending == Ending::Refused || may_not_act {
+            found.require(REFUSAL_CHANGES_NOTHING, self.host == unchanged, || {
+                format!("the command cannot succeed, and has changed {:?} into {:?}", before.host, self.host)
+            });
+            return;
+        }
+        self.operations += u8::from(!before.is_ordinary(command));
+        self.has_failed |= !matches!(fault, Fault::None | Fault::Lacks(_));
+        self.runs = None;
+        let ids = |host: Host| host.store.map(|disk| (disk.id, disk.retired_for));
+        for into in (0..2).filter(|into| *into != command.attempt() && ids(self.host) != ids(before.host)) {
+            self.is_latest[into] = false;
+        }
+        match (command, ending) {
+            (Command::Recover { into, .. }, _) => self.recovered(&before, (command, into), ending, found),
+            (Command::StartRecovered(into), Ending::Runs(disk)) => {
+                let has_run = before.host.attempts[into].is_some_and(|it| it.has_run);
+                found.require(NO_WRITE_UNDONE, has_run || self.missed[into] == 0 && disk.data != 0, || {
+                    format!("new{into} begins to serve without the writes since it was made")
+                });
+                self.runs = Some(Place::Recovered(into));
+            }
+            (Command::Start { forces }, Ending::Runs(disk)) => self.started(&before, forces, disk, found),
+            (Command::Start { forces }, _) => self.had_flag = self.had_flag.filter(|had_flag| *had_flag == forces),
+            (Command::StartRecovered(_), _) => {}
+        }
+    }
+
+    fn recovered(&mut self, before: &World, (command, into): (Command, usize), ending: Ending, found: &mut Findings) {
+        let (earlier, attempt) = (before.host.attempts[into], self.host.attempts[into]);
+        found.require(NO_WRITE_UNDONE, earlier.is_none_or(|it| !it.has_run), || {
+            format!("a recovery takes new{into}, whose store has run")
+        });
+        if earlier.and_then(|it| it.disk) != attempt.and_then(|it| it.disk) {
+            (self.missed[into], self.is_latest[into]) = (0, false);
+        }
+        let Ending::Built(disk) = ending else { return };
+        self.is_latest[into] = true;
+        let has_options = attempt.is_some_and(|it| it.has_floor == command.has_floor());
+        found.require(NO_WRITE_UNDONE, disk.data == self.of_member && has_options, || {
+            format!("the survivor has the writes {:#b}, and the command ends with {attempt:?}", self.of_member)
+        });
+    }
+
+    fn started(&mut self, before: &World, forces: bool, disk: Disk, found: &mut Findings) {
+        // An empty member waits for its peers.
+        let serves = disk.data != 0 || !disk.has_peers;
+        (self.runs, self.had_flag) = (serves.then_some(Place::Store), Some(forces));
+        let old = before.host.store;
+        found.require(NO_WRITE_UNDONE, !serves || disk.data == self.of_member, || {
+            format!("the member has answered the writes {:#b}, and now serves {:#b}", self.of_member, disk.data)
+        });
+        found.require(NO_WRITE_UNDONE, old.is_none_or(|it| it.retired_for.is_none()), || {
+            "a retired store starts".into()
+        });
+        found.require(DATA_SURVIVES, before.host.etcd.is_none() || old.is_none() && disk.uses_seed, || {
+            "etcd's files are overwritten, and their data is not taken over".into()
+        });
+        if !forces || before.had_flag == Some(true) {
+            found.seen.extend((forces && disk.has_peers).then_some(FLAG_IGNORED));
+            found.require(FLAG_SPLITS_NOTHING, old.is_none_or(|it| it.id == disk.id), || {
+                "the member leaves its cluster, although this start has no flag that the previous one lacked".into()
+            });
+        }
+        let has_left_others = before.host.etcd.or(before.host.seed).is_some_and(|db| db.has_peers) && !disk.has_peers;
+        if has_left_others && disk.uses_seed && old.is_none_or(|it| it.id != disk.id) {
+            found.require(FLAG_SPLITS_NOTHING, forces && !self.others_run && late_founder_waits(), || {
+                "the member restores alone, and the other members of the restore serve, too".into()
+            });
+        }
+        found.seen.extend((!forces && old.is_none() && disk.ancestors != 0).then_some(FINISHED));
+        found.seen.extend((before.operations == 1 && self.operations == 2 && disk.data > 1).then_some(SECOND_TIME));
+    }
+
+    /// What the manual promises of a command that meets no fault.
+    fn judge_success(&self, before: &World, command: Command, ending: Ending, found: &mut Findings) {
+        let (old, attempt, host) = (before.host.store, before.host.attempts[command.attempt()], &self.host);
+        let is_right = match (command, ending) {
+            (Command::Recover { into, .. }, Ending::Built(disk)) => {
+                // The commands that it has printed before stay valid.
+                let is_repeated = before.is_latest[into]
+                    && attempt
+                        .is_some_and(|it| it.has_floor == command.has_floor() && it.from == old.unwrap_or_default());
+                !is_repeated || attempt.and_then(|it| it.disk) == Some(disk)
+            }
+            (Command::Recover { accepts_loss, .. }, _) => {
+                let is_taken = attempt.is_some_and(|it| it.has_run || !it.names_survivor);
+                !accepts_loss || is_taken || old.is_none_or(|it| it.data == 0)
+            }
+            (Command::StartRecovered(_), Ending::Runs(_)) => {
+                let survivor = attempt.filter(|it| it.names_survivor).map(|it| it.from.id);
+                host.store
+                    .is_none_or(|it| if Some(it.id) == survivor { it.retired_for.is_some() } else { Some(it) == old })
+            }
+            (Command::StartRecovered(into), _) => !before.is_latest[into] && attempt.is_none_or(|it| !it.has_run),
+            _ if before.is_mishandled || old.is_some_and(|it| it.retired_for.is_some()) => true,
+            (Command::Start { forces }, Ending::Runs(disk)) => {
+                let is_tidy =
+                    host.is_blocked && !host.has_wal && host.seed.is_none() && host.attempts[IN_PLACE].is_none();
+                let is_kept = old.is_none_or(|it| it.has_peers || it.id == disk.id);
+                let is_ignored = forces && before.had_flag == Some(false) && disk.has_peers;
+                let is_slowed = *host == before.host && before.host.has_check(command);
+                disk.data != 0 && is_tidy && is_kept && !is_ignored && !is_slowed
+            }
+            (Command::Start { forces }, _) => forces && self.others_run && old.is_none_or(|it| it.data == 0),
+        };
+        found.require(PROCEDURES_SUCCEED, is_right, || format!("the command ends as {ending:?}, and leaves {host:?}"));
+    }
+
+    /// Whatever was interrupted, a start without a flag serves all that `member` has answered.
+    pub(super) fn inspect(&self, found: &mut Findings) {
+        let serves = |command| match self.host.clone().run(command, Fault::None, self.others_run) {
+            // Moving a drill to the survivor's address gives up the later writes on purpose.
+            Ending::Runs(disk) => {
+                disk.data & self.of_member == self.of_member || command.attempt() != IN_PLACE && disk.data != 0
+            }
+            _ => false,
+        };
+        let is_served = match self.host.store.and_then(|disk| disk.retired_for) {
+            None => serves(Command::Start { forces: false }),
+            Some(_) => (0..2).map(Command::StartRecovered).any(serves),
+        };
+        found.require(DATA_SURVIVES, is_served || self.is_mishandled, || {
+            format!("no start serves the data of {:?}", self.host)
+        });
+    }
+}
+
+/// Whether a restored member stays out once it has reached one that has restored alone, also while
+/// that one restarts.
+fn late_founder_waits() -> bool {
+    let mut identity = Identity::start(1.into(), Record::new(1, Origin::Implicit, true, 1), None);
+    let mut view = View::default();
+    (view.file, view.is_restored) = (3, true);
+    identity.heed_founders(0.into(), [3, 1], &view);
+    identity.heed_founders(2.into(), [3, 3], &view);
+    identity.listened();
+    (0..2).for_each(|_| identity.end_listening_period(&view));
+    identity.participation(&view) == Participation::Excluded
+}

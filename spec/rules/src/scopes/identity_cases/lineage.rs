@@ -1,0 +1,67 @@
+//! Makes names by restores and recoveries, and compares what they tell with how they were made.
+
+use super::Tables;
+use paxos_model::identity::lineage::{
+    CLUSTER_NAME_MAX, are_different_restores, are_related, descends_from, is_unambiguous, recovered, restored,
+};
+
+#[derive(Debug)]
+struct Cluster<'a> {
+    name: String,
+    token: &'a str,
+    snapshot: Option<u64>,
+    recoveries: u32,
+}
+
+/// The clusters that come from `token` by up to one restore, and then these numbers of recoveries.
+fn family<'a>(token: &'a str, counts: &[u32]) -> Vec<Cluster<'a>> {
+    let mut all = Vec::new();
+    for snapshot in [None, Some(1), Some(u64::MAX)] {
+        let first = snapshot.map_or(token.to_owned(), |id| restored(token, id));
+        for &recoveries in counts {
+            let name = (0..recoveries).fold(first.clone(), |old, number| recovered(&old, 0xa << number));
+            all.push(Cluster { name, token, snapshot, recoveries });
+        }
+    }
+    all
+}
+
+pub(super) fn cases(tables: &Tables<'_>) {
+    let tokens = ["pro", "prod", "prod-2026", "prod-202612301", "prod-westeuro", "prod+restored"];
+    let all = Vec::from_iter(tokens.iter().flat_map(|token| family(token, &[0, 1, 9])));
+    for one in &all {
+        let is_derived = one.snapshot.is_some() || one.recoveries > 0;
+        tables.expect(one, "whether its name can be a token", is_unambiguous(&one.name), !is_derived);
+        let unproven = descends_from(&one.name, false, one.token);
+        tables.expect(one, "whether it descends without predecessors", unproven, one.snapshot.is_some());
+        for other in &all {
+            let (pair, is_related) = (&(one, other), one.token == other.token);
+            tables.expect(pair, "whether they are related", are_related(&one.name, &other.name), is_related);
+            let differ = is_related && one.snapshot.zip(other.snapshot).is_some_and(|(one, other)| one != other);
+            tables.expect(
+                pair,
+                "whether they are two restores",
+                are_different_restores(&one.name, &other.name),
+                differ,
+            );
+            let descends = descends_from(&one.name, true, other.token);
+            tables.expect(
+                pair,
+                "whether the first descends from the other's token",
+                descends,
+                is_related && is_derived,
+            );
+        }
+    }
+    for token in (1..=CLUSTER_NAME_MAX).map(|bytes| "t".repeat(bytes)).chain(["é".repeat(32)]) {
+        tables.expect(&token, "whether it can be a token", is_unambiguous(&token), token.len() <= 38);
+        for one in family(&token, &[1, 2, 20]) {
+            let is_kept = one.name.len() <= CLUSTER_NAME_MAX && descends_from(&one.name, true, &token);
+            tables.expect(&one, "whether its name fits, and shows its token", is_kept, true);
+        }
+    }
+    let [long, alike] = [1, 2].map(|last| format!("{last:x>55}"));
+    for (name, first) in [(recovered(&long, 1), alike), (restored("prod", 1), restored("prod", 2))] {
+        tables.expect(&(&name, &first), "whether it descends", descends_from(&name, true, &first), false);
+    }
+}

@@ -1,0 +1,69 @@
+//! A node starts after it has missed the removal of a user, who keeps asking for a local backup.
+
+use super::{Check, Commands, Found, Step};
+use paxos_model::mvcc::local_backup::{Facts, Verdict};
+use paxos_rules_core::ensure;
+use std::time::Duration;
+
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    Second,
+    Quorum(bool),
+    Leader(bool),
+    CatchUp,
+    Fence,
+}
+
+impl Step for Event {
+    fn tell(&self) -> String {
+        match self {
+            Event::Second => "a second passes",
+            Event::Quorum(true) => "a quorum connects",
+            Event::Quorum(false) => "the connections end",
+            Event::Leader(true) => "the node hears a leader",
+            Event::Leader(false) => "the node loses its leader",
+            Event::CatchUp => "the node applies the removal of the user",
+            Event::Fence => "the node is fenced",
+        }
+        .into()
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Node {
+    is_excluded: bool,
+    has_caught_up: bool,
+    reaches_quorum: bool,
+    has_leader: bool,
+    seconds_alone: u64,
+}
+
+impl Node {
+    fn apply(&mut self, event: Event) -> Check {
+        match event {
+            Event::Second => self.seconds_alone = if self.has_leader { 0 } else { 31.min(self.seconds_alone + 1) },
+            Event::Quorum(is_reached) => self.reaches_quorum = is_reached,
+            Event::Leader(true) => (self.has_leader, self.seconds_alone) = (true, 0),
+            Event::Leader(false) => self.has_leader = false,
+            Event::CatchUp => self.has_caught_up |= self.has_leader,
+            Event::Fence => self.is_excluded = true,
+        }
+        let Node { is_excluded, has_caught_up, reaches_quorum, seconds_alone, .. } = *self;
+        let leaderless = Duration::from_secs(seconds_alone);
+        let may_catch_up = !has_caught_up && (seconds_alone < 4 || reaches_quorum && seconds_alone < 30);
+        let (is_right, otherwise) = match (Facts { is_excluded, has_caught_up, leaderless, reaches_quorum }).verdict() {
+            Verdict::Give => (!is_excluded && !may_catch_up, "a user gets a backup who may have been removed"),
+            Verdict::Wait => (!is_excluded && may_catch_up, "a request waits for nothing"),
+            Verdict::Refuse => (is_excluded, "a member refuses everybody"),
+        };
+        ensure!(is_right, "{otherwise}");
+        Ok(())
+    }
+}
+
+pub(super) fn explore() -> Found {
+    let mut steps = vec![Event::Second, Event::CatchUp, Event::Fence];
+    steps.extend([true, false].into_iter().flat_map(|is_on| [Event::Quorum(is_on), Event::Leader(is_on)]));
+    let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
+    commands.search(vec![(Vec::new(), Ok(Node::default()))], |node, event| node.apply(*event), |_, _| Ok(()))
+}

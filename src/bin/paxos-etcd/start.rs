@@ -1,0 +1,84 @@
+//! Prepares the data directory for a start, as [`paxos::model::storage::planner`] decides.
+
+use super::bootstrap::{Bootstrap, own_urls};
+use super::directory::{self, remembered};
+use super::flags::Flags;
+use super::options::Options;
+use super::{founder, security, urls};
+use paxos::config::Config;
+use paxos::daemon::directory::{Inputs, NewCluster, Paths, Settings, apply, has_store, inspect, succeed};
+use paxos::daemon::serve::{Allowed, Seat, check_start};
+use paxos::daemon::spare_bootstrap;
+use paxos::model::storage::planner::{Outcome, Request};
+
+/// The configuration of the node, and which node it is. A new member first asks its cluster.
+pub(crate) async fn prepare(flags: &Flags, allowed: Allowed) -> Result<(Config, Seat), String> {
+    let (directory, mut options) = (directory::open(flags)?, Options::read(flags)?);
+    let (paths, forces) = (Paths::from(directory.clone()), flags.is_set("force-new-cluster"));
+    spare_bootstrap::restore(&paths.store);
+    let (has_store, known) = (has_store(&paths.store), remembered(&paths.store, flags)?);
+    let old = known.clone().unwrap_or_default();
+    let (config, founders, uses_seed) = (options.config(), old.founders.len(), old.snapshot.is_some());
+    let settings = Settings { jump: config.serving().revision_jump, config, founders, uses_seed };
+    let mut found = inspect(Request::Start { forces }, paths, &settings)?;
+    let plan = found.plan()?;
+
+    // An operation that is refused leaves no new certificates in the directory.
+    let signs_itself = flags.is_set("auto-tls") || flags.is_set("peer-auto-tls");
+    let trial = (signs_itself && plan.result != Outcome::Unchanged).then(|| tempfile::tempdir().ok()).flatten();
+    options.secure(trial.as_ref().map_or(&directory.member, |it| it.path()))?;
+
+    let (mut new, mut left_out, mut seed_bytes) = (None, Vec::new(), 0);
+    let bootstrap = match (plan.result, known) {
+        (Outcome::Unchanged, Some(known)) => {
+            if found.old.is_some() {
+                tracing::info!("--force-new-cluster has no effect, since this is the only member");
+            } else if forces {
+                tracing::warn!(
+                    "--force-new-cluster is ignored, since the previous start had it, too. It acts after a start without it"
+                );
+            }
+            known
+        }
+        (Outcome::Unchanged, None) => {
+            let bootstrap = Bootstrap::of_flags(flags, &options.config()).await?;
+            if !bootstrap.founders.is_empty() {
+                directory::refuse_placeholders_alone(&directory)?;
+            }
+            bootstrap
+        }
+        (Outcome::Recovered, _) => {
+            let survivor = found.old.as_ref().expect("a recovery has a survivor");
+            of_survivor(flags, old, new.insert(survivor.recovered(&[], &settings)))
+        }
+        (Outcome::Resumed, _) => remembered(&found.paths.new, flags)?.ok_or("the recovered store has disappeared")?,
+        (Outcome::Seeded { is_alone }, _) => {
+            let data = found.etcd.take().map_or_else(|| directory.read_seed(), Ok)?;
+            let founder = founder::of(found.etcd.insert(data), is_alone, flags, options.limits())?;
+            (left_out, seed_bytes) = (founder.left_out, founder.disk_bytes);
+            founder.bootstrap
+        }
+    };
+
+    let (config, seat) = options.of_member(&bootstrap, &directory, has_store)?;
+    let start = || check_start(&config, seat, allowed, true);
+    if plan.result == Outcome::Unchanged {
+        succeed(&config, (seat.index(), bootstrap.node), start()).await?;
+    }
+    let bytes = serde_json::to_vec(&bootstrap).map_err(|error| error.to_string())?;
+    let inputs =
+        Inputs { start: Some(start()), new, bootstrap: bytes, seed_bytes, founders: Some((&config, left_out)) };
+    apply(&plan, found, inputs).await?;
+    if trial.is_some() {
+        options.secure(&directory.member)?;
+    }
+    security::publish_self_signed(&directory);
+    options.of_member(&bootstrap, &directory, has_store)
+}
+
+/// The only member of the `new` cluster, which was `old` before.
+fn of_survivor(flags: &Flags, old: Bootstrap, new: &NewCluster) -> Bootstrap {
+    let names_urls = flags.given("initial-cluster").or(flags.given("initial-advertise-peer-urls")).is_some();
+    let peer_urls = own_urls(flags).ok().filter(|_| names_urls).map_or(old.peer_urls, |own| urls::joined(&own));
+    Bootstrap { cluster: new.name.clone(), node: new.node, peer_urls, ..Bootstrap::default() }
+}

@@ -1,0 +1,246 @@
+//! Carries out the steps of a plan.
+
+use super::etcd_files::{EtcdData, EtcdDirectory};
+use super::inspect::{BEFORE_RECOVERY, FORCED, Found, Paths};
+use super::origin::{ORIGIN_FILE, Origin, RETIRED_FILE};
+use super::survivor::NewCluster;
+use crate::addresses::NodeSockets;
+use crate::config::Config;
+use crate::daemon::{files, placeholders};
+use crate::server::limit_store;
+use crate::service::revision_jump;
+use crate::storage::Store;
+use crate::storage::disk::DiskStore;
+use crate::transport::pins::Pins;
+use futures_util::future::LocalBoxFuture;
+use paxos_model::mvcc::Mvcc;
+use paxos_model::storage::planner::{Need, Plan, Step};
+use paxos_runtime::storage::{BOOTSTRAP_FILE, EMPTY_STORE_BYTES, STORE_FILE, free_bytes};
+use paxos_runtime::transport::joining::find_founder;
+use paxos_runtime::transport::predecessors::PredecessorFile;
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use std::error::Error;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The folder that gets the files of an earlier attempt.
+const ABANDONED: &str = "abandoned-recovery";
+
+/// Fails if the node could not start. It has the node's sockets, unless its caller has them.
+pub type StartCheck<'a> = LocalBoxFuture<'a, Result<Option<NodeSockets>, String>>;
+
+/// What the steps check and write. A plan uses only the parts that its request has.
+#[derive(Default)]
+pub struct Inputs<'a> {
+    pub start: Option<StartCheck<'a>>,
+    pub new: Option<NewCluster>,
+    /// The content of `bootstrap.json`.
+    pub bootstrap: Vec<u8>,
+    /// The least space that the keys of the seed take in a store.
+    pub seed_bytes: u64,
+    /// The configuration of a lone founder, and the peer addresses of those that it leaves out.
+    pub founders: Option<(&'a Config, Vec<String>)>,
+}
+
+struct Operation<'a> {
+    found: Found,
+    inputs: Inputs<'a>,
+    /// Held to the end, so that a second start with the same flags fails its check.
+    sockets: Option<NodeSockets>,
+    /// The new store, while it is being built.
+    building: Option<DiskStore<Mvcc>>,
+}
+
+/// Carries out `plan`, which was made from what was `found`.
+pub async fn apply(plan: &Plan, found: Found, inputs: Inputs<'_>) -> Result<(), String> {
+    let mut operation = Operation { found, inputs, sockets: None, building: None };
+    for step in plan.steps.iter().copied() {
+        if let Step::Check(need) = step {
+            operation.check(need).await?;
+        } else if let Err(error) = operation.change(step) {
+            let place = if step == Step::Retire { &operation.found.paths.store } else { operation.folder() };
+            let why = format!("{} cannot be written: {error}", place.display());
+            if !plan.may_fail(step) {
+                operation.free_space();
+                return Err(why);
+            }
+            let effect =
+                if step == Step::Retire { "It is not retired: start no node on it" } else { "Unused files stay" };
+            tracing::warn!("{why}. {effect}");
+        }
+    }
+    Ok(())
+}
+
+/// `path`, or the directory in which it would be created.
+fn existing(path: &Path) -> &Path {
+    path.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."))
+}
+
+/// The files of the store in `data`, in the order in which they can leave: no node starts without
+/// the first, and the last shows that the rest is left from a recovery.
+fn files_of_attempt(data: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = fs::read_dir(data)?.map(|file| Ok(file?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| path.is_file());
+    paths.sort_by_key(|path| (!path.ends_with(STORE_FILE), path.ends_with(ORIGIN_FILE)));
+    Ok(paths)
+}
+
+impl Operation<'_> {
+    /// The folder in which the operation writes.
+    fn folder(&self) -> &Path {
+        self.found.paths.etcd.as_ref().map_or(&self.found.paths.new, |etcd| &etcd.member)
+    }
+
+    fn etcd(&self) -> (&EtcdDirectory, &EtcdData) {
+        self.found.paths.etcd.as_ref().zip(self.found.etcd.as_ref()).expect("the plan takes over what was found")
+    }
+
+    async fn check(&mut self, need: Need) -> Result<(), String> {
+        match need {
+            Need::Start => self.sockets = self.inputs.start.take().expect("only a start has this need").await?,
+            Need::Permission => {
+                let Paths { new, etcd, .. } = &self.found.paths;
+                let of_etcd = etcd.iter().filter(|_| self.found.etcd.is_some());
+                let mut paths = Vec::from_iter(of_etcd.flat_map(|it| [it.member.join("snap"), it.wal.clone()]));
+                paths.extend([existing(self.folder()).into(), new.join(STORE_FILE)]);
+                for path in paths.iter().filter(|path| path.exists()) {
+                    accessat(CWD, path, Access::WRITE_OK, AtFlags::empty()).map_err(|error| {
+                        format!("nothing was changed: {} cannot be written: {error}", path.display())
+                    })?;
+                }
+            }
+            Need::Space => {
+                let free = free_bytes(existing(self.folder()));
+                let (needed, free) = match &self.inputs.new {
+                    Some(new) => {
+                        (new.state.snapshot.machine.present_bytes(), free.saturating_add(self.discarded_bytes()))
+                    }
+                    None => (
+                        self.inputs.seed_bytes + EMPTY_STORE_BYTES,
+                        free.saturating_add(self.etcd().1.freed_bytes(self.etcd().0)),
+                    ),
+                };
+                if needed >= free {
+                    let (needed, folder, free) = (needed.div_ceil(1 << 20), self.folder().display(), free >> 20);
+                    return Err(format!(
+                        "nothing was changed: the new store needs more than {needed} MiB, and the file system of {folder} has \
+                         {free} MiB of free space"
+                    ));
+                }
+            }
+            Need::NoOtherFounder => {
+                let known = self.inputs.founders.as_ref().zip(self.sockets.as_ref());
+                let ((config, others), sockets) = known.expect("the start of a founder was checked");
+                if let Some(other) = find_founder(others, (&config.nodes[0].rpc, &sockets.peers), config).await? {
+                    return Err(format!(
+                        "nothing was changed: --force-new-cluster would restore the snapshot alone, but another member of \
+                         this restore answers at {other}. Remove the flag. To start alone, first stop the other members"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The size of an unfinished store that `--force-new-cluster` deletes before it begins again.
+    fn discarded_bytes(&self) -> u64 {
+        let Paths { new, etcd, .. } = &self.found.paths;
+        let is_discarded = etcd.is_some() && !new.join(BOOTSTRAP_FILE).exists();
+        new.join(STORE_FILE).metadata().ok().filter(|_| is_discarded).map_or(0, |file| file.len())
+    }
+
+    fn change(&mut self, step: Step) -> Result<(), Box<dyn Error>> {
+        let Paths { store, new, etcd } = &self.found.paths;
+        match step {
+            Step::Check(_) => {}
+            Step::DiscardNew => files::remove(new)?,
+            Step::SetNewAside => self.set_new_aside()?,
+            Step::BeginNew => self.begin_new()?,
+            Step::FillNew => {
+                let (cluster, building) = self.inputs.new.take().zip(self.building.as_mut()).expect("it was begun");
+                building.commit(&cluster.state)?;
+                if etcd.is_some() {
+                    files::write(&new.join(BOOTSTRAP_FILE), &self.inputs.bootstrap)?;
+                }
+                self.building = None;
+                revision_jump::log(cluster.jump, cluster.state.snapshot.machine.revision());
+            }
+            Step::SetStoreAside => {
+                let aside = files::unused_name(self.folder(), BEFORE_RECOVERY);
+                files::rename(store, &aside)?;
+                tracing::warn!(
+                    old_files = %aside.display(),
+                    "--force-new-cluster has made a new cluster of this member alone. Writes that only other members had are lost"
+                );
+            }
+            Step::ActivateNew => {
+                // A failed start may have left this file, and the rename needs an empty folder.
+                files::remove(&store.join(BOOTSTRAP_FILE))?;
+                files::rename(new, store)?;
+                files::remove(&store.join(ORIGIN_FILE))?;
+            }
+            Step::Retire => {
+                files::write(&store.join(RETIRED_FILE), Origin::read(new).unwrap_or_default().command.as_bytes())?;
+                tracing::info!(data = %store.display(), "the old data directory is retired: no node starts on it");
+                files::remove(&new.join(ORIGIN_FILE))?;
+            }
+            Step::ForgetSurvivor => files::remove(&new.join(ORIGIN_FILE))?,
+            Step::LinkSeed => self.etcd().1.link_seed(self.etcd().0)?,
+            Step::BlockEtcd => placeholders::block_etcd(self.folder())?,
+            Step::ClearEtcd => self.etcd().1.clear(self.etcd().0)?,
+            Step::DiscardSeed => {
+                etcd.iter().flat_map(|it| it.seed().leftovers).try_for_each(|it| files::remove(&it))?
+            }
+            Step::RecordMember => {
+                crate::private_files::create_directory(store)?;
+                placeholders::block_etcd(self.folder())?;
+                files::write(&store.join(BOOTSTRAP_FILE), &self.inputs.bootstrap)?;
+            }
+            Step::RecordFlag(true) => files::write(&self.folder().join(FORCED), b"")?,
+            Step::RecordFlag(false) => files::remove(&self.folder().join(FORCED))?,
+        }
+        Ok(())
+    }
+
+    fn set_new_aside(&self) -> io::Result<()> {
+        let (new, aside) = (&self.found.paths.new, files::unused_name(self.folder(), ABANDONED));
+        if self.found.paths.etcd.is_some() {
+            files::rename(new, &aside)?;
+        } else {
+            // The directory itself may be a mount point.
+            Origin::read(new).map_or_else(|| Origin::default().record(new), |_| Ok(()))?;
+            files::create_folder(&aside)?;
+            for file in files_of_attempt(new)? {
+                files::rename(&file, &aside.join(file.file_name().unwrap_or_default()))?;
+            }
+        }
+        tracing::warn!(path = %aside.display(), "the files of an earlier attempt at a recovery are moved aside");
+        Ok(())
+    }
+
+    fn begin_new(&mut self) -> Result<(), Box<dyn Error>> {
+        let (data, new) = (&self.found.paths.new, self.inputs.new.as_mut().expect("the plan is a recovery"));
+        limit_store(&mut new.config, 1)?;
+        let store = DiskStore::of_machine(data, &new.name, new.node, new.config.store_max_mib << 20)?;
+        self.building.insert(store).load()?;
+        new.origin.record(data)?;
+        Pins::open(Some(data), 0, false)?;
+        new.started.record(data);
+        Ok(PredecessorFile::write(data, &new.predecessors)?)
+    }
+
+    /// Deletes the store that this operation has failed to build. The old one may need the space.
+    fn free_space(&mut self) {
+        let Paths { new, etcd, .. } = &self.found.paths;
+        let removed = match self.building.take() {
+            None => Ok(()),
+            Some(_) if etcd.is_some() => files::remove(new),
+            Some(_) => files_of_attempt(new).and_then(|all| all.iter().try_for_each(|file| files::remove(file))),
+        };
+        if let Err(error) = removed {
+            tracing::warn!(%error, "the unfinished store in {} cannot be removed", new.display());
+        }
+    }
+}

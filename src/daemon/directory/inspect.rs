@@ -1,0 +1,138 @@
+//! Reads the facts for the planner. Nothing is written.
+
+use super::etcd_files::{EtcdData, EtcdDirectory};
+use super::origin::{ORIGIN_FILE, Origin, digest, retired_for};
+use super::survivor::{OldStore, Settings};
+use crate::private_files::is_unfinished;
+use crate::storage::disk::peek_of;
+use crate::storage::identity::Identity;
+use paxos_model::mvcc::Mvcc;
+use paxos_model::replica::settings::Settings as ClusterSettings;
+use paxos_model::storage::planner::{Facts, NewStore, Request, Source};
+use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE, STORE_FILE, is_free_for_store, is_in_use};
+use paxos_runtime::transport::pins::has_run_in;
+use paxos_runtime::transport::predecessors::PredecessorFile;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// This file in `member` exists if the last start had `--force-new-cluster`.
+pub(super) const FORCED: &str = "forced";
+/// The names of the folders in `member` with the stores that this flag has replaced begin so.
+pub(super) const BEFORE_RECOVERY: &str = "before-recovery";
+
+/// The directories of an operation.
+pub struct Paths {
+    /// The data directory of the old store.
+    pub store: PathBuf,
+    /// That of the new one.
+    pub new: PathBuf,
+    /// For a start of `paxos-etcd`, the directory that has both.
+    pub etcd: Option<EtcdDirectory>,
+}
+
+impl From<EtcdDirectory> for Paths {
+    fn from(etcd: EtcdDirectory) -> Paths {
+        Paths { store: etcd.path.join(BELOW_ETCD), new: etcd.member.join("paxos.new"), etcd: Some(etcd) }
+    }
+}
+
+/// The facts, and what was read or locked to find them.
+pub struct Found {
+    pub paths: Paths,
+    pub old: Option<OldStore>,
+    pub etcd: Option<EtcdData>,
+    pub(crate) built: Option<Built>,
+    pub(crate) facts: Facts,
+    pub(super) request: Request,
+}
+
+/// A new store that has never run.
+pub(crate) struct Built {
+    pub(crate) identity: Identity,
+    pub(crate) settings: Option<Arc<ClusterSettings>>,
+}
+
+/// A start that has failed before it made a store in `data` has decided nothing.
+pub fn has_store(data: &Path) -> bool {
+    let precedes_store = |file: fs::DirEntry| file.file_name() == BOOTSTRAP_FILE || is_unfinished(&file.file_name());
+    match fs::read_dir(data) {
+        Ok(mut files) => !files.all(|it| it.is_ok_and(precedes_store)),
+        Err(error) => error.kind() != ErrorKind::NotFound,
+    }
+}
+
+/// Fails if a file on which the plan for `request` depends cannot be read.
+pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Found, String> {
+    let store = &paths.store;
+    let mut facts = Facts {
+        has_store: has_store(store),
+        is_in_use: is_in_use(store),
+        is_retired: retired_for(store).is_some(),
+        uses_seed: settings.uses_seed,
+        ..Facts::default()
+    };
+    let built;
+    (facts.new, built) = new_store(&paths, facts.has_store, settings)?;
+    let mut etcd = None;
+    if let Some(directory) = &paths.etcd {
+        (facts.etcd, etcd) = directory.inspect(facts.has_store)?;
+        facts.has_seed = directory.seed().file.exists();
+        facts.had_flag = directory.member.join(FORCED).exists();
+    }
+    if !facts.has_store && paths.new.exists() {
+        facts.set_aside = store.parent().map(set_aside).unwrap_or_default();
+    }
+    let read = || OldStore::read(store, settings);
+    let old = match request {
+        // The survivor's disk may be gone, or the new store may have been moved there.
+        Request::Succeed => {
+            read().ok().filter(|old| built.as_ref().is_none_or(|it| it.identity.store != old.identity.store))
+        }
+        _ if facts.is_in_use || !request.reads_store(facts.had_flag) => None,
+        Request::Start { .. } if !store.join(STORE_FILE).exists() => None,
+        Request::Start { .. } | Request::Recover { .. } => Some(read()?),
+    };
+    facts.survivor = old.as_ref().map(|old| old.facts.clone());
+    Ok(Found { paths, old, etcd, built, facts, request })
+}
+
+fn new_store(paths: &Paths, has_store: bool, settings: &Settings) -> Result<(NewStore, Option<Built>), String> {
+    let (new, is_forced) = (&paths.new, paths.etcd.is_some());
+    if !new.exists() || !is_forced && is_free_for_store(new) {
+        return Ok((NewStore::Absent, None));
+    }
+    let (disk, origin) = (PredecessorFile::open(new).get().disks().first().copied(), Origin::read(new));
+    let (used, unfinished) = (Ok((NewStore::Used { from: disk }, None)), Ok((NewStore::Unfinished, None)));
+    // `--force-new-cluster` writes this file last.
+    if is_forced && !new.join(BOOTSTRAP_FILE).exists() {
+        return unfinished;
+    }
+    // Beside a store, it matters only that there is data.
+    if is_forced && has_store || is_in_use(new) || has_run_in(new) != Ok(false) {
+        return used;
+    }
+    if !new.join(STORE_FILE).exists() {
+        return if origin.is_some() { unfinished } else { used };
+    }
+    let (identity, stored) = peek_of::<Mvcc>(new).map_err(|error| error.to_string())?;
+    let Some(stored) = stored else { return unfinished };
+    let Some(disk) = disk.filter(|_| is_forced || new.join(ORIGIN_FILE).exists()) else { return used };
+    let Origin { source, command, jump, .. } = origin.unwrap_or_default();
+    let facts = NewStore::Built {
+        // Up to 0.4.0, a new store begins with the decided mark and the votes of the survivor.
+        from: source.unwrap_or_else(|| Source::of(disk, &stored, retired_for(&paths.store))),
+        command: digest(command.as_bytes()),
+        has_same_options: jump == Some((settings.jump.is_short, settings.jump.floor)),
+    };
+    Ok((facts, Some(Built { identity, settings: stored.snapshot.settings.clone() })))
+}
+
+/// A store that cannot be read proves nothing, and is left out.
+fn set_aside(member: &Path) -> Vec<Source> {
+    let folders = fs::read_dir(member).into_iter().flatten().flatten();
+    let folders = folders.filter(|it| it.file_name().to_string_lossy().starts_with(BEFORE_RECOVERY));
+    let stores = folders.filter_map(|folder| peek_of::<Mvcc>(&folder.path()).ok());
+    stores.map(|(identity, stored)| Source::of(identity.store.0, &stored.unwrap_or_default(), None)).collect()
+}

@@ -1,0 +1,59 @@
+//! The planner's refusals in words, each with its remedy.
+
+use super::inspect::Found;
+use super::origin::{ORIGIN_FILE, why_retired};
+use crate::join_command::word;
+use crate::storage::OpenError;
+use paxos_model::storage::planner::{Plan, Refusal, Request, plan};
+use paxos_runtime::storage::STORE_FILE;
+
+impl Found {
+    /// What the planner makes of these facts.
+    pub fn plan(&self) -> Result<Plan, String> {
+        plan(self.request, &self.facts).map_err(|refusal| self.explain(refusal))
+    }
+
+    fn explain(&self, refusal: Refusal) -> String {
+        let (store, new) = (self.paths.store.display(), self.paths.new.display());
+        match refusal {
+            Refusal::InUse => OpenError::InUse(self.paths.store.clone()).to_string(),
+            Refusal::NoData => format!("{store} has no data to make a new cluster of: use a member that has served"),
+            Refusal::LossNotAccepted => {
+                "nothing was done; --accept-lost-writes makes a new cluster at this price".into()
+            }
+            Refusal::Retired => why_retired(&self.paths.store),
+            Refusal::NewIsUsed if self.paths.new.join(STORE_FILE).exists() => format!(
+                "nothing was changed: {new} holds a store that has run. Give --into an unused directory. If that store \
+                 has the latest data, recover from it: `node recover {} --into DIRECTORY`",
+                word(&new.to_string())
+            ),
+            Refusal::NewIsUsed => {
+                format!(
+                    "nothing was changed: {new} holds other files, or cannot be read. Give --into an unused directory"
+                )
+            }
+            Refusal::NewIsUnfinished => {
+                format!("{new} is left from an interrupted `node recover`: run that command again")
+            }
+            Refusal::NewIsOutdated if self.request == Request::Succeed => format!(
+                "nothing was changed: {new} was recovered from {store}, whose data has been in use since. Run `node recover` \
+                 again. To start without the later writes, delete {new}/{ORIGIN_FILE}"
+            ),
+            Refusal::NewIsOutdated => format!(
+                "nothing was changed: {store} is missing, and {new} is left from an interrupted --force-new-cluster, so it \
+                 may lack later writes. Bring the store back, or move {new} aside. To start a new cluster from that old \
+                 data, rename it to {store}"
+            ),
+            Refusal::SeedIsOutdated => format!(
+                "nothing was changed: etcd's files are missing, and {} is left from an interrupted start, so it may lack \
+                 later writes. Bring etcd's files back, or move that folder aside",
+                self.paths.store.with_file_name("restore").display()
+            ),
+            Refusal::TwoStores => {
+                let ours = if self.facts.has_store { store } else { new };
+                let why = format!("{ours} has data, too. Move aside what you do not want");
+                self.paths.etcd.as_ref().map_or(why.clone(), |etcd| etcd.refusal(&why))
+            }
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Supplies the facts by which [`paxos_model::mvcc::local_backup`] decides who gets a local backup.
+
+use crate::service::level::Gate;
+use crate::service::node::Node;
+use crate::service::request::{Error, Unavailable};
+use paxos_model::mvcc::local_backup::{Facts, Verdict};
+use paxos_runtime::node::Consistency;
+use stateright::actor::Id;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// The time between two looks at the facts. Nothing announces a change of most of them.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) struct LocalBackups {
+    node: Arc<Node>,
+    gate: Arc<Gate>,
+    started: Instant,
+}
+
+impl LocalBackups {
+    pub(super) fn new(node: Arc<Node>, gate: Arc<Gate>) -> LocalBackups {
+        LocalBackups { node, gate, started: Instant::now() }
+    }
+
+    /// Waits until this node may give a local backup. A short `deadline` fails, and does not
+    /// shorten the search for a leader.
+    pub(super) async fn until_allowed(&self, deadline: Instant) -> Result<(), Error> {
+        self.until_allowed_by(&|| self.started.elapsed(), deadline).await
+    }
+
+    /// The same with a clock that tells the node's `uptime`.
+    pub(crate) async fn until_allowed_by(
+        &self,
+        uptime: &(dyn Fn() -> Duration + Sync),
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        // A barrier may need a round trip, so it runs on while the other facts are looked at.
+        let mut caught_up = Box::pin(async {
+            while self.node.barrier(deadline, Consistency::Local).await.is_err() {
+                sleep_until(Instant::now() + LOOK_INTERVAL).await;
+            }
+        });
+        let mut has_caught_up = false;
+        loop {
+            let serving = self.node.check_serving();
+            match self.facts(serving.is_err(), has_caught_up, uptime()).verdict() {
+                Verdict::Give => return Ok(()),
+                Verdict::Refuse => return serving,
+                Verdict::Wait if Instant::now() >= deadline => {
+                    return Err(Unavailable::NotReady.because("this node has not caught up since its start: try again"));
+                }
+                Verdict::Wait => tokio::select! {
+                    () = &mut caught_up, if !has_caught_up => has_caught_up = true,
+                    () = sleep_until(deadline.min(Instant::now() + LOOK_INTERVAL)) => {}
+                },
+            }
+        }
+    }
+
+    fn facts(&self, is_excluded: bool, has_caught_up: bool, uptime: Duration) -> Facts {
+        let node = &self.node;
+        let led_until = match node.status().borrow().leader {
+            Some(_) => uptime,
+            None => node.vitals().leader_known_at.load().map_or(Duration::ZERO, |at| Instant::from(at) - self.started),
+        };
+        let connected = node.deployment.versions.levels().into_keys().chain([node.about.node]);
+        let connected = connected.map(|number| Id::from(number as usize)).collect();
+        let settings = node.common().borrow().settings.clone();
+        let reaches_quorum = self.gate.membership(settings).latest().is_quorum(&connected);
+        Facts { is_excluded, has_caught_up, leaderless: uptime.saturating_sub(led_until), reaches_quorum }
+    }
+}
