@@ -60,6 +60,12 @@ class Manual(unittest.TestCase):
         self.follow("<!-- retry -->\n" + block)
         self.assertRaises(Wrong, self.follow, block)
 
+    def test_a_procedure_that_works_only_once_fails(self) -> None:
+        procedure = "<!-- twice -->\n" + console("$ mkdir made")
+        self.follow(procedure + "<!-- again: rmdir made -->")
+        for text in procedure + "<!-- again: true -->", procedure, "<!-- again: true -->":
+            self.assertRaises(Wrong, self.follow, text)
+
     def test_an_update_replaces_only_wrong_output(self) -> None:
         page = console("$ cat <<END\nnew\nEND\n{}\n$ seq 3\n...\n3")
         self.assertEqual(self.follow(page.format("old\nlines"), update=True), page.format("new"))

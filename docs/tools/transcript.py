@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pages import BLOCK, Wrong
 from run_commands import is_quoted
 
-DIRECTIVE = r"^ *<!-- (?P<name>setup|not run|retry|varies|file)\b:?(?P<argument>.*?)-->"
+DIRECTIVE = r"^ *<!-- (?P<name>setup|twice|again|not run|retry|varies|file)\b:?(?P<argument>.*?)-->"
 PART = re.compile(f"{DIRECTIVE}|{BLOCK.pattern}", BLOCK.flags)
 PROMPT = re.compile(r"(?:\$|(?P<host>db\d)#) ")
 # These change nothing, so they can be repeated until the cluster has settled.
@@ -104,11 +104,29 @@ def commands(code: str, has_prompts: bool) -> Iterator[tuple[str, int, str | Non
             yield command.strip(), end, shown, host
 
 
+def parts(text: str) -> Iterator[re.Match[str]]:
+    """The blocks and directives. Those between `twice` and `again` come once more after `again`."""
+    repeated: list[re.Match[str]] | None = None
+    for part in PART.finditer(text):
+        yield part
+        if part["name"] == "twice":
+            repeated = []
+        elif part["name"] == "again":
+            if not repeated:
+                raise Wrong("`again` has nothing to repeat: put `twice` before the procedure")
+            yield from repeated
+            repeated = None
+        elif repeated is not None:
+            repeated.append(part)
+    if repeated is not None:
+        raise Wrong("`twice` needs `again` after the procedure")
+
+
 def steps(text: str) -> Iterator[Step]:
     directives: dict[str, str] = {}
-    for part in PART.finditer(text):
+    for part in parts(text):
         line = text.count("\n", 0, part.start()) + 1
-        if part["name"] == "setup":
+        if part["name"] in ("setup", "again"):
             yield from (Step(command, line) for command, *_ in commands(textwrap.dedent(part["argument"]), False))
             continue
         if part["name"]:
@@ -131,9 +149,9 @@ def steps(text: str) -> Iterator[Step]:
 
 
 def with_outputs(text: str, outputs: list[tuple[Step, str]]) -> str:
-    """The page with new output for these steps, which are in the page's order."""
+    """The page with new output for these steps. Of a repeated step, the last output counts."""
     lines = text.splitlines()
-    for step, output in reversed(outputs):
+    for step, output in sorted(dict(outputs).items(), key=lambda it: -it[0].line):
         end = step.line + (step.shown or "").count("\n")
         lines[step.line : end] = [(step.indent + line).rstrip() for line in output.rstrip().splitlines()]
     return "\n".join(lines) + "\n"
