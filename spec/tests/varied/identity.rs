@@ -60,6 +60,7 @@ fn every_field_of_records_and_handshakes_is_varied() {
         BOUNDED,
         &[
             ("SecondCluster.witness", "only named in a message; no rule reads it"),
+            ("lone_founder", "is written only if it is set; `storage-operator-forgets` sets it"),
             ("is_repairable", "is written only if it is true; `not-repaired` has both values"),
         ],
     );

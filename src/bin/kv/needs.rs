@@ -33,7 +33,7 @@ impl Needs {
             Line::Roles(roles) => return self.roles = roles.clone().try_into().unwrap_or_default(),
             _ => return,
         };
-        self.bytes += paxos_runtime::storage::bytes_on_disk(bytes);
+        self.bytes += paxos_runtime::storage::bytes_on_disk(bytes).start();
     }
 
     /// Fails with all that the cluster lacks. `is_enforced` says whether the backup's users are.

@@ -14,7 +14,7 @@ pub(crate) struct Founder {
     pub(crate) bootstrap: Bootstrap,
     /// If it restores alone, the peer addresses of the other members.
     pub(crate) left_out: Vec<String>,
-    /// The least space that the keys take in a store.
+    /// The space that the keys may take in a store.
     pub(crate) disk_bytes: u64,
 }
 

@@ -6,10 +6,10 @@ use super::flags::Flags;
 use super::options::Options;
 use super::{founder, security, urls};
 use paxos::config::Config;
-use paxos::daemon::directory::{Inputs, NewCluster, Paths, Settings, apply, has_store, inspect, succeed};
+use paxos::daemon::directory::{Inputs, NewCluster, Paths, Settings, apply, has_store, inspect, may_succeed, succeed};
 use paxos::daemon::serve::{Allowed, Seat, check_start};
 use paxos::daemon::spare_bootstrap;
-use paxos::model::storage::planner::{Outcome, Request};
+use paxos::model::storage::planner::{Outcome, Request, Step};
 
 /// The configuration of the node, and which node it is. A new member first asks its cluster.
 pub(crate) async fn prepare(flags: &Flags, allowed: Allowed) -> Result<(Config, Seat), String> {
@@ -25,7 +25,8 @@ pub(crate) async fn prepare(flags: &Flags, allowed: Allowed) -> Result<(Config, 
 
     // An operation that is refused leaves no new certificates in the directory.
     let signs_itself = flags.is_set("auto-tls") || flags.is_set("peer-auto-tls");
-    let trial = (signs_itself && plan.result != Outcome::Unchanged).then(|| tempfile::tempdir().ok()).flatten();
+    let may_refuse = matches!(plan.steps[..], [Step::Check(_), ..]) || may_succeed(&found.paths.store);
+    let trial = (signs_itself && may_refuse).then(|| tempfile::tempdir().ok()).flatten();
     options.secure(trial.as_ref().map_or(&directory.member, |it| it.path()))?;
 
     let (mut new, mut left_out, mut seed_bytes) = (None, Vec::new(), 0);

@@ -15,7 +15,7 @@ use crate::transport::pins::Pins;
 use futures_util::future::LocalBoxFuture;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::storage::planner::{Need, Plan, Step};
-use paxos_runtime::storage::{BOOTSTRAP_FILE, EMPTY_STORE_BYTES, STORE_FILE, free_bytes};
+use paxos_runtime::storage::{BOOTSTRAP_FILE, STORE_FILE, free_bytes, space_for};
 use paxos_runtime::transport::joining::find_founder;
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
@@ -37,7 +37,7 @@ pub struct Inputs<'a> {
     pub new: Option<NewCluster>,
     /// The content of `bootstrap.json`.
     pub bootstrap: Vec<u8>,
-    /// The least space that the keys of the seed take in a store.
+    /// The space that the keys of the seed may take in a store.
     pub seed_bytes: u64,
     /// The configuration of a lone founder, and the peer addresses of those that it leaves out.
     pub founders: Option<(&'a Config, Vec<String>)>,
@@ -112,16 +112,12 @@ impl Operation<'_> {
                 }
             }
             Need::Space => {
-                let free = free_bytes(existing(self.folder()));
-                let (needed, free) = match &self.inputs.new {
-                    Some(new) => {
-                        (new.state.snapshot.machine.present_bytes(), free.saturating_add(self.discarded_bytes()))
-                    }
-                    None => (
-                        self.inputs.seed_bytes + EMPTY_STORE_BYTES,
-                        free.saturating_add(self.etcd().1.freed_bytes(self.etcd().0)),
-                    ),
+                let (bytes, freed) = match &self.inputs.new {
+                    // This is a lower bound. The store tells its real size before the deciding step.
+                    Some(new) => (new.state.snapshot.machine.present_bytes(), self.discarded_bytes()),
+                    None => (self.inputs.seed_bytes, self.etcd().1.freed_bytes(self.etcd().0)),
                 };
+                let (needed, free) = (space_for(bytes), free_bytes(existing(self.folder())).saturating_add(freed));
                 if needed >= free {
                     let (needed, folder, free) = (needed.div_ceil(1 << 20), self.folder().display(), free >> 20);
                     return Err(format!(
@@ -161,6 +157,14 @@ impl Operation<'_> {
             Step::FillNew => {
                 let (cluster, building) = self.inputs.new.take().zip(self.building.as_mut()).expect("it was begun");
                 building.commit(&cluster.state)?;
+                let usage = building.usage();
+                if usage.is_nearly_full() && usage.limit < (cluster.config.store_max_mib as u64) << 20 {
+                    let needed = space_for(usage.used).div_ceil(1 << 20);
+                    return Err(format!(
+                        "the new store needs more than {needed} MiB of free space. The old one is unchanged"
+                    )
+                    .into());
+                }
                 if etcd.is_some() {
                     files::write(&new.join(BOOTSTRAP_FILE), &self.inputs.bootstrap)?;
                 }

@@ -3,13 +3,14 @@
 use super::etcd_files::{EtcdData, EtcdDirectory};
 use super::origin::{ORIGIN_FILE, Origin, digest, retired_for};
 use super::survivor::{OldStore, Settings};
+use crate::StoredOf;
 use crate::private_files::is_unfinished;
-use crate::storage::disk::peek_of;
+use crate::storage::disk::peek_locked;
 use crate::storage::identity::Identity;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::settings::Settings as ClusterSettings;
 use paxos_model::storage::planner::{Facts, NewStore, Request, Source};
-use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE, STORE_FILE, is_free_for_store, is_in_use};
+use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE, STORE_FILE, is_free_for_store, is_in_use, lock_for_reading};
 use paxos_runtime::transport::pins::has_run_in;
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use std::fs;
@@ -48,7 +49,7 @@ pub struct Found {
     pub(super) request: Request,
 }
 
-/// A new store that has never run.
+/// A whole new store.
 pub(crate) struct Built {
     pub(crate) identity: Identity,
     pub(crate) settings: Option<Arc<ClusterSettings>>,
@@ -88,7 +89,14 @@ pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Fo
     let old = match request {
         // The survivor's disk may be gone, or the new store may have been moved there.
         Request::Succeed => {
-            read().ok().filter(|old| built.as_ref().is_none_or(|it| it.identity.store != old.identity.store))
+            let warn = |why: &String| {
+                tracing::warn!(
+                    why,
+                    "the survivor's old directory cannot be read, so it is not retired. It may have later writes"
+                )
+            };
+            let old = facts.has_store.then(read).and_then(|old| old.inspect_err(warn).ok());
+            old.filter(|old| built.as_ref().is_none_or(|it| it.identity.store != old.identity.store))
         }
         _ if facts.is_in_use || !request.reads_store(facts.had_flag) => None,
         Request::Start { .. } if !store.join(STORE_FILE).exists() => None,
@@ -109,14 +117,19 @@ fn new_store(paths: &Paths, has_store: bool, settings: &Settings) -> Result<(New
     if is_forced && !new.join(BOOTSTRAP_FILE).exists() {
         return unfinished;
     }
+    let (has_run, has_source) = (has_run_in(new) != Ok(false), origin.as_ref().is_some_and(|it| it.source.is_some()));
     // Beside a store, it matters only that there is data.
-    if is_forced && has_store || is_in_use(new) || has_run_in(new) != Ok(false) {
+    if is_forced && has_store || is_in_use(new) || has_run && !has_source {
         return used;
     }
     if !new.join(STORE_FILE).exists() {
-        return if origin.is_some() { unfinished } else { used };
+        return if origin.is_some() && !has_run { unfinished } else { used };
     }
-    let (identity, stored) = peek_of::<Mvcc>(new).map_err(|error| error.to_string())?;
+    let (identity, stored) = match peek(new) {
+        // A damaged store must still get its repair.
+        Err(_) | Ok((_, None)) if has_run => return used,
+        read => read?,
+    };
     let Some(stored) = stored else { return unfinished };
     let Some(disk) = disk.filter(|_| is_forced || new.join(ORIGIN_FILE).exists()) else { return used };
     let Origin { source, command, jump, .. } = origin.unwrap_or_default();
@@ -125,14 +138,19 @@ fn new_store(paths: &Paths, has_store: bool, settings: &Settings) -> Result<(New
         from: source.unwrap_or_else(|| Source::of(disk, &stored, retired_for(&paths.store))),
         command: digest(command.as_bytes()),
         has_same_options: jump == Some((settings.jump.is_short, settings.jump.floor)),
+        has_run,
     };
     Ok((facts, Some(Built { identity, settings: stored.snapshot.settings.clone() })))
+}
+
+fn peek(data: &Path) -> Result<(Identity, Option<StoredOf<Mvcc>>), String> {
+    peek_locked(data, lock_for_reading(data).as_ref()).map_err(|error| error.to_string())
 }
 
 /// A store that cannot be read proves nothing, and is left out.
 fn set_aside(member: &Path) -> Vec<Source> {
     let folders = fs::read_dir(member).into_iter().flatten().flatten();
     let folders = folders.filter(|it| it.file_name().to_string_lossy().starts_with(BEFORE_RECOVERY));
-    let stores = folders.filter_map(|folder| peek_of::<Mvcc>(&folder.path()).ok());
+    let stores = folders.filter_map(|folder| peek(&folder.path()).ok());
     stores.map(|(identity, stored)| Source::of(identity.store.0, &stored.unwrap_or_default(), None)).collect()
 }

@@ -20,18 +20,38 @@ pub use survivor::{NewCluster, OldStore, Settings};
 use crate::config::Config;
 use origin::Origin;
 use paxos_model::identity::succession::retires_survivor;
-use paxos_model::storage::planner::Request;
+use paxos_model::storage::planner::{Refusal, Request, plan};
+use paxos_runtime::transport::pins::has_run_in;
+
+/// Whether the store in `data` was recovered, and has not taken its survivor's place yet.
+pub fn may_succeed(data: &std::path::Path) -> bool {
+    data.join(origin::ORIGIN_FILE).exists()
+}
 
 /// Retires the directory from which node `number` was recovered, if that node, which has `index` in
 /// `config`, starts at the survivor's address. A drill at another address retires nothing.
 pub async fn succeed(config: &Config, (index, number): (usize, u64), start: StartCheck<'_>) -> Result<(), String> {
     let node = &config.nodes[index];
-    let Some(origin) = Origin::read(&node.data).filter(|it| retires_survivor(&node.rpc, &it.addresses)) else {
+    let Some(origin) = Origin::read(&node.data) else { return Ok(()) };
+    let takes_address = retires_survivor(&node.rpc, &origin.addresses);
+    if !takes_address && (origin.addresses.is_empty() || has_run_in(&node.data) != Ok(false)) {
         return Ok(());
-    };
+    }
     let paths = Paths { store: origin.data, new: node.data.clone(), etcd: None };
     let found = inspect(Request::Succeed, paths, &Settings::default())?;
+    // A drill and a recovery at a new address look alike, and the real cluster serves beside a drill.
+    if !takes_address && plan(Request::Succeed, &found.facts) == Err(Refusal::NewIsOutdated) {
+        tracing::warn!(
+            "{} has been in use since this store was recovered from it. Unless this is a drill, stop this node, and run \
+             `node recover` again, into another directory",
+            found.paths.store.display()
+        );
+        return Ok(());
+    }
     let plan = found.plan()?;
+    if !takes_address {
+        return Ok(());
+    }
     // The store refuses such a command line, and says why.
     if found.built.as_ref().is_some_and(|it| (&it.identity.cluster, it.identity.node) != (&config.cluster, number)) {
         return Ok(());

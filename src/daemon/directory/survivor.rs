@@ -5,7 +5,7 @@ use crate::StoredOf;
 use crate::config::Config;
 use crate::daemon::started_with::{StartedWith, absolute};
 use crate::service::revision_jump;
-use crate::storage::disk::peek_of;
+use crate::storage::disk::peek_locked;
 use crate::storage::identity::Identity;
 use paxos_model::identity::succession::{Predecessor, Predecessors};
 use paxos_model::identity::{History, lineage};
@@ -65,7 +65,7 @@ impl OldStore {
     /// Only reads, so a store of an earlier format stays one that its release can open.
     pub(super) fn read(data: &Path, settings: &Settings) -> Result<OldStore, String> {
         let _lock = lock_for_reading(data);
-        let (identity, stored) = peek_of::<Mvcc>(data).map_err(|error| error.to_string())?;
+        let (identity, stored) = peek_locked::<Mvcc>(data, _lock.as_ref()).map_err(|error| error.to_string())?;
         let (id, stored) = (Id::from(identity.node as usize), stored.unwrap_or_default());
         let replica = Replica::<Mvcc>::new(Configuration::of_voters(settings.founders), settings.config.options());
         let decided = replica.on_start(id, &Some(stored.clone()), &mut Out::new());

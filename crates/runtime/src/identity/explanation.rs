@@ -6,7 +6,7 @@ use paxos_model::identity::{Fence, History, Holder, Identity, Origin, Refusal, V
 /// Why the node neither votes nor serves, if that is so, and what to do.
 pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> Option<String> {
     let record = identity.record();
-    if let Some(founder) = identity.lone_founder().map(usize::from) {
+    if let Some(founder) = record.lone_founder.map(usize::from) {
         return Some(format!(
             "it waits with its restored snapshot, because node {founder} has restored it alone, with \
              --force-new-cluster. If that flag was forgotten, stop that member, move its directory aside, restore the \

@@ -76,7 +76,14 @@ impl State {
     /// Whether the files lack more than what can wait for a background task.
     fn must_save(&self) -> bool {
         let own = |record: &Record| {
-            (record.origin, record.fence, record.cluster, record.is_replacement, record.is_repairable)
+            (
+                record.origin,
+                record.fence,
+                record.cluster,
+                record.is_replacement,
+                record.is_repairable,
+                record.lone_founder,
+            )
         };
         let record = self.identity.record();
         own(record) != own(&self.saved.record) || record.pins.keys().any(|peer| self.is_unsaved_for(*peer))
@@ -123,6 +130,8 @@ pub struct Pins {
     pub(crate) tls: Option<Arc<Tls>>,
     /// See [`View::is_restored`].
     pub(crate) is_restored: bool,
+    /// Read-locked by each handshake that must end before this node stops listening.
+    pub(crate) first_calls: tokio::sync::RwLock<()>,
 }
 
 /// Why the node with the data in `directory` is fenced, if it is. The node may run.
@@ -202,6 +211,7 @@ impl Pins {
             roster: Roster::default(),
             tls: None,
             is_restored: false,
+            first_calls: Default::default(),
         })
     }
 

@@ -194,8 +194,17 @@ pub fn peek(path: &Path) -> Result<(Identity, Option<Stored>), OpenError> {
 
 /// The same for any state machine.
 pub fn peek_of<M: Hosted>(path: &Path) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
+    peek_locked(path, None)
+}
+
+/// The same. With the directory's `lock`, not even LMDB's table of readers changes.
+#[doc(hidden)]
+pub fn peek_locked<M: Hosted>(
+    path: &Path,
+    lock: Option<&super::Lock>,
+) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
     let (identity, stored, records) =
-        peek::peek(path, |identity, start, has_writer| journal::records(path, identity, start, has_writer))?;
+        peek::peek((path, lock), |identity, start, has_writer| journal::records(path, identity, start, has_writer))?;
     Ok((identity, journal::replay(path, stored, &records)?))
 }
 

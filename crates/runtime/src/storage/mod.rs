@@ -53,16 +53,15 @@ use paxos_model::replica::room::{Credit, Room};
 pub(crate) use paxos_model::storage::{SpaceClass, delta::changes_snapshots};
 pub(crate) use space::class::space_class;
 #[doc(hidden)]
-pub use space::full_disk::free_bytes;
+pub use space::{
+    estimates::{bytes_on_disk, space_for},
+    full_disk::free_bytes,
+};
 use std::path::Path;
 
 /// The highest limit that can be configured for a store, in MiB. The memory map of such a store
 /// fits well within the address space.
 pub const STORE_MIB_MAX: usize = 4 << 20;
-
-/// What a store that takes values needs beside its data: its journal and its reserve.
-#[doc(hidden)]
-pub const EMPTY_STORE_BYTES: u64 = (journal::BYTES + space::reserve::BYTES) as u64;
 
 /// Keeps the durable value of one replica.
 pub trait Store<M: Hosted = Kv>: Send + 'static {
@@ -134,14 +133,6 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     fn scrub(&self) -> Option<scrub::Scrub> {
         None
     }
-}
-
-/// The least space that a key and its value of so many `bytes` take in a store. A record has at
-/// least 32 bytes more, and one of more than half a page takes whole pages.
-#[doc(hidden)]
-pub fn bytes_on_disk(bytes: usize) -> u64 {
-    let (bytes, page) = (bytes + 32, lmdb::layout::PAGE);
-    (if bytes > page / 2 { bytes.next_multiple_of(page) } else { bytes }) as u64
 }
 
 /// Whose store there is in the directory `path`. This only reads.

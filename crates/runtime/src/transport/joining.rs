@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 const TAKEN_TIME: Duration = Duration::from_secs(3);
 /// How long it asks in all.
 const ASKING_TIME: Duration = Duration::from_secs(60);
-/// How long a node that restores alone asks for the other founders.
+/// How long a node that restores alone asks for the other founders, at least.
 const FOUNDERS_TIME: Duration = Duration::from_secs(2);
 /// How many questions it answers at once meanwhile.
 const CALLERS_MAX: usize = 16;
@@ -80,6 +80,10 @@ pub(super) fn answer((address, (digest, number)): &Question, book: &AddressBook,
 
 async fn ask(member: &str, question: Question, tls: Option<&Tls>) -> Result<Answer, String> {
     let stream = TcpStream::connect(member).await.map_err(|error| error.to_string())?;
+    ask_on(stream, member, question, tls).await
+}
+
+async fn ask_on(stream: TcpStream, member: &str, question: Question, tls: Option<&Tls>) -> Result<Answer, String> {
     let mut stream = match tls {
         Some(tls) => tls.connect(stream, &tls.names_of(0, split(member).map(|(host, _)| host))).await?,
         None => Secured::plain(stream),
@@ -178,6 +182,13 @@ pub async fn find_founder(
         }
         other.clone()
     };
+    // On a slow link, a founder that accepts the connection in time answers much later.
+    let ask_once = async |other: &String| {
+        let stream = timeout(FOUNDERS_TIME, TcpStream::connect(other)).await.ok()?.ok()?;
+        let answer = timeout(2 * ANSWER_TIME, ask_on(stream, other, (own.into(), (0, 0)), tls.as_ref())).await;
+        (answer.ok()?.ok()?.cluster == config.cluster).then(|| other.clone())
+    };
+    let asked_once = async { tokio::join!(join_all(others.iter().map(ask_once)), sleep(FOUNDERS_TIME)).0 };
     let answer = async |stream: TcpStream| {
         let mut stream = match &tls {
             Some(tls) => tls.accept_peer(stream).await.ok()?,
@@ -193,6 +204,6 @@ pub async fn find_founder(
         () = callers.for_each_concurrent(CALLERS_MAX, async |stream| _ = answer(stream).await) => {
             Err(format!("cannot accept connections at {own}"))
         }
-        () = sleep(FOUNDERS_TIME) => Ok(None),
+        found = asked_once => Ok(found.into_iter().flatten().next()),
     }
 }

@@ -70,7 +70,7 @@ impl Identity {
         self.record.fence.is_some()
             || self.record.origin == Origin::Awaiting
             || self.waits_for.is_some()
-            || self.lone_founder.is_some()
+            || self.record.lone_founder.is_some()
     }
 
     /// Whether this disk has neither a vote nor a snapshot, so that erasing it loses nothing.

@@ -164,6 +164,10 @@ pub struct Record {
     /// releases refuse the field, so it is saved only if it is set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_repairable: bool,
+    /// The founder that has restored this disk's snapshot without the others. It is saved likewise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub lone_founder: Option<Id>,
 }
 
 impl Record {
@@ -184,6 +188,7 @@ impl Record {
             runs: Runs::default(),
             pins: BTreeMap::new(),
             is_repairable: false,
+            lone_founder: None,
         }
     }
 
@@ -223,8 +228,6 @@ pub struct Identity {
     has_listened: bool,
     /// The witness for which a restored disk waits.
     waits_for: Option<Id>,
-    /// The founder that has restored this disk's snapshot without the others.
-    lone_founder: Option<Id>,
     /// Whether a witness has prolonged a pause in this listening period.
     was_called: bool,
 }
@@ -236,7 +239,7 @@ impl Identity {
         if let Some(run) = run {
             record.runs.begin(run);
         }
-        Identity { node, record, has_listened: false, waits_for: None, lone_founder: None, was_called: false }
+        Identity { node, record, has_listened: false, waits_for: None, was_called: false }
     }
 
     /// What must be saved.

@@ -8,7 +8,7 @@
 //!   This pause is saved: a supervisor restarts a node that is not ready.
 //!
 //! A restored disk also waits if another founder has restored the snapshot alone, as with a
-//! forgotten `--force-new-cluster`. That wait outlasts silence, since the founder may only restart.
+//! forgotten `--force-new-cluster`. That wait is saved, and outlasts silence: both may restart.
 
 use super::fencing::Call;
 use super::{Fence, Greeting, Identity, Known, Origin, Testimony, View};
@@ -34,17 +34,11 @@ impl Identity {
     pub fn heed_founders(&mut self, dialed: Id, founders: [u64; 2], view: &View) {
         let [own, other] = founders;
         if own == other {
-            self.lone_founder.take_if(|founder| *founder == dialed);
+            self.record.lone_founder.take_if(|founder| *founder == dialed);
         } else if other != 0 && view.is_restored && self.may_be_lost_disk(view) {
             LaterPoint::FounderRestoredAlone.hit();
-            self.lone_founder = Some(dialed);
+            self.record.lone_founder = Some(dialed);
         }
-    }
-
-    /// The founder for which this restored disk waits, because it has restored the snapshot alone.
-    #[doc(hidden)]
-    pub fn lone_founder(&self) -> Option<Id> {
-        self.lone_founder
     }
 
     /// Whether this disk bootstrapped implicitly, empty and alone, and never had another member.

@@ -92,7 +92,7 @@ pub enum NewStore {
     Absent,
     /// The files of an attempt that was interrupted before it had data.
     Unfinished,
-    /// A whole store that has never run.
+    /// A whole store that names what it was made from.
     Built {
         /// What it was made from.
         from: Source,
@@ -100,8 +100,10 @@ pub enum NewStore {
         command: u32,
         /// Whether its revisions are those that this request would give it.
         has_same_options: bool,
+        /// Whether a node has run on it, as in a drill.
+        has_run: bool,
     },
-    /// A store that has run, or files that no recovery has made.
+    /// Any other store, or files that no recovery has made.
     Used {
         /// The disk from which it was recovered, if it was.
         from: Option<StoreNumber>,

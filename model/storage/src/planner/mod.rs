@@ -51,7 +51,7 @@ fn recover(accepts_loss: bool, facts: &Facts) -> Result<Plan, Refusal> {
     let survivor = facts.survivor.as_ref().filter(|it| it.has_data).ok_or(Refusal::NoData)?;
     let mut steps = vec![Check(Need::Permission), Check(Need::Space)];
     match &facts.new {
-        NewStore::Used { .. } => return Err(Refusal::NewIsUsed),
+        NewStore::Built { has_run: true, .. } | NewStore::Used { .. } => return Err(Refusal::NewIsUsed),
         _ if !accepts_loss => return Err(Refusal::LossNotAccepted),
         NewStore::Built { from, has_same_options: true, .. } if *from == survivor.source => {
             return Ok(Plan { result: Outcome::Resumed, steps: Vec::new() });
@@ -63,7 +63,7 @@ fn recover(accepts_loss: bool, facts: &Facts) -> Result<Plan, Refusal> {
     Ok(Plan { result: Outcome::Recovered, steps })
 }
 
-/// Until the new store has run, the operator may give up, and the old cluster may serve on.
+/// Until the new node takes the survivor's address, the old cluster may serve on.
 fn succeed(facts: &Facts) -> Result<Plan, Refusal> {
     let disk = match &facts.new {
         NewStore::Absent | NewStore::Unfinished => return Err(Refusal::NewIsUnfinished),

@@ -41,7 +41,7 @@ pub struct Measure {
     pub digest: u64,
     /// About the least that it takes of a disk.
     pub stored_bytes: u64,
-    /// The same in the pages of a store.
+    /// The most that they take in the pages of a store.
     pub disk_bytes: u64,
     /// What it counts towards the memory quota.
     pub footprint: Footprint,
@@ -188,7 +188,7 @@ impl Snapshot {
         let (mut sum, mut measure) = (Summed(Sha256::new()), Measure::default());
         self.write_within(BufWriter::new(&mut sum), limits, |record| {
             measure.stored_bytes += record.size() as u64;
-            measure.disk_bytes += paxos_runtime::storage::bytes_on_disk(record.key.len() + record.value.len());
+            measure.disk_bytes += paxos_runtime::storage::bytes_on_disk(record.key.len() + record.value.len()).end();
             if record.exists() {
                 measure.footprint.add_record(record);
             }

@@ -10,7 +10,7 @@
 use super::file_names::{FILE, READERS};
 use crate::platform::{self, copies_on_write};
 use crate::storage::OpenError;
-use crate::storage::directory::is_in_use;
+use crate::storage::directory::{Lock, is_in_use};
 use crate::util::private_files;
 use heed::{Env, EnvFlags, EnvOpenOptions, RwTxn, WithoutTls};
 use rustix::io::Errno;
@@ -41,8 +41,17 @@ pub(crate) fn environment(path: &Path, bytes_max: Option<usize>) -> Result<Env<W
 }
 
 /// Like [`environment`], with LMDB's own error.
-#[allow(unsafe_code, reason = "LMDB maps its file: nobody else may change it, which the lock sees to")]
 pub(crate) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<WithoutTls>> {
+    map_with(path, bytes_max, !copies_on_write(path))
+}
+
+/// Opens the store in `path` for reading, and changes no file. The lock keeps writers out.
+pub(crate) fn map_locked(path: &Path, _lock: &Lock) -> Result<Env<WithoutTls>, OpenError> {
+    map_with(path, None, false).map_err(|error| OpenError::from_lmdb(path, error))
+}
+
+#[allow(unsafe_code, reason = "LMDB maps its file: nobody else may change it, which the lock sees to")]
+fn map_with(path: &Path, bytes_max: Option<usize>, has_reader_table: bool) -> heed::Result<Env<WithoutTls>> {
     let mut options = EnvOpenOptions::new().read_txn_without_tls();
     options.max_dbs(TABLES_MAX).max_readers(READERS_MAX);
     let mut flags = EnvFlags::empty();
@@ -55,12 +64,13 @@ pub(crate) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<Wit
         }
         None => flags |= EnvFlags::READ_ONLY,
     }
-    if copies_on_write(path) {
+    if !has_reader_table {
         flags |= EnvFlags::NO_LOCK;
     }
     // SAFETY: `READ_ONLY` only forbids writes. `NO_LOCK` turns off LMDB's writer lock and reader
     // table, and neither is needed: our own lock file admits one writing process, whose threads
-    // never have two transactions at once, and other processes read a clone of the file.
+    // never have two transactions at once, and other processes read a clone of the file, or keep
+    // that process out.
     unsafe { options.flags(flags) };
     // SAFETY: only the process that holds the lock file changes the data file, through this
     // environment. Other processes either read a clone of the file, or register in LMDB's reader

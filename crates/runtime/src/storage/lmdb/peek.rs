@@ -1,13 +1,13 @@
 //! Reads a store that another process may be writing.
 
 use super::file_names::FILE;
-use super::map::{allocate_reader_table, map_beside_writer};
+use super::map::{allocate_reader_table, map_beside_writer, map_locked};
 use super::open_check::{decode_identity, find_unnumbered, verify_beside_writer};
 use super::schema::{self, Tables};
 use crate::StoredOf;
 use crate::machine::Hosted;
 use crate::storage::OpenError;
-use crate::storage::directory::is_in_use;
+use crate::storage::directory::{Lock, is_in_use};
 use crate::storage::identity::Identity;
 use paxos_model::storage::Start;
 use std::io::ErrorKind;
@@ -25,7 +25,7 @@ type Seen<M, T> = (Identity, Option<StoredOf<M>>, T);
 /// open for writing. Such a writer may overwrite the journal during the read. So if `read_journal`
 /// fails while there is a writer, this function starts over with the latest transaction.
 pub(crate) fn peek<M: Hosted, T>(
-    path: &Path,
+    (path, lock): (&Path, Option<&Lock>),
     mut read_journal: impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
 ) -> Result<Seen<M, T>, OpenError> {
     const TRIES: u32 = 100;
@@ -37,13 +37,13 @@ pub(crate) fn peek<M: Hosted, T>(
         // LMDB shows the value before a commit that has no number.
         Err(error) => find_unnumbered(path).ok_or(error)?.1.check_format::<M>(path)?,
     }
-    match allocate_reader_table(path) {
+    match lock.map_or_else(|| allocate_reader_table(path), |_| Ok(())) {
         // LMDB does without the table on a read-only file system.
         Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => {}
         allocated => allocated.map_err(|error| OpenError::from_io(path, &error))?,
     }
     for _ in 0..TRIES {
-        if let Some(read) = read_once(path, &mut read_journal)? {
+        if let Some(read) = read_once((path, lock), &mut read_journal)? {
             return Ok(read);
         }
     }
@@ -54,11 +54,11 @@ pub(crate) fn peek<M: Hosted, T>(
 /// another process had the store open for writing. That process may have overwritten the records,
 /// so the caller tries again.
 fn read_once<M: Hosted, T>(
-    path: &Path,
+    (path, lock): (&Path, Option<&Lock>),
     read_journal: &mut impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
 ) -> Result<Option<Seen<M, T>>, OpenError> {
     let damaged = |why| OpenError::Damaged(path.into(), why);
-    let env = map_beside_writer(path)?;
+    let env = lock.map_or_else(|| map_beside_writer(path), |lock| map_locked(path, lock))?;
     let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(path, error))?;
     // A node may start during this read and upgrade the store's format. The identity names the
     // format, so read it in the same transaction as the durable state.

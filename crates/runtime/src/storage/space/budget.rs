@@ -39,7 +39,7 @@ const FACTOR_WITHOUT_VALUES: u64 = 2;
 /// After this many commits without a reserve, the store tries to write one again.
 const COMMITS_UNTIL_RESERVE: u32 = 1024;
 /// The most bytes of a disk that are kept free of values.
-const MARGIN_MAX: u64 = 64 << 20;
+pub(super) const MARGIN_MAX: u64 = 64 << 20;
 /// The margin is this many times as large as the part of it that requests under way must leave.
 const REQUESTS_PART: u64 = 8;
 /// A disk is *tight* from this many margins of free room on.

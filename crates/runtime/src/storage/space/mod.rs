@@ -2,5 +2,6 @@
 
 pub(crate) mod budget;
 pub(crate) mod class;
+pub(crate) mod estimates;
 pub(crate) mod full_disk;
 pub(crate) mod reserve;

@@ -75,7 +75,7 @@ impl Subject {
     /// Whether the store still loads the committed value. If not, its error must be clear.
     fn holds(&self, what: &str) -> bool {
         let loaded = LmdbStore::open(self.path(), "c", 1, ROOM).and_then(|mut store| store.load());
-        let looked = peek::<Kv, _>(self.path(), |_, _, _| Ok(())).map(|(_, stored, ())| stored);
+        let looked = peek::<Kv, _>((self.path(), None), |_, _, _| Ok(())).map(|(_, stored, ())| stored);
         assert_eq!(loaded.is_ok(), looked.is_ok(), "{what}: {:?}, {:?}", loaded.err(), looked.err());
         match loaded {
             Ok(loaded) => {
@@ -130,9 +130,9 @@ fn a_flipped_bit_anywhere_is_found_or_does_no_harm() {
 fn damage_is_found_while_a_node_starts() {
     let subject = Subject::new();
     let starts = directory::lock(subject.path()).unwrap();
-    assert!(peek::<Kv, _>(subject.path(), |_, _, _| Ok(())).is_ok());
+    assert!(peek::<Kv, _>((subject.path(), None), |_, _, _| Ok(())).is_ok());
     subject.file().set_len(subject.bytes.len() as u64 / 2).unwrap();
-    let refused = peek::<Kv, _>(subject.path(), |_, _, _| Ok(())).err();
+    let refused = peek::<Kv, _>((subject.path(), None), |_, _, _| Ok(())).err();
     assert!(matches!(refused, Some(OpenError::Damaged(..))), "{refused:?}");
     fs::write(subject.path().join("data.mdb"), &subject.bytes).unwrap();
     // A wrong checksum in a sector must not pass for a sector that is being written.

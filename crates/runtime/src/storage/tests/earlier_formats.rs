@@ -131,7 +131,7 @@ fn a_store_can_be_read_while_a_node_upgrades_it() {
             make_before(path, &old, Some(&stored))
         }
         let mut node = None;
-        let looked = peek(path, |identity, _, _| {
+        let looked = peek((path, None), |identity, _, _| {
             if node.is_some() {
                 return Ok(identity.format);
             }

@@ -141,6 +141,7 @@ pub(crate) async fn follow_store(pins: Arc<Pins>) {
                     pins.apply(|identity, view| identity.end_listening_period(view));
                 }
                 if listened == LISTEN_TIME {
+                    let _ended = pins.first_calls.write().await;
                     pins.apply(|identity, _| identity.listened());
                     stop_awaiting_call(&pins);
                 }

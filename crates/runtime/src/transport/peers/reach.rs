@@ -17,7 +17,7 @@ use crate::transport::wire::tcp_frames::{HELLO_MAX, read, write};
 use paxos_client::tls_errors::REVOKED;
 use paxos_model::identity::lineage::descends_from;
 use paxos_model::identity::repair::Request;
-use paxos_model::identity::{Contact, Greeting, Identity, Refusal};
+use paxos_model::identity::{Contact, Greeting, Identity, Participation, Refusal};
 use stateright::actor::Id;
 use std::convert::Infallible;
 use std::io;
@@ -30,6 +30,8 @@ use tokio::time::{sleep, timeout};
 
 /// The connect timeout for each of several addresses. It allows for one lost SYN.
 const CONNECT_TIME: Duration = Duration::from_millis(1500);
+/// How long a restored node that has not voted waits for a handshake.
+const FIRST_CALL_TIME: Duration = Duration::from_secs(5);
 /// A connection is given up if sent data stays unacknowledged, or the peer's receive window stays
 /// full, for this time plus so many round trips. TCP by itself would retry for a quarter of an
 /// hour, with longer and longer pauses, and so notice the end of an outage much too late.
@@ -96,10 +98,15 @@ pub(crate) async fn reach(
     let mut addresses = found.to_vec();
     addresses.sort_by_key(|address| Some(*address) != before);
     let connect_time = if addresses.len() > 1 { patience.min(CONNECT_TIME) } else { patience };
+    // A far founder may have restored the snapshot alone, and this node must hear that in time.
+    let listens =
+        pins.is_restored && !call.is_probe && pins.admission.borrow().participation == Participation::Listening;
+    let (connect_time, patience) = if listens { (CONNECT_TIME, FIRST_CALL_TIME) } else { (connect_time, patience) };
     let (mut failed, mut late) = (Vec::new(), false);
     for at in addresses {
         let introduced = async |encrypts| {
             let connected = timeout(connect_time, TcpStream::connect(at)).await?;
+            let _awaited = listens.then(|| pins.first_calls.try_read());
             Ok::<_, Elapsed>(match connected {
                 Ok(stream) => timeout(patience, introduce(stream, encrypts, call, book, pins)).await?,
                 Err(error) => Err(error.to_string()),

@@ -81,7 +81,7 @@ fn lone_founders(tables: &Tables<'_>) {
         let mut identity = c.identity();
         [(1, 3), (1, 0), (1, 1), (2, 3), (1, 3)].map(|(node, founders): (usize, u64)| {
             identity.heed_founders(node.into(), [3, founders], &c.view);
-            identity.is_excluded() && identity.lone_founder() == Some(1.into())
+            identity.is_excluded() && identity.record().lone_founder == Some(1.into())
         })
     });
     let t = t.given(restored);

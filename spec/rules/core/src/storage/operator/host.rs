@@ -81,11 +81,12 @@ impl Host {
         let new = match self.attempts[command.attempt()] {
             None => NewStore::Absent,
             Some(Attempt { disk: None, .. }) => NewStore::Unfinished,
-            Some(it) if it.has_run || !it.names_survivor => NewStore::Used { from: Some(it.from.id.into()) },
-            Some(Attempt { disk: Some(disk), from, has_floor, .. }) => NewStore::Built {
+            Some(it) if !it.names_survivor => NewStore::Used { from: Some(it.from.id.into()) },
+            Some(Attempt { disk: Some(disk), from, has_floor, has_run, .. }) => NewStore::Built {
                 from: from.source(),
                 command: disk.id.into(),
                 has_same_options: has_floor == command.has_floor(),
+                has_run,
             },
         };
         let without_data = if self.is_blocked { EtcdFiles::Blocked } else { EtcdFiles::Absent };

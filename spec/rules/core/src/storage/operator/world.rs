@@ -170,7 +170,7 @@ impl World {
         // A recovered store learns of other writes only from the survivor's directory.
         let survivor = host.store.filter(|it| self.runs == Some(Place::Store) || it.retired_for.is_some());
         for into in 0..2 {
-            if let Some(from) = host.attempts[into].filter(|it| !it.has_run && it.names_survivor).map(|it| it.from) {
+            if let Some(from) = host.attempts[into].filter(|it| it.names_survivor).map(|it| it.from) {
                 let is_warned = from.retired_for.is_some();
                 let is_heir = |it: Disk| it.id == from.id || it.ancestors >> from.id & 1 == 1;
                 self.missed[into] |= if survivor.is_some_and(is_heir) && !is_warned { write } else { 0 };
@@ -206,8 +206,8 @@ impl World {
         match (command, ending) {
             (Command::Recover { into, .. }, _) => self.recovered(&before, (command, into), ending, found),
             (Command::StartRecovered(into), Ending::Runs(disk)) => {
-                let has_run = before.host.attempts[into].is_some_and(|it| it.has_run);
-                found.require(NO_WRITE_UNDONE, has_run || self.missed[into] == 0 && disk.data != 0, || {
+                let is_decided = before.host.attempts[into].is_some_and(|it| !it.names_survivor);
+                found.require(NO_WRITE_UNDONE, is_decided || self.missed[into] == 0 && disk.data != 0, || {
                     format!("new{into} begins to serve without the writes since it was made")
                 });
                 self.runs = Some(Place::Recovered(into));
@@ -284,7 +284,7 @@ impl World {
                 host.store
                     .is_none_or(|it| if Some(it.id) == survivor { it.retired_for.is_some() } else { Some(it) == old })
             }
-            (Command::StartRecovered(into), _) => !before.is_latest[into] && attempt.is_none_or(|it| !it.has_run),
+            (Command::StartRecovered(into), _) => !before.is_latest[into] && attempt.is_none_or(|it| it.names_survivor),
             _ if before.is_mishandled || old.is_some_and(|it| it.retired_for.is_some()) => true,
             (Command::Start { forces }, Ending::Runs(disk)) => {
                 let is_tidy =
@@ -302,10 +302,7 @@ impl World {
     /// Whatever was interrupted, a start without a flag serves all that `member` has answered.
     pub(super) fn inspect(&self, found: &mut Findings) {
         let serves = |command| match self.host.clone().run(command, Fault::None, self.others_run) {
-            // Moving a drill to the survivor's address gives up the later writes on purpose.
-            Ending::Runs(disk) => {
-                disk.data & self.of_member == self.of_member || command.attempt() != IN_PLACE && disk.data != 0
-            }
+            Ending::Runs(disk) => disk.data & self.of_member == self.of_member,
             _ => false,
         };
         let is_served = match self.host.store.and_then(|disk| disk.retired_for) {
@@ -319,12 +316,13 @@ impl World {
 }
 
 /// Whether a restored member stays out once it has reached one that has restored alone, also while
-/// that one restarts.
+/// both restart.
 fn late_founder_waits() -> bool {
     let mut identity = Identity::start(1.into(), Record::new(1, Origin::Implicit, true, 1), None);
     let mut view = View::default();
     (view.file, view.is_restored) = (3, true);
     identity.heed_founders(0.into(), [3, 1], &view);
+    let mut identity = Identity::start(1.into(), identity.record().clone(), None);
     identity.heed_founders(2.into(), [3, 3], &view);
     identity.listened();
     (0..2).for_each(|_| identity.end_listening_period(&view));
