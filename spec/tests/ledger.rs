@@ -236,7 +236,7 @@ fn every_name_in_backquotes_exists() {
     let crates = "agreement client consensus digest faults model rules rules-core runtime spec storage store tests";
     let packages = set(crates.split(' ').map(|name| format!("paxos-{name}")).chain(["mutant-patch".into()]));
     let programs = set(["paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
-    let values = set(["new-number", "no-op", "too-late"]);
+    let values = set(["abandoned-recovery", "new-number", "no-op", "too-late"]);
     let known = [scope_names(), mutant_names(), properties(), packages, programs, values, set(replay::names())];
     let mut known: BTreeSet<String> = known.into_iter().flatten().collect();
     // Only the Explorer has the scopes of the Go original.

@@ -11,6 +11,7 @@ use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::Act;
 use paxos_runtime::MessageOf;
+use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::cluster::patience::DefaultTimeout;
 use paxos_runtime::machine::users::hash;
@@ -43,17 +44,15 @@ fn start_among(voters: usize) -> NodeHandle<Mvcc> {
 
 /// The service of that node, and the sender that would stop it.
 fn service_of(link: Link) -> (Service, watch::Sender<bool>) {
-    service_among(1, link)
+    service_among(0, link)
 }
 
 fn service_among(voters: usize, link: Link) -> (Service, watch::Sender<bool>) {
-    let file =
-        paxos_model::replica::settings::Settings::of_file(&Configuration::of_voters(voters), &Options::default());
+    let members = vec![Member::default(); voters];
     let started = Instant::now().into_std();
-    let about = About { node: 0, cluster: "c".into(), store: "s".into(), members: vec![], data: "/".into(), started };
+    let about = About { node: 0, cluster: "c".into(), store: "s".into(), members, data: "/".into(), started };
     let (stop, stopped) = watch::channel(false);
-    let node =
-        Node::new(link, about, Deployment { authorizes: true, file: file.into(), ..Deployment::default() }, stopped);
+    let node = Node::new(link, about, Deployment { authorizes: true, ..Deployment::default() }, stopped);
     let timeout = DefaultTimeout::Fixed(Duration::from_secs(1));
     (Service::of_node(node, Timers::default(), PrometheusBuilder::new().build_recorder().handle(), timeout), stop)
 }

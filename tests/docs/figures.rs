@@ -81,7 +81,7 @@ fn the_picture_of_the_comparison_is_drawn_from_its_table() {
 
 #[test]
 fn the_manual_names_the_tag_of_this_versions_image() {
-    let read = |file| std::fs::read_to_string(paxos_harness::programs::workspace().join(file)).unwrap();
+    let read = |file| fs::read_to_string(workspace().join(file)).unwrap();
     let prefix = format!("{}-paxos.", paxos::ETCD_VERSION);
     assert!(read("packaging/image").contains(&format!("{prefix}{{VERSION}}")));
     assert!(read("docs/operate/etcd-image.md").contains(&format!("imageTag: {prefix}{}}}", env!("CARGO_PKG_VERSION"))));

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// What pages say of other programs than those of this workspace.
-const OPTIONS_OF_OTHERS: &str = "--all-targets --bin --cacert --example --features --git --help --ignored --include-ignored \
+const OPTIONS_OF_OTHERS: &str = "--backup --all-targets --bin --cacert --example --features --git --help --ignored --include-ignored \
     --lib --nocapture --path --release --retry --retry-all-errors --root --test --test-threads --timings --tries --version --workspace";
 /// The same for etcd's programs and Kubernetes.
 const OPTIONS_OF_ETCD: &str = "--advertise-client-urls --bump-revision --data-dir --endpoints --etcd-cafile \
@@ -28,7 +28,7 @@ const OPTIONS_OF_ETCD: &str = "--advertise-client-urls --bump-revision --data-di
     --peer-urls --rev";
 const NAMES_OF_OTHERS: &str = "RangeStream RESOURCE_EXHAUSTED INVALID_ARGUMENT HttpClient HttpURLConnection net/http proxy_next_upstream retryPost \
     ETCD_DATA_DIR member/fixtures member/paxos member/restore member/snap member/snap/db member/wal member/forced \
-    member/before-swap member/before-recovery";
+    member/before-swap member/paxos.new member/abandoned-recovery member.paxos/member/before-swap member/before-recovery";
 /// The first directories of absolute paths. Any other path that begins with `/` is a route.
 const ROOTS: &str = "dev etc opt proc tmp usr var";
 
@@ -230,6 +230,7 @@ fn every_identifier_that_a_page_names_is_in_the_sources() {
         "benches",
         "tests/node",
         "tests/console",
+        "docs/tools/hosts",
         ".ci",
         "packaging",
     ];

@@ -54,7 +54,7 @@ mod tests {
                      store-bulk store-cases store-capacity store-quotas store-listings store-operators \
                      store-small-members store-login-ages store-rewrites";
         assert_eq!(with(Method::Cases).join(" "), cases);
-        // Four scopes have full disks, and three a lost majority.
-        assert_eq!(with(Method::CoarseSteps).len(), identity::scopes().len() + level_2::scopes().len() + 7);
+        // Four scopes have full disks, and four a lost majority.
+        assert_eq!(with(Method::CoarseSteps).len(), identity::scopes().len() + level_2::scopes().len() + 8);
     }
 }

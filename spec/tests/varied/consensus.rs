@@ -162,6 +162,7 @@ fn every_field_of_messages_and_of_the_durable_state_is_varied() {
 fn every_constant_has_a_mutant() {
     let free = [
         ("FORMAT", "labels traces; no replica reads it"),
+        ("CLUSTER_NAME_MAX", "only `STEM_MAX` and `KEPT_MAX` are computed from it"),
         ("UNLIMITED", "is no number, but the report of no limit"),
         ("CURRENT", "is no number, but a mode"),
         ("V0_3", "is no number, but a mode"),

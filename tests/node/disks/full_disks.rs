@@ -279,3 +279,25 @@ fn a_node_without_any_space_serves_local_reads() {
     nodes.free(0);
     until("room for a value", || done(cluster.put(0, "large", &value, None)));
 }
+
+#[test]
+fn a_recovery_leaves_nothing_on_a_disk_where_its_store_could_take_no_value() {
+    let mut cluster = Cluster::started(1, &[]);
+    // Each of these values takes a page, so only the finished store shows that 13 MiB are too few.
+    (0..600).for_each(|key| drop(until("a write", || done(cluster.put(0, &key.to_string(), &"v".repeat(2100), None)))));
+    cluster.kill(0);
+    let disk = cluster.directory.path().join("small");
+    fs::create_dir(&disk).unwrap();
+    if !Disk::Tmpfs(1).command().arg(&disk).arg("true").status().is_ok_and(|status| status.success()) {
+        let _ = writeln!(std::io::stderr(), "SKIPPED: no tmpfs can be mounted here");
+        return;
+    }
+    for (mib, fits) in [(8, false), (13, false), (20, true)] {
+        let script = "\"$0\" recover data0 --into small --accept-lost-writes >&2; ls small";
+        let mut command = Disk::Tmpfs(mib).command();
+        command.arg(&disk).args(["sh", "-c", script]).arg(paxos_harness::program("node"));
+        let output = command.current_dir(cluster.directory.path()).output().unwrap();
+        let is_refused = text(&output.stderr).contains("the new store needs more than");
+        assert_eq!((is_refused, output.stdout.is_empty()), (!fits, !fits), "{mib} MiB: {output:?}");
+    }
+}

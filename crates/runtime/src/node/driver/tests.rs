@@ -1,8 +1,10 @@
 use super::*;
-use crate::node::Peers;
+use crate::node::{ClientAnswer, Peers};
+use crate::storage::memory::MemoryStore;
 use crate::{Msg, Stored};
+use paxos_model::kv::{Command, Put};
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::Entry;
+use paxos_model::replica::message::{Act, Entry, Outcome};
 
 struct NoPeers;
 
@@ -31,4 +33,33 @@ fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
     assert!(matches!(driver.next_order(due), Some(Order::Probe)));
     driver.take_report(Report::Room(false, Usage { used: 100, limit: 100 }), due).expect("it goes on");
     assert!(matches!(driver.next_order(due), Some(Order::Commit(_))), "after the probe comes the commit");
+}
+
+#[test]
+fn a_value_is_written_or_refused_at_once_when_the_memory_runs_out() {
+    let (now, id) = (Instant::now(), Id::from(0));
+    let (configuration, options) = (Configuration::of_voters(1), Options::default());
+    let settings = Settings { id, configuration, options, inputs_max: 8 };
+    let (router, mut store) =
+        (Arc::new(OutputRouter::new(id, Arc::new(NoPeers), None)), MemoryStore::of_machine("c", 0));
+    let mut driver = ReplicaDriver::new(&settings, None, Usage { used: 0, limit: 1 << 30 }, router.clone(), 1, now);
+    driver.run_out(&Timer::Election, now);
+    let [mut admitted, mut late] = [Pressure::Low, Pressure::Exhausted].map(|pressure| {
+        driver.set_pressure(pressure);
+        let puts = vec![Put { key: "k".into(), val: "v".into(), ver: None }];
+        let request = Request::Write { session: None, act: Act::Apply(Command::Write { puts, atomic: false }) };
+        let (number, answer) = router.clients().begin(&request, 1000, now).unwrap();
+        driver.take_request((number, request), now);
+        answer
+    });
+    // The clock stands still, so no deadline ends a request.
+    for _ in 0..20 {
+        while driver.take_own(now) {}
+        driver.run_timers(now);
+        if let Some(order) = driver.next_order(now) {
+            driver.take_report(order.carry_out(&mut store, &router), now).unwrap();
+        }
+    }
+    assert!(matches!(admitted.try_recv(), Ok(ClientAnswer::Outcome(Outcome::Done(_)))));
+    assert!(matches!(late.try_recv(), Ok(ClientAnswer::Full)));
 }
