@@ -36,6 +36,15 @@ fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
     assert_eq!(status, 0, "{said}");
     target.done("GET", "/readyz", Value::Null);
     assert_eq!(target.done("GET", "/kvstore/b", Value::Null)["val"], "old");
+
+    // The second time, the revision rises only by the time that has passed.
+    let (again, lines, file) = (at_level(3), target.backup(), file_of(&to));
+    assert!(target.kv(&["restore", "--resume", &file], 1).contains("no restore of this data was begun"));
+    let target = Caller(&again, "");
+    target.done("POST", "/restore", json!({"begin": {"revision": lines[1]["revision"]}}));
+    target.done("POST", "/restore", json!({"records": [lines[2]]}));
+    target.kv(&["restore", "--resume", &file], 0);
+    assert_eq!(target.done("GET", "/kvstore/b", Value::Null)["val"], "old");
 }
 
 /// A cluster whose backup has 12 MiB.
