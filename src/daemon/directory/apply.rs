@@ -62,8 +62,9 @@ pub async fn apply(plan: &Plan, found: Found, inputs: Inputs<'_>) -> Result<(), 
             let place = if step == Step::Retire { &operation.found.paths.store } else { operation.folder() };
             let why = format!("{} cannot be written: {error}", place.display());
             if !plan.may_fail(step) {
+                let is_undecided = matches!(step, Step::BeginNew | Step::FillNew | Step::LinkSeed);
                 operation.free_space();
-                return Err(why);
+                return Err(if is_undecided { format!("{why}. The old data is unchanged") } else { why });
             }
             let effect =
                 if step == Step::Retire { "It is not retired: start no node on it" } else { "Unused files stay" };
@@ -113,16 +114,19 @@ impl Operation<'_> {
             }
             Need::Space => {
                 let (bytes, freed) = match &self.inputs.new {
-                    // This is a lower bound. The store tells its real size before the deciding step.
+                    // This is a lower bound. The store tells its real size before the deciding
+                    // step.
                     Some(new) => (new.state.snapshot.machine.present_bytes(), self.discarded_bytes()),
                     None => (self.inputs.seed_bytes, self.etcd().1.freed_bytes(self.etcd().0)),
                 };
                 let (needed, free) = (space_for(bytes), free_bytes(existing(self.folder())).saturating_add(freed));
                 if needed >= free {
+                    let most = self.inputs.new.as_ref().map(|_| space_for(3 * bytes).div_ceil(1 << 20));
+                    let most = most.map(|mib| format!(". It may need up to {mib} MiB")).unwrap_or_default();
                     let (needed, folder, free) = (needed.div_ceil(1 << 20), self.folder().display(), free >> 20);
                     return Err(format!(
                         "nothing was changed: the new store needs more than {needed} MiB, and the file system of {folder} has \
-                         {free} MiB of free space"
+                         {free} MiB of free space{most}"
                     ));
                 }
             }
@@ -160,10 +164,7 @@ impl Operation<'_> {
                 let usage = building.usage();
                 if usage.is_nearly_full() && usage.limit < (cluster.config.store_max_mib as u64) << 20 {
                     let needed = space_for(usage.used).div_ceil(1 << 20);
-                    return Err(format!(
-                        "the new store needs more than {needed} MiB of free space. The old one is unchanged"
-                    )
-                    .into());
+                    return Err(format!("the new store needs more than {needed} MiB of free space").into());
                 }
                 if etcd.is_some() {
                     files::write(&new.join(BOOTSTRAP_FILE), &self.inputs.bootstrap)?;

@@ -1,7 +1,7 @@
 //! Carries out the operations that replace a store, for both binaries.
 //!
-//! [`inspect`] reads the facts, [`paxos_model::storage::planner`] decides, and [`apply`] changes the
-//! files. Nothing here decides what is done, or in which order.
+//! [`inspect`] reads the facts, [`paxos_model::storage::planner`] decides, and [`apply`] changes
+//! the files. Nothing here decides what is done, or in which order.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -39,7 +39,8 @@ pub async fn succeed(config: &Config, (index, number): (usize, u64), start: Star
     }
     let paths = Paths { store: origin.data, new: node.data.clone(), etcd: None };
     let found = inspect(Request::Succeed, paths, &Settings::default())?;
-    // A drill and a recovery at a new address look alike, and the real cluster serves beside a drill.
+    // A drill and a recovery at a new address look alike, and the real cluster serves beside a
+    // drill.
     if !takes_address && plan(Request::Succeed, &found.facts) == Err(Refusal::NewIsOutdated) {
         tracing::warn!(
             "{} has been in use since this store was recovered from it. Unless this is a drill, stop this node, and run \

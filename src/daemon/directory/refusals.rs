@@ -1,10 +1,10 @@
 //! The planner's refusals in words, each with its remedy.
 
 use super::inspect::Found;
-use super::origin::{ORIGIN_FILE, why_retired};
+use super::origin::why_retired;
 use crate::join_command::word;
 use crate::storage::OpenError;
-use paxos_model::storage::planner::{Plan, Refusal, Request, plan};
+use paxos_model::storage::planner::{NewStore, Plan, Refusal, Request, plan};
 use paxos_runtime::storage::STORE_FILE;
 
 impl Found {
@@ -35,9 +35,14 @@ impl Found {
             Refusal::NewIsUnfinished => {
                 format!("{new} is left from an interrupted `node recover`: run that command again")
             }
+            Refusal::NewIsOutdated if matches!(self.facts.new, NewStore::Built { has_run: true, .. }) => format!(
+                "nothing was changed: {new} was recovered from {store}, and both have been in use since, so each may \
+                 have writes that the other lacks. `kv backup --data` shows their keys. To keep {new}, stop the old \
+                 cluster, and move {store} aside. Otherwise run `node recover` again, into another directory"
+            ),
             Refusal::NewIsOutdated if self.request == Request::Succeed => format!(
                 "nothing was changed: {new} was recovered from {store}, whose data has been in use since. Run `node recover` \
-                 again. To start without the later writes, delete {new}/{ORIGIN_FILE}"
+                 again. To start without the later writes, move {store} aside"
             ),
             Refusal::NewIsOutdated => format!(
                 "nothing was changed: {store} is missing, and {new} is left from an interrupted --force-new-cluster, so it \

@@ -30,11 +30,12 @@ impl Identity {
 
     /// A node with this cluster's name has answered at the address of founder `dialed`. `founders`
     /// has the digests of this node's list of founders and of the peer's; 0 for a node that joined.
+    /// If a peer with this node's list `has_voted`, their cluster exists, and needs this node.
     #[doc(hidden)]
-    pub fn heed_founders(&mut self, dialed: Id, founders: [u64; 2], view: &View) {
+    pub fn heed_founders(&mut self, (dialed, has_voted): (Id, bool), founders: [u64; 2], view: &View) {
         let [own, other] = founders;
         if own == other {
-            self.record.lone_founder.take_if(|founder| *founder == dialed);
+            self.record.lone_founder.take_if(|founder| *founder == dialed || has_voted);
         } else if other != 0 && view.is_restored && self.may_be_lost_disk(view) {
             LaterPoint::FounderRestoredAlone.hit();
             self.record.lone_founder = Some(dialed);

@@ -63,7 +63,8 @@ pub struct Survivor {
     pub is_seeded: bool,
 }
 
-/// What a new store is made from. It changes with each write, but not with a start without a quorum.
+/// What a new store is made from. It changes with each write, but not with a start without a
+/// quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Source {
     /// The disk ID.

@@ -17,7 +17,7 @@ use crate::transport::wire::tcp_frames::{HELLO_MAX, read, write};
 use paxos_client::tls_errors::REVOKED;
 use paxos_model::identity::lineage::descends_from;
 use paxos_model::identity::repair::Request;
-use paxos_model::identity::{Contact, Greeting, Identity, Participation, Refusal};
+use paxos_model::identity::{Contact, Greeting, History, Identity, Participation, Refusal};
 use stateright::actor::Id;
 use std::convert::Infallible;
 use std::io;
@@ -182,7 +182,8 @@ async fn introduce(
     }
     if let Some(peer) = peer.as_ref().filter(|peer| peer.hello.cluster == book.me.cluster && pins.is_restored) {
         let founders = [pins.roster.founders(), peer.founders];
-        pins.apply(|identity, view| identity.heed_founders(id(node), founders, view));
+        let has_voted = peer.addendum.as_ref().is_some_and(|it| it.testimony.history != History::Blank);
+        pins.apply(|identity, view| identity.heed_founders((id(node), has_voted), founders, view));
     }
     let is_of_other_cluster = matches!(verdict, Err(Rejection::Cluster(_)))
         || peer.as_ref().is_some_and(|peer| peer.hello.cluster != book.me.cluster);

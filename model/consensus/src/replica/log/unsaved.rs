@@ -16,7 +16,8 @@ use crate::replica::ballot::Slot;
 /// What a node remembers between two resend ticks. It begins again with each start of the replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Unsaved {
-    /// The slots below this one follow from what is stored, so their entries are not compared again.
+    /// The slots below this one follow from what is stored, so their entries are not compared
+    /// again.
     implied: Slot,
     /// The slots below this one were decided at the previous tick.
     due: Slot,

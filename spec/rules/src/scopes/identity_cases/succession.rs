@@ -76,18 +76,18 @@ pub(super) fn cases(tables: &Tables<'_>) {
 fn lone_founders(tables: &Tables<'_>) {
     let restored =
         |c: &mut Case| (c.view.history, c.view.is_restored, c.record.origin) = (History::Blank, true, Origin::Implicit);
-    // Node 1 answers as a founder, as a node that has joined, alone, and as a founder again.
+    // Each answer has a node and its number of founders. Only node 3 has voted.
     let t = tables.ask("whether a founder waits after each answer", |c| {
         let mut identity = c.identity();
-        [(1, 3), (1, 0), (1, 1), (2, 3), (1, 3)].map(|(node, founders): (usize, u64)| {
-            identity.heed_founders(node.into(), [3, founders], &c.view);
+        [(1, 3), (1, 0), (1, 1), (2, 3), (1, 3), (1, 1), (3, 0), (3, 3)].map(|(node, founders): (usize, u64)| {
+            identity.heed_founders((node.into(), node == 3), [3, founders], &c.view);
             identity.is_excluded() && identity.record().lone_founder == Some(1.into())
         })
     });
     let t = t.given(restored);
-    t.is("it is restored, and has not voted", [false, false, true, true, false]);
-    t.case("it has voted", |c| c.view.history = History::Voted, [false; 5]);
-    t.case("it has no snapshot", |c| c.view.is_restored = false, [false; 5]);
+    t.is("it is restored, and has not voted", [false, false, true, true, false, true, true, false]);
+    t.case("it has voted", |c| c.view.history = History::Voted, [false; 8]);
+    t.case("it has no snapshot", |c| c.view.is_restored = false, [false; 8]);
     let t = tables.ask("whether its disk may be erased", |c| Identity::has_nothing_to_lose(&c.view));
     t.is("it has data", false);
     t.case("it has only a snapshot", restored, false);
