@@ -132,11 +132,11 @@ pub(super) fn check(
     if let Some(extra) = leased_extras.iter().find(|extra| input.leases.contains(&extra.lease)) {
         return Err(refusal(extra));
     }
-    let is_unfinished = if cluster.revision().is_some() { is_unfinished(client)? } else { None };
     // If the backup's own cluster was restored a short time before, the clock is only a little
     // ahead.
-    let follows_clock = is_unfinished.is_some_and(|is_unfinished| is_unfinished || origin == Origin::File)
-        && revision >= Some(RAISED_REVISION);
+    let follows_clock = is_raised
+        && revision >= Some(RAISED_REVISION)
+        && is_unfinished(client)?.is_some_and(|is_unfinished| is_unfinished || origin == Origin::File);
     let jump_min = if follows_clock { 1 } else { RAISED_REVISION };
     // Equal keys prove no restore: the cluster from which the backup was taken has them, too.
     let never_begun =
@@ -150,7 +150,7 @@ pub(super) fn check(
         return Err(Failure::Refused(format!("nothing was written: {why}")));
     }
     // An import brings no users and no settings, so it may go on with keys that etcd has gained.
-    let is_idle = origin == Origin::File && is_unfinished == Some(false);
+    let is_idle = origin == Origin::File && cluster.revision().is_some() && is_unfinished(client)? == Some(false);
     let has_ended = has_users || is_idle && has_revisions && !never_begun;
     match lacking {
         // A restore writes these values before anything that raises the floor, and before it ends.

@@ -140,9 +140,18 @@ fn note(names: &Names, request: &[u8]) {
     }
 }
 
+/// `kv` passes over an endpoint that is not ready, such as a new node that still registers.
+fn three_ready() -> Cluster {
+    let cluster = Cluster::started(3, &[]);
+    for node in 0..3 {
+        until("readiness", || cluster.ask(node, "GET", "/readyz", None).filter(|answer| answer.status == 200));
+    }
+    cluster
+}
+
 #[test]
 fn a_write_at_a_node_that_hangs_is_sent_to_the_next_under_the_same_name_and_done_once() {
-    let cluster = Cluster::started(3, &[]);
+    let cluster = three_ready();
     until("a leader", || cluster.get(0, "k").filter(|answer| answer.status == 200));
     // A follower hangs, so that the write need not wait for an election.
     let leader = cluster.leader(0);
@@ -182,7 +191,7 @@ fn a_write_at_a_node_that_hangs_is_sent_to_the_next_under_the_same_name_and_done
 
 #[test]
 fn a_write_whose_answer_is_lost_is_sent_again_and_done_once() {
-    let cluster = Cluster::started(3, &[]);
+    let cluster = three_ready();
     until("a leader", || cluster.get(0, "k").filter(|answer| answer.status == 200));
     let lossy = lossy(&cluster.stores[0]);
     let (status, out, err) = kv(&[lossy.clone(), cluster.stores[1].clone()], &["put", "k", "v"]);
