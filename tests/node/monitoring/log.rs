@@ -95,6 +95,8 @@ fn a_node_that_cannot_start_says_why_in_one_line_to_a_late_reader() {
 #[test]
 fn the_log_alone_tells_who_leads_and_who_is_missing() {
     let cluster = Cluster::new(3, &[]);
+    // Nodes that bootstrap by themselves listen first, for most of the time until "no quorum".
+    (0..3).for_each(|node| cluster.init(node));
     let mut nodes: Vec<Option<Logged>> = (0..3).map(|node| Some(Logged::start(&cluster, node, &[]))).collect();
     // The leader that a node follows, once it is another one than before.
     let leader = |node: usize, before: Option<usize>| {
