@@ -1,0 +1,335 @@
+//! Serves clients whose `:authority` is not the authority of a URI.
+//!
+//! etcd ignores that header, and its clients fill it with lists of endpoints, URLs and paths. `h2`
+//! refuses such requests, and has no option to accept them. So this socket replaces the value.
+//!
+//! A client sends the same value with every call, so the first header block decides. If its value
+//! is valid, the connection passes through untouched. Otherwise every block is transcoded, because
+//! HPACK lets a block refer to the fields of earlier ones. Other frames always pass as they arrive.
+//!
+//! Errors are left to `h2`: from a malformed or abusive block on, it gets the client's own bytes.
+//! It cannot misread them. Transcoded blocks leave its HPACK table empty, so a reference to one of
+//! their fields is an error, and never means another field.
+
+use crate::api::http::HEAD_MAX;
+use bytes::{Buf, BytesMut};
+use httlib_huffman::DecoderSpeed;
+use hyper::http::uri::Authority;
+use loona_hpack::decoder::{Decoder, DecoderError};
+use loona_hpack::encoder::encode_integer_into;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// No host has a name under `.invalid` (RFC 6761), so no check of the host trusts this one.
+const REPLACEMENT: &[u8] = b"authority.invalid";
+
+/// HTTP/2's default for `SETTINGS_MAX_FRAME_SIZE`. The server must not announce more.
+const PAYLOAD_MAX: usize = 16 << 10;
+/// HTTP/2's default for `SETTINGS_HEADER_TABLE_SIZE`. The server must not announce more.
+const TABLE_BYTES: usize = 4096;
+/// `h2` closes the connection if a header block has more frames.
+const BLOCK_FRAMES_MAX: usize = HEAD_MAX / PAYLOAD_MAX * 5 / 4 + 2;
+/// `h2` closes the connection if a header block decodes to more bytes.
+const DECODED_MAX: usize = 4 * HEAD_MAX;
+/// The bytes that HTTP/2 counts for a field, beside its name and value.
+const FIELD_OVERHEAD: usize = 32;
+
+const PREFACE_BYTES: usize = 24;
+const FRAME_HEAD_BYTES: usize = 9;
+const PRIORITY_BYTES: usize = 5;
+
+// Frame types.
+const HEADERS: u8 = 0x1;
+const CONTINUATION: u8 = 0x9;
+
+// Frame flags.
+const END_STREAM: u8 = 0x1;
+const END_HEADERS: u8 = 0x4;
+const PADDED: u8 = 0x8;
+const PRIORITY: u8 = 0x20;
+
+/// A client's socket, on which `h2` reads a valid `:authority`.
+pub(super) struct AnyAuthority<S> {
+    stream: S,
+    /// `None` once the connection passes through.
+    transcoder: Option<Box<Transcoder>>,
+    /// The bytes that `h2` reads next. No block is decoded while any are left, which bounds them.
+    output: BytesMut,
+}
+
+impl<S> AnyAuthority<S> {
+    /// `stream` begins with the client's preface.
+    pub(super) fn new(stream: S) -> Self {
+        let mut decoder = Decoder::new();
+        decoder.set_max_allowed_table_size(TABLE_BYTES);
+        let transcoder = Transcoder { input: BytesMut::new(), passing: PREFACE_BYTES, decoder, has_replaced: false };
+        AnyAuthority { stream, transcoder: Some(Box::new(transcoder)), output: BytesMut::new() }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        while this.output.is_empty() {
+            let Some(transcoder) = &mut this.transcoder else {
+                return Pin::new(&mut this.stream).poll_read(cx, buffer);
+            };
+            match transcoder.next_output() {
+                Ok(output) => this.output = output,
+                Err(Stop::PassThrough) => {
+                    this.output = std::mem::take(&mut transcoder.input);
+                    this.transcoder = None;
+                }
+                Err(Stop::Incomplete) => {
+                    let before = buffer.filled().len();
+                    ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
+                    let read = &buffer.filled()[before..];
+                    let (is_end, passed) = (read.is_empty(), transcoder.receive(read));
+                    buffer.set_filled(before + passed);
+                    if is_end || passed > 0 {
+                        return Poll::Ready(Ok(()));
+                    }
+                }
+            }
+        }
+        let count = this.output.len().min(buffer.remaining());
+        buffer.put_slice(&take_front(&mut this.output, count));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for AnyAuthority<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+/// Takes the allocation along with the last byte, so that an idle connection has no buffer.
+fn take_front(bytes: &mut BytesMut, count: usize) -> BytesMut {
+    if count == bytes.len() { std::mem::take(bytes) } else { bytes.split_to(count) }
+}
+
+/// Why the transcoder has no output.
+enum Stop {
+    Incomplete,
+    /// The connection needs no transcoding, or has an error that `h2` will report.
+    PassThrough,
+}
+
+struct Transcoder {
+    /// The client's bytes that have not passed yet: at most one header block and one read.
+    input: BytesMut,
+    /// The bytes left of the preface, or of a frame that passes unchanged.
+    passing: usize,
+    decoder: Decoder<'static>,
+    has_replaced: bool,
+}
+
+impl Transcoder {
+    /// Returns how many of the bytes can stay in the reader's buffer, and keeps the rest.
+    fn receive(&mut self, bytes: &[u8]) -> usize {
+        let passed = if self.input.is_empty() { skip_to_block(bytes, &mut self.passing) } else { 0 };
+        self.input.extend_from_slice(&bytes[passed..]);
+        passed
+    }
+
+    fn next_output(&mut self) -> Result<BytesMut, Stop> {
+        let passed = skip_to_block(&self.input, &mut self.passing);
+        if passed > 0 {
+            return Ok(take_front(&mut self.input, passed));
+        }
+        let block = Block::parse(&self.input)?;
+        let fields = self.transcode(&block.fields).filter(|_| self.has_replaced).ok_or(Stop::PassThrough)?;
+        take_front(&mut self.input, block.wire_bytes);
+        Ok(block.frames_with(&fields))
+    }
+
+    /// Encodes each field as a literal. Returns `None` if the block is malformed or abusive.
+    fn transcode(&mut self, mut fields: &[u8]) -> Option<Vec<u8>> {
+        let (mut literals, mut field, mut decoded) = (Vec::new(), Vec::new(), 0);
+        // The decoder gets one field at a time, since its callback cannot stop it at the limit.
+        while !fields.is_empty() {
+            take_field(&mut fields, &mut field)?;
+            let outcome = self.decoder.decode_with_cb(&field, |name, value| {
+                let is_refused = *name == *b":authority" && Authority::try_from(&*value).is_err();
+                self.has_replaced |= is_refused;
+                decoded += name.len() + value.len() + FIELD_OVERHEAD;
+                if decoded < HEAD_MAX {
+                    put_literal(&mut literals, &name, if is_refused { REPLACEMENT } else { &value });
+                }
+            });
+            match outcome {
+                Ok(()) if decoded <= DECODED_MAX => {}
+                // The decoder has resized its table, which is legal before the first field.
+                Err(DecoderError::SizeUpdateAtEnd) if decoded == 0 => {}
+                _ => return None,
+            }
+        }
+        if decoded >= HEAD_MAX {
+            // For this, `h2` refuses only the request. All literals might take too many frames.
+            literals.clear();
+            put_literal(&mut literals, b"oversized", &vec![b'x'; HEAD_MAX]);
+        }
+        Some(literals)
+    }
+}
+
+/// Counts the bytes before the next header block or incomplete frame head. `passing` carries the
+/// remaining length of a frame from one call to the next.
+fn skip_to_block(bytes: &[u8], passing: &mut usize) -> usize {
+    let mut end = *passing;
+    while let Some(head) = bytes.get(end..).and_then(FrameHead::parse).filter(|head| head.kind != HEADERS) {
+        end += FRAME_HEAD_BYTES + head.length;
+    }
+    *passing = end.saturating_sub(bytes.len());
+    end.min(bytes.len())
+}
+
+struct FrameHead {
+    length: usize,
+    kind: u8,
+    flags: u8,
+    stream: u32,
+}
+
+impl FrameHead {
+    fn parse(bytes: &[u8]) -> Option<FrameHead> {
+        let mut head = bytes.get(..FRAME_HEAD_BYTES)?;
+        let (length, kind, flags) = (head.get_uint(3) as usize, head.get_u8(), head.get_u8());
+        Some(FrameHead { length, kind, flags, stream: head.get_u32() & 0x7fff_ffff })
+    }
+}
+
+fn put_frame(output: &mut BytesMut, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+    for part in [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload] {
+        output.extend_from_slice(part);
+    }
+}
+
+/// A `HEADERS` frame with its `CONTINUATION` frames.
+struct Block {
+    first: FrameHead,
+    priority: Vec<u8>,
+    fields: Vec<u8>,
+    wire_bytes: usize,
+}
+
+impl Block {
+    /// Copies nothing until the block is complete, since this runs again after each read.
+    fn parse(input: &[u8]) -> Result<Block, Stop> {
+        let first = FrameHead::parse(input).ok_or(Stop::Incomplete)?;
+        let (mut rest, mut payloads) = (input, [&[][..]; BLOCK_FRAMES_MAX]);
+        for index in 0..BLOCK_FRAMES_MAX {
+            let head = FrameHead::parse(rest).ok_or(Stop::Incomplete)?;
+            if head.length > PAYLOAD_MAX || head.stream != first.stream || (index > 0 && head.kind != CONTINUATION) {
+                return Err(Stop::PassThrough);
+            }
+            (payloads[index], rest) = rest[FRAME_HEAD_BYTES..].split_at_checked(head.length).ok_or(Stop::Incomplete)?;
+            if head.flags & END_HEADERS != 0 {
+                let priority = take_padding_and_priority(&mut payloads[0], first.flags).ok_or(Stop::PassThrough)?;
+                return Ok(Block { first, priority, fields: payloads.concat(), wire_bytes: input.len() - rest.len() });
+            }
+        }
+        Err(Stop::PassThrough)
+    }
+
+    /// Padding is dropped, and lengths may change: flow control counts only `DATA`.
+    fn frames_with(&self, fields: &[u8]) -> BytesMut {
+        let payloads = [&self.priority, fields].concat();
+        let mut frames = BytesMut::with_capacity(payloads.len() + BLOCK_FRAMES_MAX * FRAME_HEAD_BYTES);
+        let (mut rest, mut kind, mut flags) = (&payloads[..], HEADERS, self.first.flags & (END_STREAM | PRIORITY));
+        while rest.len() > PAYLOAD_MAX {
+            put_frame(&mut frames, kind, flags, self.first.stream, &rest[..PAYLOAD_MAX]);
+            (rest, kind, flags) = (&rest[PAYLOAD_MAX..], CONTINUATION, 0);
+        }
+        put_frame(&mut frames, kind, flags | END_HEADERS, self.first.stream, rest);
+        frames
+    }
+}
+
+/// Leaves only the fields in the payload of `HEADERS`, and returns the priority.
+fn take_padding_and_priority(payload: &mut &[u8], flags: u8) -> Option<Vec<u8>> {
+    let padding = if flags & PADDED == 0 { 0 } else { *payload.split_off_first()? };
+    *payload = &payload[..payload.len().checked_sub(padding.into())?];
+    let length = if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES };
+    payload.split_off(..length).map(Vec::from)
+}
+
+/// Moves one field or table size update (RFC 7541, section 6) to `field`, without Huffman coding.
+/// `loona_hpack` builds its Huffman table for each string, which can take seconds for one block.
+fn take_field(fields: &mut &[u8], field: &mut Vec<u8>) -> Option<()> {
+    let start = *fields;
+    let (prefix_bits, is_literal) = match start.first()? {
+        0x80.. => (7, false),
+        0x40.. => (6, true),
+        0x20.. => (5, false),
+        _ => (4, true),
+    };
+    let has_name = take_integer(fields, prefix_bits)? == 0;
+    start[..start.len() - fields.len()].clone_into(field);
+    let strings = if is_literal { 1 + usize::from(has_name) } else { 0 };
+    for _ in 0..strings {
+        let is_huffman = fields.first()? & 0x80 != 0;
+        let length = take_integer(fields, 7)?;
+        let (string, mut plain) = (fields.split_off(..length)?, Vec::new());
+        if is_huffman {
+            httlib_huffman::decode(string, &mut plain, DecoderSpeed::FourBits).ok()?;
+        }
+        put_string(field, if is_huffman { &plain } else { string });
+    }
+    Some(())
+}
+
+/// RFC 7541, section 5.1. As in `h2`, an integer has at most five bytes.
+fn take_integer(bytes: &mut &[u8], prefix_bits: u8) -> Option<usize> {
+    let mask = (1 << prefix_bits) - 1;
+    let mut value = usize::from(*bytes.split_off_first()?) & mask;
+    if value < mask {
+        return Some(value);
+    }
+    for shift in [0, 7, 14, 21] {
+        let byte = bytes.split_off_first()?;
+        value += usize::from(byte & 0x7f) << shift;
+        if byte & 0x80 == 0 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+/// A field that does not enter the table (RFC 7541, section 6.2.2).
+fn put_literal(output: &mut Vec<u8>, name: &[u8], value: &[u8]) {
+    output.push(0);
+    put_string(output, name);
+    put_string(output, value);
+}
+
+fn put_string(output: &mut Vec<u8>, string: &[u8]) {
+    encode_integer_into(string.len(), 7, 0, output).expect("a vector takes every write");
+    output.extend_from_slice(string);
+}
+
+#[cfg(test)]
+mod tests;

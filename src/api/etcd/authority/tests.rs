@@ -1,0 +1,262 @@
+use super::*;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use loona_hpack::Encoder;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use std::task::Waker;
+use tokio::io::{AsyncReadExt, duplex, join};
+
+/// The preface, and an empty `SETTINGS` frame.
+const OPENING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+const LIST: &[u8] = b"127.0.0.1:2379,127.0.0.2:2379,127.0.0.3:2379";
+const DATA: u8 = 0;
+const READ_MAX: usize = 20_000;
+
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> BytesMut {
+    let mut frame = BytesMut::new();
+    put_frame(&mut frame, kind, flags, stream, payload);
+    frame
+}
+
+/// A POST to `http://authority/` with `more` encoded fields, and no body.
+fn request(stream: u32, authority: &[u8], more: &[u8]) -> BytesMut {
+    let mut fields = vec![0x83, 0x86, 0x84];
+    put_literal(&mut fields, b":authority", authority);
+    fields.extend(more);
+    let first = FrameHead { length: 0, kind: HEADERS, flags: END_STREAM, stream };
+    Block { first, priority: vec![], fields: vec![], wire_bytes: 0 }.frames_with(&fields)
+}
+
+fn literal(name: &str, value: &[u8]) -> Vec<u8> {
+    let mut field = Vec::new();
+    put_literal(&mut field, name.as_bytes(), value);
+    field
+}
+
+/// A field that enters the table with 4,033 bytes, and `count` references to it.
+fn expanding(count: usize) -> Vec<u8> {
+    [&[0x40], &literal("a", &[b'a'; 4000])[1..], &vec![0xbe; count]].concat()
+}
+
+#[derive(Debug, Default, PartialEq)]
+struct Served {
+    requests: Vec<String>,
+    error: Option<h2::Reason>,
+    replies: Vec<u8>,
+}
+
+/// What `h2` makes of `input` on a connection that stays open.
+fn serve(input: &[u8], is_transcoded: bool) -> Served {
+    let (mut served, (silence, _client)) = (Served::default(), duplex(1));
+    let mut socket = AnyAuthority::new(join(AsyncReadExt::chain(input, silence), &mut served.replies));
+    socket.transcoder.take_if(|_| !is_transcoded);
+    let handshake = h2::server::Builder::new().max_header_list_size(HEAD_MAX as u32).handshake::<_, Bytes>(socket);
+    let (mut connection, mut streams) = (handshake.now_or_never().unwrap().unwrap(), Vec::new());
+    while let (None, Some(Some(accepted))) = (served.error, connection.accept().now_or_never()) {
+        match accepted {
+            Ok(stream) => streams.push(stream),
+            Err(error) => served.error = Some(error.reason().unwrap()),
+        }
+    }
+    for (request, _) in streams {
+        let (head, mut body) = request.into_parts();
+        let data: Vec<_> = std::iter::from_fn(|| body.data().now_or_never()??.ok()).collect();
+        let trailers = body.trailers().now_or_never();
+        served.requests.push(format!("{} {:?} {data:?} {trailers:?}", head.uri, head.headers));
+    }
+    drop(connection);
+    served
+}
+
+/// Gives at most `piece_max` bytes a read, and often none yet.
+struct Pieces<'a> {
+    bytes: &'a [u8],
+    piece_max: usize,
+    random: StdRng,
+}
+
+impl AsyncRead for Pieces<'_> {
+    fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Pieces { bytes, piece_max, random } = self.get_mut();
+        let count @ 1.. = random.random_range(0..=*piece_max) else { return Poll::Pending };
+        buffer.put_slice(bytes.split_off(..count.min(bytes.len()).min(buffer.remaining())).unwrap());
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Reads `bytes` through the socket at random splits, and checks its buffers after each read.
+fn read_split(bytes: &[u8], piece_max: usize, seed: u64) -> Vec<u8> {
+    let mut socket = AnyAuthority::new(Pieces { bytes, piece_max, random: StdRng::seed_from_u64(seed) });
+    let (mut output, mut space) = (Vec::new(), vec![0; READ_MAX + 1]);
+    loop {
+        let mut buffer = ReadBuf::new(&mut space[..=socket.stream.random.random_range(1..=piece_max)]);
+        buffer.put_slice(b"!");
+        let poll = Pin::new(&mut socket).poll_read(&mut Context::from_waker(Waker::noop()), &mut buffer);
+        let held = socket.output.len() + socket.transcoder.as_ref().map_or(0, |it| it.input.len());
+        assert!(held <= BLOCK_FRAMES_MAX * (FRAME_HEAD_BYTES + PAYLOAD_MAX) + READ_MAX, "seed {seed}");
+        match (poll.map(Result::unwrap), buffer.filled().strip_prefix(b"!").unwrap()) {
+            (Poll::Pending, read) => assert!(read.is_empty()),
+            (Poll::Ready(()), []) => return output,
+            (Poll::Ready(()), read) => output.extend(read),
+        }
+    }
+}
+
+#[test]
+fn only_a_refused_authority_is_replaced() {
+    let host = literal("host", b"a:1,b:2");
+    let calls = |name| [OPENING, &request(1, name, &[]), &request(3, b"kv:1", &[]), &request(5, name, &host)].concat();
+    let expected = serve(&calls(REPLACEMENT), false);
+    assert_eq!(expected.requests.len(), 3);
+    for authority in [
+        LIST,
+        b"127.0.0.1:1%2C127.0.0.2:2",
+        b"[::1]:1,[::1]:2",
+        b"localhost:2379/",
+        b"http://localhost",
+        b"#initially=[a:1;b:2]",
+        b"/run/etcd.sock",
+        b"run%2Fetcd.sock",
+        b"",
+        b"\xff\0\n",
+    ] {
+        assert!(serve(&calls(authority), false).requests.len() <= 1, "{}", authority.escape_ascii());
+        assert_eq!(serve(&calls(authority), true), expected);
+    }
+    for byte in 0..=255 {
+        assert_eq!(serve(&[OPENING, &request(1, &[b'a', byte], &[])].concat(), true).requests.len(), 1);
+    }
+}
+
+#[test]
+fn an_ordinary_connection_passes_through_and_keeps_no_memory() {
+    let input = [OPENING, &request(1, b"kv:1", &expanding(1)), &request(3, LIST, &[])].concat();
+    let (mut socket, mut output) = (AnyAuthority::new(&input[..]), Vec::new());
+    socket.read_to_end(&mut output).now_or_never().unwrap().unwrap();
+    assert_eq!(output, input);
+    assert!(socket.transcoder.is_none() && !socket.output.try_reclaim(1));
+}
+
+#[test]
+fn settings_and_incomplete_data_frames_are_not_held_back() {
+    assert_eq!(serve(OPENING, true), serve(OPENING, false));
+    let data = &frame(DATA, 0, 1, &[7; 1000])[..100];
+    assert!(read_split(&[OPENING, &request(1, LIST, &[]), data].concat(), 1, 0).ends_with(data));
+}
+
+#[test]
+fn large_and_malformed_blocks_are_treated_as_without_the_transcoder() {
+    let with = |fields: &[u8]| request(3, b"kv", fields).to_vec();
+    // The four pseudo-headers and this field's name count 201 bytes.
+    let sized = |bytes: usize| with(&literal("a", &vec![b'a'; bytes - 201]));
+    let begun = |rest: &[u8]| [&frame(HEADERS, 0, 3, &[0x83, 0x86, 0x84]), rest].concat();
+    let end = frame(CONTINUATION, END_HEADERS, 3, &[]);
+    let framed = |count: usize| begun(&[&frame(CONTINUATION, 0, 3, &[]).repeat(count - 2), &end[..]].concat());
+    // `None` stands for a closed connection.
+    for (case, block, requests) in [
+        ("largest head", sized(HEAD_MAX - 1), Some(3)),
+        ("oversized head", sized(HEAD_MAX), Some(2)),
+        ("huge head", sized(2 * HEAD_MAX), None),
+        ("expands to many frames", with(&expanding(30)), Some(3)),
+        ("expands to an oversized head", with(&expanding(128)), Some(2)),
+        ("expands to an abusive head", with(&expanding(129)), None),
+        ("most frames", framed(BLOCK_FRAMES_MAX), Some(3)),
+        ("too many frames", framed(BLOCK_FRAMES_MAX + 1), None),
+        ("interrupted", begun(&frame(DATA, END_HEADERS, 3, &[])), None),
+        ("another stream", begun(&frame(CONTINUATION, END_HEADERS, 5, &[])), None),
+        ("oversized frame", frame(HEADERS, END_HEADERS, 3, &[0x20; PAYLOAD_MAX + 1]).into(), None),
+        ("too much padding", frame(HEADERS, END_HEADERS | PADDED, 3, &[2, 0]).into(), None),
+        ("depends on itself", frame(HEADERS, END_HEADERS | PRIORITY, 3, &[0, 0, 0, 3, 0]).into(), Some(2)),
+        ("oversized table", frame(HEADERS, END_HEADERS, 3, &[0x3f, 0xe2, 0x1f]).into(), None),
+        ("late table size", with(&[0x20]), None),
+        ("unknown index", with(&[0xbe]), None),
+    ] {
+        let calls = |name| [OPENING, &request(1, name, &[]), &block, &request(5, name, &[])].concat();
+        let served = serve(&read_split(&calls(LIST), READ_MAX, 0), false);
+        assert!(served == serve(&calls(REPLACEMENT), false), "{case}");
+        assert_eq!(served.error.is_none().then_some(served.requests.len()), requests, "{case}");
+    }
+}
+
+/// Valid calls with bodies and trailers. Their content depends on the seed, not on `authority`.
+fn random_calls(authority: &[u8], seed: u64) -> Vec<u8> {
+    let (mut random, mut framing) = (StdRng::seed_from_u64(seed), StdRng::seed_from_u64(!seed));
+    let (mut encoder, mut calls) = (Encoder::new(), OPENING.to_vec());
+    for (stream, flags) in [(1, 0), (3, 0), (1, END_STREAM), (5, 0), (5, END_STREAM)] {
+        let mut fields = Vec::new();
+        if random.random_ratio(1, 4) {
+            let size = TABLE_BYTES >> random.random_range(0..14);
+            encoder.set_max_table_size(size);
+            encode_integer_into(size, 5, 0x20, &mut fields).unwrap();
+        }
+        if flags == 0 {
+            fields.extend([0x83, 0x86, 0x84]);
+            fields.extend(encoder.encode([(&b":authority"[..], authority)]));
+        }
+        for _ in 0..random.random_range(0..4) {
+            let name = random.random_range(b'a'..b'h');
+            fields.extend(encoder.encode([(&[name][..], &vec![name; name.into()][..])]));
+            let last = if random.random() { b'z' } else { 0xff };
+            let value = (0..random.random_range(0..20)).map(|_| random.random_range(b' '..=last));
+            let mut coded = Vec::new();
+            httlib_huffman::encode(&value.filter(|&byte| byte != 0x7f).collect::<Vec<_>>(), &mut coded).unwrap();
+            fields.extend([0x10, 1, name, 0x80 | coded.len() as u8].iter().chain(&coded));
+        }
+        calls.extend(random_frames(&fields, flags, stream, &mut framing));
+        if flags == 0 {
+            calls.extend(frame(DATA, 0, stream, &vec![HEADERS; random.random_range(1..100)]));
+        }
+    }
+    calls
+}
+
+fn random_frames(mut fields: &[u8], flags: u8, stream: u32, random: &mut StdRng) -> BytesMut {
+    let (mut frames, mut kind) = (BytesMut::new(), HEADERS);
+    let mut flags = flags | (random.random::<u8>() & (PADDED | PRIORITY));
+    for left in (0..random.random_range(1..4)).rev() {
+        let length = if left == 0 { fields.len() } else { random.random_range(0..=fields.len()) };
+        let mut payload = vec![0; if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES }];
+        payload.extend(fields.split_off(..length).unwrap());
+        if flags & PADDED != 0 {
+            let padding = random.random_range(0..20);
+            payload = [vec![padding], payload, vec![0; padding.into()]].concat();
+        }
+        put_frame(&mut frames, kind, if left == 0 { flags | END_HEADERS } else { flags }, stream, &payload);
+        (kind, flags) = (CONTINUATION, 0);
+    }
+    frames
+}
+
+/// For a longer run, set `AUTHORITY_FUZZ_SEEDS`.
+#[test]
+fn fuzzed_input_is_bounded_and_keeps_its_meaning_at_any_split() {
+    for seed in 0..std::env::var("AUTHORITY_FUZZ_SEEDS").map_or(200, |seeds| seeds.parse().unwrap()) {
+        let mut random = StdRng::seed_from_u64(seed);
+        let piece_max = [1, 12, 200, READ_MAX][seed as usize % 4];
+        let (ordinary, mut input) = (random_calls(REPLACEMENT, seed), random_calls(LIST, seed));
+        assert_eq!(read_split(&ordinary, piece_max, seed), ordinary, "seed {seed}");
+        let served = serve(&read_split(&input, piece_max, seed), false);
+        assert_eq!((served.requests.len(), &served), (3, &serve(&ordinary, false)), "seed {seed}");
+        for _ in 0..4 {
+            let index = random.random_range(PREFACE_BYTES..input.len());
+            input[index] = random.random();
+            assert_eq!(read_split(&input, piece_max, seed), read_split(&input, READ_MAX, seed), "seed {seed}");
+            let noise: Vec<u8> = (0..random.random_range(0..40)).map(|_| random.random()).collect();
+            let huffman = [&[0x41, 0x80 | noise.len() as u8], &noise[..]].concat();
+            for rest in [&noise[..], &frame(HEADERS, random.random(), 3, &noise), &request(3, &noise, &huffman)] {
+                read_split(&[OPENING, &request(1, LIST, &[]), rest].concat(), READ_MAX, seed);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_refused_authority_is_replaced_when_it_comes_from_the_table() {
+    let calls = |authority| {
+        let indexed = [&[0x83, 0x86, 0x84, 0x40], &literal(":authority", authority)[1..]].concat();
+        let again = frame(HEADERS, END_HEADERS, 3, &[0x83, 0x86, 0x84, 0xbe]);
+        [OPENING, &frame(HEADERS, END_HEADERS, 1, &indexed), &again].concat()
+    };
+    assert_eq!(serve(&calls(LIST), true), serve(&calls(REPLACEMENT), false));
+}
