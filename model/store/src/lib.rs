@@ -24,6 +24,8 @@ mod bytes;
 mod command;
 mod coverage;
 #[doc(hidden)]
+pub mod delegation;
+#[doc(hidden)]
 pub mod dispatcher;
 mod draft;
 mod error;

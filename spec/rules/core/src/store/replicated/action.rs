@@ -1,5 +1,6 @@
 //! What can happen in a scope of level 2, and how that is told.
 
+use super::delegation::ORIGIN;
 use std::fmt;
 
 /// The digits of the hosts that reach each other. The first one leads, or tries to.
@@ -43,6 +44,12 @@ pub enum Action {
     /// So many half seconds pass, each with a write, while all hosts refuse read barriers.
     #[doc(hidden)]
     Busy(u8),
+    /// A request arrives at host 2, which delegates it to the leader of the group if it may.
+    #[doc(hidden)]
+    Delegate(Ask, Group),
+    /// All outcomes of delegations so far arrive at host 2.
+    #[doc(hidden)]
+    Outcomes,
 }
 
 /// The messages that are lost within a group.
@@ -123,6 +130,7 @@ impl Action {
             | Action::Upgrade(host)
             | Action::Resume(host) => host,
             Action::Run(group, _) | Action::Pass(_, group, _) => hosts(group).next().unwrap_or_default(),
+            Action::Delegate(..) | Action::Outcomes => ORIGIN,
             Action::Poll
             | Action::PollAll
             | Action::Outage(_)
@@ -152,6 +160,10 @@ impl fmt::Display for Action {
         match *self {
             Action::Run(group, loss) => f.write_str(&running(group, loss)),
             Action::Ask(host, ask, group, loss) => write!(f, "host {host} is asked to {ask}; {}", running(group, loss)),
+            Action::Delegate(ask, group) => {
+                write!(f, "host {ORIGIN} is asked to {ask}, and delegates if it may; {}", running(group, Loss::Nothing))
+            }
+            Action::Outcomes => write!(f, "the outcomes of all delegations so far reach host {ORIGIN}"),
             Action::Restart(host) => write!(f, "host {host} restarts"),
             Action::Reload(host) => write!(f, "a full disk sets host {host} back to what it has saved"),
             Action::Upgrade(host) => write!(f, "host {host} is upgraded"),

@@ -3,7 +3,8 @@
 
 use super::Level2Scope;
 use super::action::Action::{
-    self, Busy, Freeze, Outage, Pass, Poll, PollAll, Reload, Restart, Resume, Run, UnnoticedOutage, Upgrade,
+    self, Busy, Delegate, Freeze, Outage, Outcomes, Pass, Poll, PollAll, Reload, Restart, Resume, Run, UnnoticedOutage,
+    Upgrade,
 };
 use super::action::Ask::{
     self, Compact, Enforce, Forbid, Grant, Learner, LocalRange, Permit, Put, PutLeased, Raise, Range, ReleasedWrite,
@@ -12,9 +13,10 @@ use super::action::Ask::{
 use super::action::Others::{CutOff, Paused};
 use super::action::{Group, Loss, hosts};
 use super::judge::{
-    EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, FOUNDED_AT, INHERITED, OVERLAPPED, RAISE_OVERTAKEN, RAISE_REFUSED, RAISED,
-    READ_DENIED, REPLY_KEPT, REPLY_WITHHELD, REPORTED, SENT_AGAIN, SET_BACK, SNAPSHOT_INSTALLED, WATCH_AHEAD,
-    WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATCH_WOKEN, WRITE_DENIED,
+    ANSWERED_BEHIND, EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, FOUNDED_AT, INHERITED, OUTCOME_IGNORED, OVERLAPPED,
+    RAISE_OVERTAKEN, RAISE_REFUSED, RAISED, READ_DENIED, RENEWED_TWICE, REPLY_KEPT, REPLY_WITHHELD, REPORTED,
+    SENT_AGAIN, SET_BACK, SNAPSHOT_INSTALLED, WATCH_AHEAD, WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATCH_WOKEN,
+    WRITE_DENIED,
 };
 use super::world::Seat;
 use paxos_model::mvcc::NEWEST_LEVEL;
@@ -26,6 +28,7 @@ pub fn scopes() -> Vec<Level2Scope> {
         watches(),
         watches_compacted(),
         leases_renewed(),
+        leases_delegated(),
         leases_end(),
         leases_in_an_outage(),
         lease_granted_again(),
@@ -131,6 +134,20 @@ fn leases_renewed() -> Level2Scope {
         ],
         witnesses: vec![EXPIRED, EXPIRY_VOID, SNAPSHOT_INSTALLED],
         ..leased("leases-renewed", description, &[Pass(3, "012", Paused)])
+    }
+}
+
+fn leases_delegated() -> Level2Scope {
+    let description = "A lagging host delegates renewals, also to a deposed leader, and their outcomes come late.";
+    let (users, lease) = ([ask(Enforce, "012"), ask(Permit, "012")], [ask(Grant, "012"), ask(PutLeased, "012")]);
+    Level2Scope {
+        moves: vec![
+            (1, vec![Delegate(Renew, "01"), Delegate(Renew, "0"), Delegate(Put("b"), "01")]),
+            (2, vec![Pass(3, "01", CutOff), Pass(2, "12", Paused), ask(Forbid, "01"), Restart(2)]),
+            (1, vec![Outcomes]),
+        ],
+        witnesses: vec![ANSWERED_BEHIND, OUTCOME_IGNORED, RENEWED_TWICE, EXPIRED, WRITE_DENIED],
+        ..scope("leases-delegated", description, &[&users[..], &lease, &[Delegate(Renew, "01")]].concat())
     }
 }
 

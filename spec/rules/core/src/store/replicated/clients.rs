@@ -87,6 +87,10 @@ impl Clients {
         &self.commands[sequence as usize - 1]
     }
 
+    pub(super) fn last_sequence(&self) -> u64 {
+        self.commands.len() as u64
+    }
+
     /// Whether `host` waits for the reply to an expiry.
     pub(super) fn is_expiring(&self, host: usize) -> bool {
         let is_expiry = |sequence| matches!(&self.command(sequence).0, Command::Maintain(it) if matches!(**it, Maintenance::Expire(_)));
@@ -291,6 +295,7 @@ impl World {
             self.findings.require(SERIALIZABLE, is_withheld || done.as_ref() == Some(shown), why);
         }
         self.judge_revision(pending, shown);
+        self.delegated.note_answer(sequence, shown);
         self.findings.answers.push(format!("host {host} answers command {sequence}: {shown}"));
     }
 

@@ -58,6 +58,9 @@ pub(super) const EXPIRED: &str = "sometimes a lease expires";
 pub(super) const EXPIRY_VOID: &str = "sometimes a late expiry spares the lease";
 pub(super) const FOLLOWER_EXPIRES: &str = "sometimes a follower proposes an expiry";
 pub(super) const REPORTED: &str = "sometimes a host reports the age of the lease";
+pub(super) const ANSWERED_BEHIND: &str = "sometimes a lagging host answers a renewal with its leader's outcome";
+pub(super) const OUTCOME_IGNORED: &str = "sometimes a late outcome answers nobody";
+pub(super) const RENEWED_TWICE: &str = "sometimes both attempts of a delegated renewal are applied";
 pub(super) const RAISED: &str = "sometimes the level is raised above 1";
 pub(super) const RAISE_REFUSED: &str = "sometimes a raise is refused";
 pub(super) const RAISE_OVERTAKEN: &str = "sometimes a raise is done that names earlier members";
@@ -258,7 +261,8 @@ impl World {
         if had_lease && matches!(command, Command::Maintain(work) if matches!(**work, Maintenance::Expire(_))) {
             self.judge_expiry(host, serial);
         }
-        let shown = serial.apply(command);
+        let (before, shown) = (serial.revision, serial.apply(command));
+        self.judge_second_attempt(sequence, serial.revision != before);
         if shown == Shown::Outdated {
             self.judge.outdated.insert(sequence, self.judge.decided());
             return OUTDATED;

@@ -18,11 +18,13 @@
 //! | `judge.rs` | the properties, and the judgment of proposals and applied states |
 //! | `watches.rs` | watchers, and the judgment of what they get |
 //! | `leases.rs` | time, and the judgment of when a lease ends |
+//! | `delegation.rs` | renewals that a lagging host delegates |
 //! | `catalogue.rs` | the scopes |
 
 mod action;
 mod catalogue;
 mod clients;
+mod delegation;
 mod judge;
 mod leases;
 mod serial;

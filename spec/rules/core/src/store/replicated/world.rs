@@ -2,6 +2,7 @@
 
 use super::action::{Action, Group, Loss, hosts};
 use super::clients::Clients;
+use super::delegation::Delegated;
 use super::judge::{Judge, PROPERTIES, SET_BACK, SNAPSHOT_INSTALLED};
 use super::leases::Clock;
 use super::watches::Watcher;
@@ -58,6 +59,7 @@ pub struct World {
     pub(super) replicas: Vec<Arc<Replica<Mvcc>>>,
     pub(super) hosts: Vec<Host>,
     pub(super) clients: Clients,
+    pub(super) delegated: Delegated,
     pub(super) watchers: [Watcher; 2],
     pub(super) judge: Judge,
     /// No message outlasts an action.
@@ -103,6 +105,7 @@ impl Coarse for World {
             replicas: (0..seats.len()).map(replica).collect(),
             hosts: (1..).zip(seats).map(host).collect(),
             clients: Clients::default(),
+            delegated: Delegated::new(),
             watchers: Watcher::both(),
             judge: Judge::new(),
             network: Network::default(),
@@ -136,6 +139,8 @@ impl Coarse for World {
             Action::Outage(halves) => self.outage(halves),
             Action::UnnoticedOutage(halves) => self.unnoticed_outage(halves),
             Action::Busy(halves) => self.busy(halves),
+            Action::Delegate(ask, group) => self.delegate(ask, group),
+            Action::Outcomes => self.deliver_outcomes(),
             Action::Freeze(halves) => self.freeze(halves),
         }
         std::mem::take(&mut self.findings)
@@ -150,7 +155,7 @@ impl Coarse for World {
     }
 
     fn salted(&self, salt: u64) -> u64 {
-        salted(salt, &(&self.hosts, &self.clients, &self.watchers, &self.judge))
+        salted(salt, &(&self.hosts, &self.clients, &self.delegated, &self.watchers, &self.judge))
     }
 
     fn show(&self) -> String {
@@ -185,6 +190,7 @@ impl World {
 
     fn restart(&mut self, host: usize) {
         (self.hosts[host].dispatcher, self.hosts[host].clock) = Default::default();
+        self.delegated.restart(host);
         self.watchers.iter_mut().for_each(|watcher| watcher.disconnect(host));
         self.reload(host);
     }
