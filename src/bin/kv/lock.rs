@@ -27,6 +27,8 @@ const NOT_FOUND: u8 = 127;
 const GRACE: u32 = 5;
 /// How often the lock is looked at.
 const TICK: Duration = Duration::from_millis(20);
+/// After this time, `kv` says why it still runs although its command has ended.
+const NOTE_AFTER: Duration = Duration::from_secs(2);
 
 fn status_after(signal: c_int) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
@@ -88,14 +90,19 @@ fn acquire(store: &Store, task: &LockTask, signals: &Receiver<c_int>) -> Result<
 /// terminated.
 fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> io::Result<Option<ExitStatus>> {
     let grace = lock.ttl() / GRACE;
-    let pause = |process: &Process| {
+    let pause = |process: &mut Process| {
         if let Some(signal) = signals.recv_timeout(TICK).ok().filter(|signal| *signal != SIGCHLD) {
             process.pass_on(signal);
         }
     };
+    let (mut exited_at, mut has_noted) = (None, false);
     loop {
         if let Some(status) = process.status()? {
             return Ok(Some(status));
+        }
+        if process.has_exited() && !has_noted && exited_at.get_or_insert_with(Instant::now).elapsed() > NOTE_AFTER {
+            output::note("the command has ended; the lock is held until the processes that it started have ended, too");
+            has_noted = true;
         }
         // One tick may pass before each of the two signals.
         if lock.remaining() <= grace + 2 * TICK {
@@ -105,9 +112,12 @@ fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> i
     }
     let asked = Instant::now();
     process.signal(SIGTERM);
-    while !process.is_gone()? && asked.elapsed() < grace {
+    // A process of another user may be beyond the reach of both signals.
+    while process.status()?.is_none() && !(process.has_exited() && asked.elapsed() > 2 * grace) {
+        if asked.elapsed() >= grace {
+            process.kill();
+        }
         pause(process);
     }
-    process.kill()?;
     Ok(None)
 }

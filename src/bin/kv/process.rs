@@ -2,16 +2,17 @@
 //!
 //! The command gets a process group of its own, so that a signal also reaches what it has started.
 //! In the foreground of a terminal it stays in the group of `kv`: another group could not read
-//! from the terminal.
+//! from the terminal. There, what the command has started gets a signal once its parent has ended.
 //!
 //! Other commands of `kv` only say their [`LastWords`] when a signal ends them.
 
 #![allow(unsafe_code, reason = "the standard library sends no signal other than SIGKILL")]
 
 use libc::{SIGCHLD, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, c_int, pid_t};
+use paxos_runtime::platform;
 use std::io;
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, ExitStatus};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Command, ExitStatus};
 use std::sync::OnceLock;
 use std::sync::mpsc::{self, Receiver};
 use std::{future, mem, ptr, thread};
@@ -43,9 +44,20 @@ pub(crate) fn signals() -> io::Result<Receiver<c_int>> {
     Ok(receiver)
 }
 
+/// Returns whether any process got the signal.
+fn send(id: pid_t, signal: c_int) -> bool {
+    // SAFETY: the call touches no memory.
+    unsafe { libc::kill(id, signal) == 0 }
+}
+
 pub(crate) struct Process {
-    child: Child,
+    id: pid_t,
+    status: Option<ExitStatus>,
     has_own_group: bool,
+    /// The last signal that has asked the command to end.
+    ending: Option<c_int>,
+    /// Without a group of its own: the processes that the command has left, and that still run.
+    orphans: Vec<pid_t>,
 }
 
 impl Process {
@@ -56,43 +68,71 @@ impl Process {
         if has_own_group {
             command.process_group(0);
         }
-        paxos_runtime::platform::kill_with_parent(&mut command);
-        Ok(Process { child: command.spawn()?, has_own_group })
+        platform::kill_with_parent(&mut command);
+        // A zombie would stay in the group for good where the first process reaps none.
+        platform::adopt_orphans();
+        let id = command.spawn()?.id() as pid_t;
+        Ok(Process { id, status: None, has_own_group, ending: None, orphans: Vec::new() })
     }
 
-    /// Sends a signal to the command, or to its group. Returns whether any process got it.
-    pub(crate) fn signal(&self, signal: c_int) -> bool {
-        let id = self.child.id() as pid_t;
-        // SAFETY: the call touches no memory.
-        unsafe { libc::kill(if self.has_own_group { -id } else { id }, signal) == 0 }
+    /// Sends a signal to the command, or to its group.
+    pub(crate) fn signal(&mut self, signal: c_int) {
+        self.ending = matches!(signal, SIGINT | SIGQUIT | SIGTERM | SIGKILL).then_some(signal).or(self.ending);
+        let own = if self.has_own_group { Some(-self.id) } else { self.status.is_none().then_some(self.id) };
+        own.iter().chain(&self.orphans).for_each(|id| _ = send(*id, signal));
     }
 
     /// Passes on a signal that `kv` got. A terminal sends those of its keys to the command itself.
-    pub(crate) fn pass_on(&self, signal: c_int) {
+    pub(crate) fn pass_on(&mut self, signal: c_int) {
         if self.has_own_group || !matches!(signal, SIGINT | SIGQUIT) {
             self.signal(signal);
+        } else {
+            self.ending = Some(signal);
         }
     }
 
-    /// The exit status, once the command has ended.
+    fn reap(&mut self) -> io::Result<()> {
+        loop {
+            let mut status = 0;
+            // SAFETY: the call writes one integer.
+            match unsafe { libc::waitpid(-1, &mut status, libc::WNOHANG) } {
+                -1 if self.status.is_none() => return Err(io::Error::last_os_error()),
+                ..=0 => return Ok(()),
+                id if id == self.id => _ = self.status.get_or_insert(ExitStatus::from_raw(status)),
+                id => self.orphans.retain(|orphan| *orphan != id),
+            }
+        }
+    }
+
+    /// The exit status, once the command has ended. If a signal has ended it, all that it has
+    /// started must have ended, too: a script dies at once, and its service may take its time.
     pub(crate) fn status(&mut self) -> io::Result<Option<ExitStatus>> {
-        self.child.try_wait()
-    }
-
-    /// Whether the command has ended, and all of its own group.
-    pub(crate) fn is_gone(&mut self) -> io::Result<bool> {
-        Ok(self.status()?.is_some() && !(self.has_own_group && self.signal(0)))
-    }
-
-    /// Kills what is left, and waits for the command.
-    pub(crate) fn kill(&mut self) -> io::Result<()> {
-        // The ID of what is gone may be another process's.
-        if !self.is_gone()? {
-            self.signal(SIGKILL);
-            // The command may have left its group.
-            self.child.kill()?;
+        self.reap()?;
+        let Some(signal) = self.status.and_then(|status| self.ending.or(status.signal())) else {
+            return Ok(self.status);
+        };
+        if self.has_own_group {
+            return Ok(self.status.filter(|_| !send(-self.id, 0)));
         }
-        self.child.wait().map(drop)
+        let known = mem::replace(&mut self.orphans, platform::children());
+        if matches!(signal, SIGHUP | SIGTERM | SIGKILL) {
+            self.orphans.iter().filter(|id| !known.contains(id)).for_each(|id| _ = send(*id, signal));
+        }
+        Ok(self.status.filter(|_| self.orphans.is_empty()))
+    }
+
+    /// Whether the command itself has ended.
+    pub(crate) fn has_exited(&self) -> bool {
+        self.status.is_some()
+    }
+
+    /// Kills what is left.
+    pub(crate) fn kill(&mut self) {
+        self.signal(SIGKILL);
+        if self.status.is_none() {
+            // The command may have left its group.
+            send(self.id, SIGKILL);
+        }
     }
 }
 

@@ -248,3 +248,20 @@ fn the_python_example_does_what_the_page_says() {
     std::fs::write(&file, example("python").replace("http://10.0.0.1:4000", &urls(&cluster)[0])).unwrap();
     finished(&python().args(["-m", "doctest"]).arg(file).output().unwrap());
 }
+
+#[test]
+fn a_stopped_lock_is_held_until_the_service_of_its_script_has_ended() {
+    let cluster = started(1);
+    let store = store_at(&cluster.stores);
+    let service = r#"trap "echo stopping; read line; exit" TERM; echo runs; while :; do sleep 0.1; done"#;
+    let mut holder = kv_lock(&cluster, &["--ttl=600"], &format!("sh -c '{service}'; true"));
+    assert_eq!(holder.line(), "runs");
+    send_signal(&holder.child, "TERM");
+    assert_eq!(holder.line(), "stopping");
+    let log = cluster.directory.path().join("kv.log");
+    until("the note", || std::fs::read_to_string(&log).ok().filter(|it| it.contains("the lock is held until")));
+    until_contenders(&store, 1);
+    holder.go_on();
+    assert_eq!(holder.status(), Some(128 + 15));
+    until_contenders(&store, 0);
+}

@@ -26,7 +26,7 @@ pub(crate) use system::files::{
 pub(crate) use system::memory::{cgroup_memory, machine_memory, process_memory};
 pub use system::memory::{disable_huge_pages, trim_c_heap};
 pub(crate) use system::process::process_statistics;
-pub use system::process::{boot_id, kill_with_parent};
+pub use system::process::{adopt_orphans, boot_id, children, kill_with_parent};
 pub(crate) use system::sockets::set_stall_timeout;
 pub use system::sockets::{limit_unsent_bytes, unix_address};
 

@@ -33,3 +33,18 @@ pub fn kill_with_parent(command: &mut Command) {
         });
     }
 }
+
+/// Makes this process the parent of each descendant whose own parent ends. It must reap them.
+pub fn adopt_orphans() {
+    // SAFETY: the call touches no memory.
+    unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1 as libc::c_ulong) };
+}
+
+/// The IDs of this process's children that are in its own process group.
+pub fn children() -> Vec<i32> {
+    let Ok(own) = procfs::process::Process::myself().and_then(|it| it.stat()) else { return Vec::new() };
+    // In a PID namespace with the `/proc` of another one, the IDs would name other processes.
+    let all = procfs::process::all_processes().into_iter().filter(|_| own.pid as u32 == std::process::id());
+    let all = all.flatten().filter_map(|process| process.ok()?.stat().ok());
+    all.filter(|it| (it.ppid, it.pgrp) == (own.pid, own.pgrp)).map(|it| it.pid).collect()
+}

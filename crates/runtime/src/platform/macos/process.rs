@@ -38,3 +38,11 @@ pub fn boot_id() -> Option<String> {
 
 /// Does nothing: macOS sends no signal when a parent ends.
 pub fn kill_with_parent(_command: &mut Command) {}
+
+/// Does nothing: on macOS, `launchd` adopts all orphans.
+pub fn adopt_orphans() {}
+
+/// None, since only adopted children are looked for.
+pub fn children() -> Vec<i32> {
+    Vec::new()
+}
