@@ -17,6 +17,12 @@ pub(crate) async fn prepare(flags: &Flags, allowed: Allowed) -> Result<(Config, 
     let (paths, forces) = (Paths::from(directory.clone()), flags.is_set("force-new-cluster"));
     spare_bootstrap::restore(&paths.store);
     let (has_store, known) = (has_store(&paths.store), remembered(&paths.store, flags)?);
+    if has_store && known.is_none() && directory.seed().file.exists() {
+        return Err(format!(
+            "{} has files but no store, and a restore is waiting to begin. Move that folder aside, and start again",
+            paths.store.display()
+        ));
+    }
     let old = known.clone().unwrap_or_default();
     let (config, founders, uses_seed) = (options.config(), old.founders.len(), old.snapshot.is_some());
     let settings = Settings { jump: config.serving().revision_jump, config, founders, uses_seed };
