@@ -3,7 +3,8 @@
 //! A [`Body`] has parts that are written already, and parts that are written later from the store's
 //! own memory. So an answer costs a chunk and not its size, and other clients run between chunks.
 
-use crate::service::Paged;
+use super::shares::Pending;
+use crate::service::{Paged, Pins};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -27,7 +28,7 @@ const STEPS_MAX: usize = 256;
 /// Other tasks run after so many bytes were looked at.
 const TURN_BYTES: usize = 1 << 20;
 /// An answer keeps the state that it is made from. A node that is short of memory gives up one that
-/// has taken this long.
+/// has taken this long, unless it is [`Body::pending`] within its connection's share.
 const SLOW: Duration = Duration::from_secs(10);
 
 /// Writes a little with each call, and returns whether more follows.
@@ -44,6 +45,16 @@ impl<F: FnMut(&mut Body) -> bool + Clone + Send + Sync + 'static> Later for F {
 enum Part {
     Ready(Bytes),
     Later(Box<dyn Later>),
+    External(Arc<dyn Chunks>),
+}
+
+/// A part of a body that another task may change while the client is not reading.
+pub(super) trait Chunks: Send + Sync {
+    /// As [`Body::next_chunk`], and whether more follows.
+    fn next_chunk(&self, bytes: usize) -> (Bytes, bool);
+
+    /// Whether the rest was dropped, so that the answer must break off.
+    fn is_given_up(&self) -> bool;
 }
 
 impl Clone for Part {
@@ -51,6 +62,7 @@ impl Clone for Part {
         match self {
             Part::Ready(bytes) => Part::Ready(bytes.clone()),
             Part::Later(write) => Part::Later(Later::boxed(&**write)),
+            Part::External(chunks) => Part::External(chunks.clone()),
         }
     }
 }
@@ -64,6 +76,9 @@ pub(super) struct Body {
     pub(super) end: Vec<u8>,
     /// When the first of several chunks was made.
     begun: Option<Instant>,
+    pub(super) pins: Pins,
+    /// Counts it towards its connection until it is sent.
+    pub(super) pending: Option<Arc<Pending>>,
 }
 
 /// Shares the memory of `bytes`.
@@ -116,6 +131,11 @@ impl From<Vec<u8>> for Body {
 }
 
 impl Body {
+    /// A body that takes its bytes from `chunks`. It does not know its length.
+    pub(super) fn external(chunks: Arc<dyn Chunks>) -> Body {
+        Body { parts: [Part::External(chunks)].into(), ..Body::default() }
+    }
+
     /// The length before the first chunk is taken, if that of each later part was told.
     pub(super) fn len(&self) -> usize {
         self.length + self.end.len()
@@ -146,6 +166,7 @@ impl Body {
         if !other.is_written() {
             self.push(other.length, None);
             self.parts.append(&mut other.parts);
+            self.pins = self.pins.max(other.pins);
         }
         self.end.append(&mut other.end);
     }
@@ -197,6 +218,7 @@ impl Body {
         between: &'static str,
         write: impl Fn(&P::Item, &mut Body) + Clone + Send + Sync + 'static,
     ) {
+        self.pins = self.pins.max(items.pins());
         let (mut page, mut before) = (Vec::new().into_iter(), "");
         let write_next = move |to: &mut Body| match page.next() {
             Some(item) => {
@@ -221,8 +243,15 @@ impl Body {
                 None => break,
                 Some(Part::Ready(ready)) if ready.len() <= PART_BYTES => chunk.extend_from_slice(&ready),
                 Some(Part::Ready(ready)) if chunk.is_empty() => return ready,
-                Some(ready @ Part::Ready(_)) => {
-                    self.parts.push_front(ready);
+                Some(Part::External(chunks)) if chunk.is_empty() => {
+                    let (next, has_more) = chunks.next_chunk(bytes);
+                    if has_more {
+                        self.parts.push_front(Part::External(chunks));
+                    }
+                    return next;
+                }
+                Some(part @ (Part::Ready(_) | Part::External(_))) => {
+                    self.parts.push_front(part);
                     break;
                 }
                 Some(Part::Later(mut write)) => {
@@ -267,9 +296,13 @@ impl Body {
     /// Lets other tasks run, unless nothing is left. An error says why the answer is given up.
     pub(super) async fn pause(&mut self) -> Result<(), String> {
         if self.is_empty() {
+            self.pending = None;
             return Ok(());
         }
-        if self.begun.get_or_insert_with(Instant::now).elapsed() > SLOW && memory::pressure() >= Pressure::Short {
+        let is_in_the_way = self.begun.get_or_insert_with(Instant::now).elapsed() > SLOW
+            && memory::pressure() >= Pressure::Short
+            && self.pending.as_ref().is_none_or(|pending| pending.share.excess() > 0);
+        if is_in_the_way || matches!(self.parts.front(), Some(Part::External(chunks)) if chunks.is_given_up()) {
             return Err("the client reads slowly, and the node is short of memory".into());
         }
         yield_now().await;

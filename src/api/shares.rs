@@ -5,6 +5,8 @@
 //!   Thresholds for Shared-Memory Packet Switches*, 1998). Beyond that, it alone is refused.
 //! - What ends by itself waits in a queue: calls for their *turn*, and large requests for the
 //!   memory of an *upload*.
+//! - A message of etcd's API that its client is still sending or reading is *pending*. That is only
+//!   counted, so that the right connection yields in a shortage: see `listener/stalls.rs`.
 
 use paxos_runtime::memory;
 use std::sync::atomic::AtomicUsize;
@@ -12,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The permits for turns. Under a limit of n calls, each takes the nth part.
 const ALL_TURNS: usize = 1 << 28;
@@ -25,20 +27,47 @@ const MEDIUM_BYTES: usize = 256 << 10;
 /// While others wait for its memory, an upload may take this long, and [`BYTE_TIME`] for each byte.
 const UPLOAD_TIME: Duration = Duration::from_secs(2);
 const BYTE_TIME: Duration = Duration::from_micros(4);
+/// See [`wait_for_upload`].
+const LONG_WAIT: Duration = Duration::from_secs(5);
 /// How often an upload that waits for bytes measures how late its task runs.
 const LAG_SAMPLE_TIME: Duration = Duration::from_millis(50);
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
+/// The number of shares.
+static CONNECTIONS: AtomicUsize = AtomicUsize::new(0);
 /// For requests of up to [`MEDIUM_BYTES`], and for larger ones.
 static UPLOADS: LazyLock<[Semaphore; 2]> =
     LazyLock::new(|| [memory::shares::MEDIUM_UPLOADS.up_to(128 << 20), upload_bytes()].map(Semaphore::new));
 /// Has a receiver for each request that waits for `UPLOADS`.
 static WAITING: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 static BEGINS_TO_WAIT: Notify = Notify::const_new();
+/// Notified when an upload is refused for its slowness.
+static WAS_IN_THE_WAY: Notify = Notify::const_new();
+/// For each of `UPLOADS`: the one place in its queue for all requests that have waited long.
+static LONG_WAITERS: [Semaphore; 2] = [const { Semaphore::const_new(1) }; 2];
 
 /// What all connections may hold together.
 pub(super) fn held_bytes() -> usize {
     memory::shares::STREAMS.up_to(1 << 30)
+}
+
+/// Whether the connections hold so much that a new one gets little.
+pub(super) fn are_nearly_used() -> bool {
+    HELD.load(Relaxed) > held_bytes() / 4 * 3
+}
+
+/// Waits for `count` bytes of one of the `UPLOADS`. That a client has stalled shows only in its
+/// turn, so thousands of them would block the queue. Once one has, those that have waited long
+/// share one place in it.
+async fn wait_for_upload(kind: usize, count: u32) -> Option<SemaphorePermit<'static>> {
+    let _waits = WAITING.subscribe();
+    BEGINS_TO_WAIT.notify_waiters();
+    tokio::select! {
+        permit = UPLOADS[kind].acquire_many(count) => return permit.ok(),
+        () = async { sleep(LONG_WAIT).await; WAS_IN_THE_WAY.notified().await } => {}
+    }
+    let _place = LONG_WAITERS[kind].acquire().await;
+    UPLOADS[kind].acquire_many(count).await.ok()
 }
 
 /// The memory for all large uploads. A request is there twice while it is decoded.
@@ -50,6 +79,7 @@ fn upload_bytes() -> usize {
 #[derive(Debug)]
 pub(super) struct Share {
     held: AtomicUsize,
+    pending: AtomicUsize,
     /// The bytes that its HTTP/2 streams have received, and whose window is not given back yet.
     unread: AtomicUsize,
     largest_upload: AtomicUsize,
@@ -61,8 +91,27 @@ pub(super) struct Share {
 impl Default for Share {
     fn default() -> Share {
         let turns = [(); 2].map(|()| Semaphore::new(ALL_TURNS));
-        let [held, unread, largest_upload] = Default::default();
-        Share { held, unread, largest_upload, turns, uploads: Arc::new(Semaphore::new(upload_bytes() / 2)) }
+        CONNECTIONS.fetch_add(1, Relaxed);
+        let [held, pending, unread, largest_upload] = Default::default();
+        Share { held, pending, unread, largest_upload, turns, uploads: Arc::new(Semaphore::new(upload_bytes() / 2)) }
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        CONNECTIONS.fetch_sub(1, Relaxed);
+    }
+}
+
+/// The bytes of a pending message, until this is dropped.
+pub(super) struct Pending {
+    pub(super) share: Arc<Share>,
+    bytes: usize,
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        self.share.pending.fetch_sub(self.bytes, Relaxed);
     }
 }
 
@@ -91,6 +140,17 @@ impl Share {
         held.grow(bytes).then_some(held)
     }
 
+    pub(super) fn pending(self: &Arc<Self>, bytes: usize) -> Pending {
+        self.pending.fetch_add(bytes, Relaxed);
+        Pending { share: self.clone(), bytes }
+    }
+
+    /// By how much its held and pending bytes exceed an equal part of what all may hold.
+    pub(super) fn excess(&self) -> usize {
+        let fair = HELD_MIN.max(held_bytes() / CONNECTIONS.load(Relaxed).max(1));
+        (self.held.load(Relaxed) + self.pending.load(Relaxed)).saturating_sub(fair)
+    }
+
     pub(super) fn unread(&self) -> usize {
         self.unread.load(Relaxed)
     }
@@ -115,21 +175,17 @@ impl Share {
     /// had a part could wait for each other.
     pub(super) async fn upload(&self, bytes: usize) -> Upload {
         let own = self.uploads.clone().acquire_many_owned(bytes.min(upload_bytes() / 2) as u32).await;
-        let (free, count) = match bytes {
-            ..=MEDIUM_BYTES => (&UPLOADS[0], bytes.min(upload_bytes() / 2) as u32),
-            _ => (&UPLOADS[1], bytes.min(upload_bytes()) as u32),
+        let (kind, count) = match bytes {
+            ..=MEDIUM_BYTES => (0, bytes.min(upload_bytes() / 2) as u32),
+            _ => (1, bytes.min(upload_bytes()) as u32),
         };
-        let all = match free.try_acquire_many(count) {
-            Ok(permit) => Ok(permit),
-            Err(_) => {
-                let _waits = WAITING.subscribe();
-                BEGINS_TO_WAIT.notify_waiters();
-                free.acquire_many(count).await
-            }
+        let all = match UPLOADS[kind].try_acquire_many(count) {
+            Ok(permit) => Some(permit),
+            Err(_) => wait_for_upload(kind, count).await,
         };
         self.largest_upload.fetch_max(bytes, Relaxed);
         let [received, lag_ms] = Default::default();
-        Upload { bytes, since: Instant::now(), received, lag_ms, _permits: own.ok().zip(all.ok()) }
+        Upload { bytes, since: Instant::now(), received, lag_ms, _permits: own.ok().zip(all) }
     }
 }
 
@@ -149,6 +205,7 @@ impl Upload {
         if WAITING.receiver_count() == 0 {
             begins.await;
         }
+        WAS_IN_THE_WAY.notify_waiters();
     }
 }
 

@@ -5,19 +5,19 @@ use super::auth::{Audit, Authorizer};
 use super::backup::Backups;
 use super::level::Gate;
 use super::monitor::{LeaderTracker, Monitor};
-use super::node::{About, Deployment, Link, Node};
-use super::request::{Context, Error, Identity};
+use super::node::{About, Deployment, Link, Node, OWN_TIMEOUT};
+use super::request::{Caller, Context, Error, Identity};
 use super::store::Store;
 use super::watch::Watches;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::kv::Kv;
-use paxos_model::mvcc::RequestLimits;
+use paxos_model::mvcc::{RequestLimits, Revision};
 use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::cluster::patience::DefaultTimeout;
 use paxos_runtime::config::Config;
 use paxos_runtime::machine::Hosted;
-use paxos_runtime::node::Waiter;
 use paxos_runtime::node::{Consistency, NodeHandle};
+use paxos_runtime::node::{Waiter, WriteQueues};
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
 use std::sync::Arc;
@@ -156,6 +156,21 @@ impl Service {
     /// How a caller waits, given whether the deadline is its own.
     pub(crate) fn waiter(&self, has_own_deadline: bool) -> Waiter {
         if has_own_deadline { Waiter::Punctual } else { self.default_timeout.waiter() }
+    }
+
+    /// The writes that wait in front of the node loop.
+    pub(crate) fn write_queues(&self) -> &WriteQueues {
+        &self.node.vitals().write_queues
+    }
+
+    /// See [`Authorizer::extend_login`].
+    pub(crate) fn extend_login(&self, caller: &Caller) {
+        self.auth.extend_login(caller);
+    }
+
+    /// The compacted revision, unless the node loop is late. It must be shown to nobody.
+    pub(crate) async fn compacted(&self) -> Option<Revision> {
+        Some(self.node.applied_state(self.node.deadline_after(OWN_TIMEOUT), 0).await.ok()?.machine.compacted())
     }
 
     /// How many writes keep the cluster busy.

@@ -46,7 +46,9 @@ mod store;
 mod tests;
 mod watch;
 
-pub(crate) use admin::{Changed, ClusterSettings, How, ListedMember, Login, NewMember, SetUser, Standing, Token};
+pub(crate) use admin::{
+    Changed, ClusterSettings, How, ListedMember, Login, NewMember, Prepared, SetUser, Standing, Token,
+};
 pub use admin::{first_token, join_command};
 pub use assembly::Service;
 #[doc(hidden)]
@@ -61,6 +63,7 @@ pub use monitor::{checked_build, diagnosis};
 pub use node::About;
 pub(crate) use node::{Link, queue_deadline};
 pub(crate) use paxos_model::mvcc::Required;
+pub(crate) use paxos_runtime::cluster::desired::Desired;
 pub(crate) use paxos_runtime::node::Consistency;
 pub(crate) use request::{
     Answered, AtRevision, Caller, Condition, Context, Credentials, Error, IdempotencyKey, Identity, InSession, Key,
@@ -68,5 +71,5 @@ pub(crate) use request::{
 };
 #[cfg(test)]
 pub(crate) use store::PAGE_VISITS;
-pub(crate) use store::{Found, Listed, Paged, Records, Stored};
-pub(crate) use watch::{Events, Polled, WatchGroup, Watcher};
+pub(crate) use store::{Found, Listed, Paged, Pins, Records, Stored};
+pub(crate) use watch::{Confirmed, Events, Polled, WatchGroup, Watcher};

@@ -84,7 +84,7 @@ const LEVEL_CODE: [&str; 20] = [
 const NO_BRANCH: [(&str, &str); 3] = [
     ("service/mod.rs", "mod legacy;"),
     ("service/request/error.rs", "mvcc::Error::LevelTooLow => Rejection::LevelTooLow"),
-    ("service/admin/members.rs", "let settings = common.settings.as_ref().unwrap_or(&before)"),
+    ("service/admin/member_changes.rs", "let settings = common.settings.as_ref().unwrap_or(&before)"),
 ];
 
 /// The sources below `folder` of `src/`, by their paths from there, without comments and tests.

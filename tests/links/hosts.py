@@ -124,11 +124,12 @@ class Hosts:
             link.bytes_per_second = int(mbit * 1e6 / 8)
             link.loss_per_million = int(loss_percent * 1e4)
 
-    def set_distance(self, host: int, round_trip_ms: float) -> None:
-        """Changes the round trip of all links of one host."""
+    def set_distance(self, host: int, round_trip_ms: float, mbit: float = 0) -> None:
+        """Changes the round trip of all links of one host, and their bandwidth unless `mbit` is 0."""
         for ends, link in self.links.items():
             if host in ends:
                 link.delay = int(round_trip_ms * 1e6 / 2)
+                link.bytes_per_second = int(mbit * 1e6 / 8) or link.bytes_per_second
 
     @contextlib.contextmanager
     def at(self, host: int) -> Iterator[None]:

@@ -98,6 +98,24 @@ class Load:
                 first = None
 
 
+class Holder:
+    """Renews a lease as clients do: one renewal at a time, a third of the TTL after each answer."""
+
+    def __init__(self, renew: Request, ttl_s: float) -> None:
+        self._answered, self._longest = now(), 0.0
+        self._task = asyncio.create_task(self._hold(renew, ttl_s))
+
+    async def _hold(self, renew: Request, ttl_s: float) -> None:
+        while True:
+            await asyncio.sleep(ttl_s / 3)
+            await retry(renew, inf)
+            self._answered, self._longest = now(), self.silence_s()
+
+    def silence_s(self) -> float:
+        """The longest time without an answer. A client gives up its lease after one TTL."""
+        return max(self._longest, now() - self._answered)
+
+
 async def saturate(request: Request, clients: int, seconds: float) -> float:
     """Returns the goodput of a closed loop, in which each client waits for its answer."""
     calls, end = Calls(), now() + seconds

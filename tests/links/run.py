@@ -29,6 +29,7 @@ SCENARIO_SECONDS_MAX = 180
 PROGRAMS = ["paxos-etcd", "node", "etcd", "embedded"]
 # An embedded machine has no watches, no leases, and none of etcd's other calls.
 OF_THE_STORE = {"watches", "lease-renewals", "far-client", "handover", "alarms"}
+OF_THE_STORE |= {"lagging-member", "burst", "abandoned-member-add"}
 
 
 @dataclass

@@ -10,14 +10,15 @@ import statistics
 from asyncio import sleep
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from math import inf
 from time import monotonic as now
 
-from client import Client
+from client import Client, Failed, decode
 from cluster import CLIENT_PORT, Cluster, Timeouts
 from hosts import peer_ip
 from launcher import expect
-from load import Call, Load, retry, saturate
+from load import Call, Calls, Holder, Load, retry, saturate
 
 KIB, MIB = 1 << 10, 1 << 20
 ETCD_DEFAULTS = Timeouts(100, 1000)
@@ -317,14 +318,9 @@ async def overload(cluster: Cluster, report: Report, *, size: int, clients: int,
         await cluster.at[0].put(key=key, lease=lease)
         return lease
 
-    async def renew() -> None:
-        node = next(renewers)
-        await cluster.at[node].renew(leases[node])
-
     if has_leases := not cluster.is_embedded:
         leases = await asyncio.gather(*(leased(b"renewed%d" % node) for node in cluster.nodes))
-        renewers = itertools.cycle(cluster.nodes)
-        Load(renew, len(leases) / 2)
+        holders = [Holder(partial(cluster.at[node].renew, leases[node]), 10) for node in cluster.nodes]
     term = await cluster.term()
     peak = await saturate(put, clients, 7)
     report.check(peak >= peak_min, f"peak {peak:.0f} puts/s (min {peak_min:.0f})")
@@ -351,6 +347,7 @@ async def overload(cluster: Cluster, report: Report, *, size: int, clients: int,
         report.at_most("unrenewed leases left", await cluster.at[0].has(b"unrenewed", serializable=True), 0)
         alive = [await cluster.at[0].has(b"renewed%d" % node, serializable=True) for node in cluster.nodes]
         report.at_most("renewed leases lost", alive.count(False), 0)
+        report.at_most("holders unanswered for", max(holder.silence_s() for holder in holders), 10, "s")
     report.at_most("new terms", await cluster.term() - term, 0)
     if diagnosis:
         await diagnosis
@@ -379,6 +376,16 @@ async def many_small_puts(cluster: Cluster, report: Report) -> None:
     cluster.hosts.set_disks(500)
     await retry(cluster.at[1].put, 30)
     calls = await Load(lambda: cluster.at[1].put(100), 1000).finish(20)
+    report.check(not calls.failures(), str(calls))
+
+
+@scenario()
+async def burst(cluster: Cluster, report: Report) -> None:
+    """30 ms, 10 Mbit/s: puts that arrive at once and take 10 s all succeed."""
+    cluster.hosts.set_links(30, 10)
+    await sleep(1)
+    put = partial(cluster.at[0].call, "KV/Put", {1: b"k", 2: random.randbytes(16 * KIB)}, 60)
+    calls = Calls(await asyncio.gather(*(Call().make(put) for _ in range(750))))
     report.check(not calls.failures(), str(calls))
 
 
@@ -414,6 +421,36 @@ async def far_client(cluster: Cluster, report: Report) -> None:
     # TCP needs some of these to open its own window.
     report.at_most("put", min([await retry(lambda: client.put(MIB, b"k"), 5) for _ in range(12)]), 0.3, "s")
     report.at_most("read", min([await retry(client.has, 5) for _ in range(12)]), 0.3, "s")
+
+
+@scenario(ETCD_DEFAULTS)
+async def lagging_member(cluster: Cluster, report: Report) -> None:
+    """One member is 60 ms and 10 Mbit/s away: it keeps a lease and a watch during an import of 25 MiB."""
+    far = cluster.at[2]
+    cluster.hosts.set_distance(2, 60, 10)
+    await sleep(1)
+    holder, watch = Holder(partial(far.renew, await far.grant(5)), 5), await far.watch(b"last")
+    await cluster.fill(400, 64 * KIB)
+    await cluster.at[0].put(key=b"last")
+    report.check(await asyncio.wait_for(watch, 90), "the watch gets its event")
+    report.at_most("holder unanswered for", holder.silence_s(), 5, "s")
+
+
+@scenario(ETCD_DEFAULTS)
+async def abandoned_member_add(cluster: Cluster, report: Report) -> None:
+    """300 ms: a member gets its address although the caller gives up after the first entry."""
+    cluster.hosts.set_links(300)
+    await sleep(2)
+    url = b"http://127.0.0.1:2390"
+
+    async def is_listed() -> None:
+        if decode((await cluster.at[0].call("Cluster/MemberList", {}))[2]).get(3) != url:
+            raise Failed("another member is the last")
+
+    # The read barrier takes one round trip, and the first entry another.
+    call = await Call().make(partial(cluster.at[0].call, "Cluster/MemberAdd", {1: url, 2: True}, 0.5))
+    report.check(not call.succeeded, "the caller gives up")
+    report.at_most("listed after", await retry(is_listed, 10), 5, "s")
 
 
 @scenario(Timeouts(100, 3000))

@@ -1,7 +1,7 @@
 //! One call, whichever way it came: its caller and its deadline, and what ends it early.
 
 use super::KIND;
-use super::inbox::{Inbox, Source, within};
+use super::inbox::{CALL_TIME_MAX, Inbox, Source};
 use super::messages::Header;
 use super::methods::{Method, Shape};
 use super::metrics::Calls;
@@ -10,26 +10,30 @@ use super::status::{
     CLIENT_GONE, Code, DEADLINE_EXCEEDED, DENIED, INVALID_TOKEN, NO_CREDENTIALS, NO_LEADER, OVERLOADED, STOPPED,
     Status, TOO_MANY_REQUESTS,
 };
-use crate::api::listener::{ConnectionActivity, IDLE_TIMEOUT, stopped};
+use crate::api::listener::{ConnectionActivity, Lasting, stopped};
 use crate::api::shares::Share;
-use crate::service::{Caller, Context, Credentials, Service, queue_deadline};
+use crate::service::{Caller, Context, Credentials, Service};
 use futures_util::future::OptionFuture;
 use hyper::http::HeaderMap;
 use metrics::{Counter, Histogram};
 use paxos_model::mvcc::Revision;
+use paxos_runtime::node::{SlidingDeadline, Waiter};
 use paxos_runtime::tls::ClientCertificate;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-/// A write without a deadline may wait at least this long for its turn, so that a burst is served.
-const BURST_TIME: Duration = Duration::from_secs(5);
+/// The pause between two attempts of a call that waits for the cluster.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Node 0 has this ID, since 0 means no member. In hexadecimal, an ID ends with the node's number.
 const FIRST_MEMBER_ID: u64 = 0x1000;
 const STARTING: Status = Code::Unavailable.of("this node is starting: ask another one");
+const NOT_IN_TIME: Status =
+    Code::Unavailable.of("this node is behind or busy, and has not carried out the request in time");
 const LOST_CERTIFICATE: Status = Code::Unavailable.of("the client's certificate has expired or was revoked");
 
 // These are looked up once, and not for each call.
@@ -71,15 +75,21 @@ pub(super) struct Call {
     deadline: Option<Instant>,
     work: Arc<Work>,
     needs_leader: bool,
+    /// Whether it takes a whole connection for any time, as at the gateway.
+    pub(super) keeps_connection: bool,
     /// The certificate by which a client of gRPC is known.
     certificate: Option<ClientCertificate>,
 }
+
+/// See [`Call::lasting`].
+pub(super) type Kept = (Lasting, Option<OwnedSemaphorePermit>);
 
 /// What the default deadline of a call depends on.
 #[derive(Default)]
 struct Work {
     is_admin: AtomicBool,
     request_bytes: AtomicUsize,
+    waited_ms: AtomicU64,
 }
 
 /// The value of `grpc-timeout`: up to eight digits and a unit.
@@ -110,6 +120,7 @@ impl Call {
             Some(token) => Credentials::Token(token.rsplit(' ').next().unwrap_or(token).into()),
             None => client.certificate.clone().map_or(Credentials::None, Credentials::Certificate),
         };
+        client.activity.stalls.set_of_etcd(true);
         Call {
             certificate: client.certificate.clone().filter(|_| client.reconnects),
             service,
@@ -120,6 +131,7 @@ impl Call {
             caller: Caller::new(credentials).at(Some(client.address)),
             deadline: text("grpc-timeout").and_then(|text| Instant::now().checked_add(parse_timeout(&text)?)),
             work: Arc::default(),
+            keeps_connection: false,
             needs_leader: text("hasleader").or_else(|| text("grpc-metadata-hasleader")).is_some_and(|it| it == "true"),
         }
     }
@@ -133,12 +145,21 @@ impl Call {
         &self.service
     }
 
-    /// For one operation of the service. However long the client would wait, a node that is cut off
-    /// answers soon enough for it to ask another.
+    /// For one operation of the service. It waits for as long as the node's requests advance. So
+    /// a node that is cut off answers soon enough for the client to ask another.
     pub(super) fn context(&self) -> Context<'_> {
-        let context = self.context_without_deadline();
-        let own = self.deadline.filter(|own| *own < context.deadline);
-        Context { deadline: own.unwrap_or(context.deadline), waiter: self.service.waiter(own.is_some()), ..context }
+        let (context, now) = (self.context_without_deadline(), Instant::now());
+        let within_own = |end: Instant| self.deadline.map_or(end, |own| own.min(end));
+        let waiter = match context.waiter {
+            Waiter::Patient => Waiter::Persistent(SlidingDeadline {
+                timeout: context.deadline - now,
+                limit: within_own(context.deadline.max(now + CALL_TIME_MAX)).into_std(),
+                waited: Duration::from_millis(self.work.waited_ms.load(Relaxed)),
+            }),
+            // The operator has chosen the timeout.
+            fixed => fixed,
+        };
+        Context { deadline: within_own(context.deadline), waiter, ..context }
     }
 
     /// For tidying up after the client has given up.
@@ -155,8 +176,49 @@ impl Call {
         }
     }
 
-    pub(super) fn set_request_bytes(&self, bytes: usize) {
+    pub(super) fn note_request(&self, bytes: usize, waited: Duration) {
         self.work.request_bytes.store(bytes, Relaxed);
+        self.work.waited_ms.store(waited.as_millis() as u64, Relaxed);
+    }
+
+    /// Call this when a request arrives on a stream.
+    pub(super) fn extend_login(&self) {
+        self.service.extend_login(&self.caller);
+    }
+
+    /// Marks the call as a watch, a lock or a lease stream, until the result is dropped.
+    pub(super) fn lasting(&self) -> Result<Kept, Status> {
+        let permit = self.keeps_connection.then(|| self.service.watches.keep_connection()).transpose()?;
+        Ok((self.activity.stalls.lasting(), permit))
+    }
+
+    /// Resolves when a stream that does nothing must end.
+    pub(super) async fn until_yields(&self) {
+        self.activity.stalls.until_yields(Instant::now()).await;
+    }
+
+    /// Call this once the store has allowed something of this call.
+    pub(super) fn note_authorized(&self) {
+        self.activity.stalls.note_authorized();
+    }
+
+    /// Repeats `attempt` while the node lacks a quorum or is busy, and while `goes_on` is true.
+    pub(super) async fn despite_faults<T, E: Into<Status>, F: Future<Output = Result<T, E>>>(
+        &self,
+        mut goes_on: impl FnMut() -> bool,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Status> {
+        loop {
+            let error: Status = match attempt().await {
+                Ok(done) => return Ok(done),
+                Err(error) => error.into(),
+            };
+            let is_passing = error.code == Code::Unavailable || error == TOO_MANY_REQUESTS;
+            if !is_passing || self.service.monitor.is_excluded() || *self.service.stop().borrow() || !goes_on() {
+                return Err(error);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Tells the connection whose call this is.
@@ -167,14 +229,19 @@ impl Call {
     pub(super) fn header(&self, revision: Revision) -> Option<Header> {
         // Not at the end of the call: a stream may last for days.
         self.note_user();
+        // A stranger is shown no revision.
+        if revision > 0 {
+            self.note_authorized();
+        }
         let service = self.service();
         let (cluster_id, member_id) = (service.monitor.cluster_id().unwrap_or(0), member_id(service.monitor.number()));
         Some(Header { cluster_id, member_id, revision, raft_term: service.leader.term() })
     }
 
     pub(super) fn inbox(&self, method: &Method, source: Source) -> Inbox {
-        let time = if method.shape == Shape::Unary { self.service.request_time(0) } else { IDLE_TIMEOUT };
-        Inbox::new(source, (self.service.request_limits().unwrap_or_default(), self.share.clone()), time)
+        let mut inbox = Inbox::new(source, self.service.clone(), self.activity.clone());
+        inbox.deadline = self.deadline.filter(|_| method.shape == Shape::Unary);
+        inbox
     }
 
     /// Refuses a call on a connection beyond `connections_max`.
@@ -237,15 +304,7 @@ impl Call {
         let _turn = if method.shape != Shape::Unary || goes_first {
             None
         } else if method.writes() {
-            // The default time begins again with the turn, but the client's own runs on.
-            let end = self
-                .deadline
-                .map(queue_deadline)
-                .unwrap_or_else(|| queue_deadline(self.context().deadline).max(Instant::now() + BURST_TIME));
-            inbox.queue_deadline = Some(end);
-            within(|| sleep_until(end), self.share.turn(true, self.service.writes_under_way()))
-                .await
-                .ok_or(TOO_MANY_REQUESTS)?
+            inbox.queue(Inbox::announced_bytes, self.share.turn(true, self.service.writes_under_way())).await?
         } else {
             self.share.turn(false, self.service.writes_under_way()).await
         };
@@ -259,7 +318,8 @@ impl Call {
         let answered = (method.handler)(self, inbox, outbox);
         if method.shape == Shape::Unary {
             // The service keeps the deadline, and says whether a write may have been done.
-            return answered.await;
+            let has_leader = |error: &Status| *error == NO_LEADER && self.service.leader.knows_leader();
+            return answered.await.map_err(|error| if has_leader(&error) { NOT_IN_TIME } else { error });
         }
         // The box keeps the future of a unary call small.
         Box::pin(self.until_ended(answered)).await

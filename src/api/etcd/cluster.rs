@@ -5,22 +5,35 @@ use super::messages::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberRequest,
 };
 use super::status::{Code, MEMBER_NOT_FOUND, Status};
-use crate::service::{Consistency, How, ListedMember, NewMember, Standing};
+use crate::service::{Consistency, Desired, How, ListedMember, NewMember, Prepared, Standing};
 use paxos_model::mvcc::LABEL_BYTES_MAX;
 use paxos_model::replica::configuration::Role;
 use paxos_runtime::config::check_address;
+use stateright::actor::Id;
 use std::sync::Arc;
 
-/// The members, without those that are leaving.
+/// The members, without those that are leaving, and without a new one that has no address yet.
 pub(super) async fn members(call: &Call, consistency: Consistency) -> Result<Vec<ListedMember>, Status> {
     let mut members = call.service().cluster.members_for_clients(&call.context(), consistency).await?;
-    members.retain(|member| member.standing != Standing::Leaving);
+    members.retain(|member| match member.standing {
+        Standing::Voter => true,
+        Standing::Learner(_) => !member.addresses.rpc.is_empty(),
+        Standing::Leaving => false,
+    });
     Ok(members)
 }
 
-async fn find(call: &Call, id: u64) -> Result<ListedMember, Status> {
-    let members = members(call, Consistency::Linearizable).await?;
-    members.into_iter().find(|member| member_id(member.node) == id).ok_or(MEMBER_NOT_FOUND)
+fn find(prepared: &Prepared, id: u64) -> Result<&ListedMember, Status> {
+    prepared
+        .members
+        .iter()
+        .find(|it| it.standing != Standing::Leaving && member_id(it.node) == id)
+        .ok_or(MEMBER_NOT_FOUND)
+}
+
+/// The node with this ID. That of no member gives a number that no node has.
+fn node_of(id: u64) -> Id {
+    Id::from(id.wrapping_sub(member_id(0)) as usize)
 }
 
 fn to_member(call: &Call, ListedMember { node, standing, addresses, store, labels }: ListedMember) -> Member {
@@ -64,21 +77,12 @@ fn address(urls: &[String]) -> Result<String, Status> {
 }
 
 /// Refuses the address of a member other than `node`.
-async fn refuse_taken(call: &Call, rpc: &str, node: Option<u64>) -> Result<(), Status> {
-    let known = members(call, Consistency::Linearizable).await?;
-    if known.iter().any(|member| member.addresses.rpc == rpc && Some(member.node) != node) {
+fn refuse_taken(prepared: &Prepared, rpc: &str, node: Option<u64>) -> Result<(), Status> {
+    let mut known = prepared.members.iter().filter(|member| member.standing != Standing::Leaving);
+    if known.any(|member| member.addresses.rpc == rpc && Some(member.node) != node) {
         return Err(Code::FailedPrecondition.of("etcdserver: Peer URLs already exists"));
     }
     Ok(())
-}
-
-/// Keeps the `urls` of a member that was added or moved.
-async fn label(call: &Call, node: Option<u64>, urls: &[String]) {
-    let Some(node) = node.filter(|_| call.service().request_limits().is_some()) else { return };
-    // An error would deny the change, which is made. The list then shows the first URL alone.
-    if let Err(error) = call.service().cluster.label_peer_urls(&call.context(), node, urls.join(",")).await {
-        tracing::warn!(node, %error, "the URLs of a member are not kept");
-    }
 }
 
 pub(super) async fn list(call: &Call, request: MemberListRequest) -> Result<MemberListResponse, Status> {
@@ -88,10 +92,12 @@ pub(super) async fn list(call: &Call, request: MemberListRequest) -> Result<Memb
 
 pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<MemberAddResponse, Status> {
     let rpc = address(&request.peer_urls)?;
-    refuse_taken(call, &rpc, None).await?;
-    let new = NewMember { rpc, http: None, role: request.is_learner.then_some(Role::Learner), replaces: None };
-    let added = call.service().cluster.add_member(&call.context(), new, How::default()).await?;
-    label(call, added.node, &request.peer_urls).await;
+    let new =
+        NewMember { rpc: rpc.clone(), http: None, role: request.is_learner.then_some(Role::Learner), replaces: None };
+    let mut prepared = call.service().cluster.prepare_to_add(&call.context(), new, How::default()).await?;
+    refuse_taken(&prepared, &rpc, None)?;
+    prepared.peer_urls = Some(request.peer_urls.join(","));
+    let added = call.service().cluster.carry_out(&call.context(), prepared).await?;
     if let Some(command) = added.command.filter(|_| !call.service().is_like_etcd()) {
         tracing::info!("a member was added through etcd's API. This starts it: {command}");
     }
@@ -101,24 +107,29 @@ pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<Member
 }
 
 pub(super) async fn remove(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
-    let node = find(call, request.id).await?.node;
-    call.service().cluster.remove_member(&call.context(), node, How::default()).await?;
+    let desired = Desired::Gone(node_of(request.id));
+    let prepared = call.service().cluster.prepare(&call.context(), desired, How::default()).await?;
+    find(&prepared, request.id)?;
+    call.service().cluster.carry_out(&call.context(), prepared).await?;
     Ok(changed(call).await)
 }
 
 pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
-    let (rpc, node) = (address(&request.peer_urls)?, find(call, request.id).await?.node);
-    refuse_taken(call, &rpc, Some(node)).await?;
+    let rpc = address(&request.peer_urls)?;
+    let desired = Desired::At { node: node_of(request.id), rpc: Some(rpc.clone()), http: None };
     // Operators of etcd restart a member at its new address afterwards.
     let how = How { force: call.service().is_like_etcd(), ..How::default() };
-    call.service().cluster.set_addresses(&call.context(), node, (Some(rpc), None), how).await?;
-    label(call, Some(node), &request.peer_urls).await;
+    let mut prepared = call.service().cluster.prepare(&call.context(), desired, how).await?;
+    refuse_taken(&prepared, &rpc, Some(find(&prepared, request.id)?.node))?;
+    prepared.peer_urls = Some(request.peer_urls.join(","));
+    call.service().cluster.carry_out(&call.context(), prepared).await?;
     Ok(changed(call).await)
 }
 
 pub(super) async fn promote(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
-    call.service().users.check_administrator(&call.context()).await?;
-    let member = find(call, request.id).await?;
+    let desired = Desired::Votes(node_of(request.id));
+    let prepared = call.service().cluster.prepare(&call.context(), desired, How::default()).await?;
+    let member = find(&prepared, request.id)?;
     if member.standing == Standing::Voter {
         return Err(Code::FailedPrecondition.of("etcdserver: can only promote a learner member"));
     }
@@ -126,6 +137,6 @@ pub(super) async fn promote(call: &Call, request: MemberRequest) -> Result<Membe
         let text = "etcdserver: can only promote a learner member which is in sync with leader";
         return Err(Code::FailedPrecondition.of(text));
     }
-    call.service().cluster.set_role(&call.context(), member.node, Role::Voter, How::default()).await?;
+    call.service().cluster.carry_out(&call.context(), prepared).await?;
     Ok(changed(call).await)
 }

@@ -9,20 +9,17 @@ use super::messages::{
 };
 use super::outbox::Outbox;
 use super::status::{Code, OUTCOME_UNKNOWN, Status};
+use super::watch_requests::confirm;
 use crate::api::body::shared;
 use crate::service::{AtRevision, Consistency, Error, Events, Paged, Stored};
 use paxos_model::mvcc::lock::{self, Turn};
 use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
-use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
 
 /// The TTL of the lease that a contender gets who names none, in seconds.
 const OWN_TTL: i64 = 60;
 /// How often a contender tries to delete its key. Without a quorum, each takes a request's time.
 const WITHDRAWALS_MAX: usize = 12;
-/// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(100);
 const NO_LEADER_KEY: Status = Code::Unknown.of("\"leader\" field must be provided");
 
 /// All records of the next range of a response that has few.
@@ -47,8 +44,9 @@ async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Stat
 
 /// Waits until one of `keys` changes after `revision`, or a compaction hides whether one has.
 async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
-    let mut group = call.service().watches.group();
-    group.add(&call.context(), keys, revision + 1, false).await?;
+    let (mut group, confirmed) =
+        (call.service().watches.group(), call.service().watches.confirm(&call.context()).await?);
+    group.add(&call.context(), confirmed, (keys, revision + 1), false).await?;
     match group.next().await.1 {
         Ok(_) | Err(Error::Store(mvcc::Error::Compacted(_))) => Ok(()),
         Err(error) => Err(error.into()),
@@ -71,32 +69,17 @@ async fn until_first(call: &Call, name: &[u8], own: &Record) -> Result<Revision,
     }
 }
 
-/// Makes up to `attempts` while the node has no quorum, and may yet get one.
-async fn despite_faults<T, F>(call: &Call, mut attempts: usize, attempt: impl Fn() -> F) -> Result<T, Status>
-where
-    F: Future<Output = Result<T, Status>>,
-{
-    loop {
-        attempts -= 1;
-        let result = attempt().await;
-        let is_passing = result.as_ref().is_err_and(|error| error.code == Code::Unavailable);
-        if !is_passing || attempts == 0 || call.service().monitor.is_excluded() || *call.service().stop().borrow() {
-            return result;
-        }
-        sleep(PAUSE).await;
-    }
-}
-
 type Won = Result<(Revision, Record), Status>;
 
 /// Contends until it has won, or until nobody waits for the `answer`. Then it withdraws its key.
 async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Sender<Won>) {
-    let own = match enter(&call, &request).await {
+    let own = match call.despite_faults(|| !answer.is_closed(), || enter(&call, &request)).await {
         Ok(own) => own,
         Err(error) => return drop(answer.send(Err(error))),
     };
+    call.note_authorized();
     let won = tokio::select! {
-        won = despite_faults(&call, usize::MAX, || until_first(&call, &request.name, &own)) => Some(won),
+        won = call.despite_faults(|| true, || until_first(&call, &request.name, &own)) => Some(won),
         () = answer.closed() => None,
     };
     if let Some(Ok(revision)) = won {
@@ -125,17 +108,17 @@ async fn withdraw(call: &Call, name: &[u8], own: &Record) {
     let txn = lock::withdraw(name, own);
     // If this fails, the key goes with its lease.
     let attempt = || async {
-        Ok(call
-            .service()
+        call.service()
             .store
             .transact(&call.context_without_deadline(), txn.clone(), Consistency::Linearizable, None)
-            .await?)
+            .await
     };
-    let _ = despite_faults(call, WITHDRAWALS_MAX, attempt).await;
+    let mut attempts = 1..WITHDRAWALS_MAX;
+    let _ = call.despite_faults(|| attempts.next().is_some(), attempt).await;
 }
 
 async fn win(call: &Call, request: CampaignRequest) -> Won {
-    let (answer, answered) = oneshot::channel();
+    let ((answer, answered), _lasting) = (oneshot::channel(), call.lasting()?);
     // A task of its own, which goes on when the client gives up.
     tokio::spawn(contend(call.clone(), request, answer));
     answered.await.unwrap_or(Err(OUTCOME_UNKNOWN))
@@ -177,7 +160,9 @@ pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<Head
 /// The leader at `revision`, or with 0 now, and the present revision.
 async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Option<Record>, Revision), Status> {
     let first = Range { revision, ..lock::holder(name) };
-    let found = call.service().store.range(&call.context(), first, Consistency::Linearizable).await?;
+    // What a past revision shows never changes.
+    let consistency = if revision > 0 { Consistency::Local } else { Consistency::Linearizable };
+    let found = call.service().store.range(&call.context(), first, consistency).await?;
     let (range, mut stored) = found.value;
     Ok((few(&mut stored, range.records).pop(), found.revision))
 }
@@ -191,9 +176,11 @@ pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<Leader
 /// Sends each leader, and each value that it proclaims.
 pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     let LeaderRequest { name } = inbox.only().await?;
-    let (mut leader, mut revision) = leader_at(call, &name, 0).await?;
-    let mut group = call.service().watches.group();
-    group.add(&call.context(), lock::contenders(&name), revision + 1, false).await?;
+    let (mut group, confirmed) = (call.service().watches.group(), confirm(call).await?);
+    let mut revision = group.add(&call.context(), confirmed, (lock::contenders(&name), 0), false).await?.revision;
+    let mut leader = call.despite_faults(|| true, || leader_at(call, &name, revision)).await?.0;
+    call.note_authorized();
+    let _lasting = call.lasting()?;
     outbox.open()?;
     let (mut pages, mut events, mut shown) = (None::<Events>, Vec::new().into_iter(), None);
     loop {
@@ -210,7 +197,7 @@ pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> 
         };
         if leader.as_ref().is_none_or(|leader| leader.key == record.key) && record.mod_revision > revision {
             revision = record.mod_revision;
-            leader = leader_at(call, &name, revision).await?.0;
+            leader = call.despite_faults(|| true, || leader_at(call, &name, revision)).await?.0;
         }
     }
 }

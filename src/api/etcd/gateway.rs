@@ -8,9 +8,10 @@ pub(in crate::api) use super::call::Client;
 use super::encoding::JsonScanner;
 use super::inbox::{AnyBody, Source};
 use super::methods::{self, Method, Shape};
-use super::outbox::Outbox;
+use super::outbox::{Outbox, Sink};
+use super::slow_reader::for_any_reader;
 use super::status::{Code, Status};
-use crate::api::body::{Body, CHUNK_BYTES, guarded};
+use crate::api::body::{Body, CHUNK_BYTES, chunks, guarded};
 use crate::api::http::{HttpResponse, add_length, endless, json_body, refuse_foreign_page, stream};
 use crate::api::listener::ConnectionActivity;
 use crate::api::shares::Share;
@@ -18,7 +19,7 @@ use crate::service::Service;
 use bytes::Bytes;
 use futures_util::stream::{iter, poll_fn, unfold};
 use futures_util::{Stream, StreamExt};
-use hyper::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use hyper::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE};
 use hyper::http::{self, HeaderValue, Request, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
@@ -120,21 +121,23 @@ pub(in crate::api) async fn answer(
         Shape::Stream => (false, true),
         Shape::Endless => (true, true),
     };
-    let permit = match waits.then(|| service.watches.keep_connection()).transpose() {
-        Ok(permit) => permit,
-        Err(error) => return failure(error.into(), is_stream),
-    };
     if waits {
+        // The call takes its permit only once it is authorized: see `Call::lasting`.
+        if let Err(error) = service.watches.keep_connection() {
+            return failure(error.into(), is_stream);
+        }
         // Nothing may be sent for hours, and nothing else would show that the client is gone.
         activity.end_at_half_close();
     }
-    let call = Call::new(service, &client, request.headers());
+    let mut call = Call::new(service.clone(), &client, request.headers());
+    call.keeps_connection = waits;
     let mut inbox = call.inbox(method, Source::Gateway(request.into_body(), JsonScanner::default()));
     let (lines, mut sent) = mpsc::channel(1);
+    let sink = Sink::Gateway { lines, is_stream };
+    let outbox = Outbox { sink, service: service.clone(), share: client.share.clone() };
     let run = async move {
-        call.run(method, &mut inbox, Outbox::Gateway { lines, is_stream }).await;
+        call.run(method, &mut inbox, outbox).await;
         inbox.drain(DRAIN_TIME).await;
-        drop(permit);
     };
     if is_stream {
         // It ends when the response is dropped.
@@ -148,7 +151,12 @@ pub(in crate::api) async fn answer(
     };
     if !is_stream {
         let mut response = json_body(200, first.unwrap_or_default());
-        add_length(&mut response).await;
+        if let Some(large) = response.extensions().get::<Body>().cloned() {
+            add_length(&mut response).await;
+            let length = response.headers().get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+            let large = for_any_reader(large, length.unwrap_or(i32::MAX as usize), &service, &client.share);
+            *response.body_mut() = stream(chunks(iter([large]))).into_body();
+        }
         let length = hyper::body::Body::size_hint(response.body()).exact();
         metrics::counter!("paxos_http_sent_bytes_total").increment(length.unwrap_or(0));
         return response;

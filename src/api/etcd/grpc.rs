@@ -4,10 +4,12 @@
 //! All streams of a connection run in its task. So none outlives it, and answers that are ready
 //! together leave in one write.
 
+use super::authority::AnyAuthority;
 use super::call::{Call, Client};
+use super::gateway::below_prefix;
 use super::inbox::{AnyBody, Source};
 use super::methods::{self, Shape};
-use super::outbox::Outbox;
+use super::outbox::{Outbox, Sink};
 use super::paced_socket::PacedSocket;
 use super::request_body::RequestBody;
 use super::response_stream::{Backlog, ResponseStream};
@@ -73,7 +75,7 @@ pub(in crate::api) async fn serve(
         return;
     }
     let mut stop = service.stop().clone();
-    let (socket, backlog) = (PacedSocket::new(stream), Arc::<Backlog>::default());
+    let (socket, backlog) = (PacedSocket::new(AnyAuthority::new(stream)), Arc::<Backlog>::default());
     let mut windows = Windows::new();
     let handshake = Builder::new()
         .max_header_list_size(HEAD_MAX as u32)
@@ -121,7 +123,7 @@ pub(in crate::api) async fn serve(
             Some(must_reconnect) = calls.next() => is_closing |= must_reconnect,
             accepted = accept => match accepted {
                 Some(Ok((request, response))) => {
-                    let response = ResponseStream::new(response, backlog.clone());
+                    let response = ResponseStream::new(response, backlog.clone(), client.activity.clone());
                     calls.push(answer((&service, route), &client, refusal.as_ref(), request, response));
                     is_closing |= service.monitor.is_excluded();
                 }
@@ -130,7 +132,8 @@ pub(in crate::api) async fn serve(
             },
             () = &mut stopped, if !is_closing => is_closing = true,
             () = &mut gives_way, if !is_closing => is_closing = true,
-            () = &mut idle, if was_idle => {
+            // Otherwise a call could race with the closing, and no client repeats a write.
+            () = &mut idle, if was_idle && (is_closing || client.beyond.is_some() || !activity.stalls.is_of_etcd()) => {
                 if is_closing {
                     return;
                 }
@@ -172,12 +175,15 @@ async fn answer(
         response.finish(None, |_| Response::builder().status(refusal).body(()).expect("it has only a status"));
         return false;
     }
-    let outbox = Outbox::Grpc(response);
+    let outbox = Outbox { sink: Sink::Grpc(response), service: service.clone(), share: client.share.clone() };
     let method = refusal.cloned().map_or_else(|| methods::of_grpc(request.uri().path()), Err);
     let overdrawn = |shape| if shape == Shape::Unary { TOO_MANY_REQUESTS } else { OVERLOADED };
     let (method, held) = match method.and_then(|method| Ok((method, held.ok_or(overdrawn(method.shape))?))) {
         Ok(admitted) => admitted,
         Err(error) => {
+            if error == TOO_MANY_REQUESTS {
+                service.write_queues().note_refusal();
+            }
             outbox.finish(Err(error)).await;
             return false;
         }
@@ -190,7 +196,8 @@ async fn answer(
 }
 
 /// Answers a request as HTTP/1.1 would. Returns false, as [`answer`] does.
-async fn answer_plain(route: &Route<'_>, held: Held, request: Request<RecvStream>, stream: ResponseStream) -> bool {
+async fn answer_plain(route: &Route<'_>, held: Held, request: Request<RecvStream>, mut stream: ResponseStream) -> bool {
+    stream.is_of_etcd = below_prefix(request.uri().path()).is_some();
     let (mut head, body) = request.into_parts();
     if let Some(Ok(host)) = head.uri.authority().map(|authority| authority.as_str().try_into()) {
         head.headers.entry(HOST).or_insert(host);

@@ -3,7 +3,9 @@
 use super::encoding::{self, JsonScanner, Message};
 use super::request_body::RequestBody;
 use super::status::{Code, Status, TOO_MANY_REQUESTS};
-use crate::api::shares::{SMALL_BYTES, Share, Upload};
+use crate::api::listener::ConnectionActivity;
+use crate::api::shares::{SMALL_BYTES, Upload};
+use crate::service::Service;
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::read::GzDecoder;
 use futures_util::future::OptionFuture;
@@ -16,14 +18,16 @@ use std::pin::{Pin, pin};
 use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// A message may have this many bytes more than the limit of a request, as in etcd.
 const OVERHEAD_BYTES: usize = 512 << 10;
 /// The flag of compression and the length that come before a message of gRPC, in bytes.
 pub(super) const PREFIX: usize = 5;
-/// How long a message may take from its first byte to its last.
-const ARRIVAL_TIME: Duration = Duration::from_secs(30);
+/// An authorized client is not taken for stalled while its request waits so long for its memory.
+const UPLOAD_WAIT: Duration = Duration::from_secs(10);
+/// A unary call waits at most so long for its turn, and as long for the cluster.
+pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(120);
 const LATE: Status = Code::Unavailable.of("the request did not arrive in time, and was not carried out");
 static RECEIVED_BYTES: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_received_bytes_total"));
 
@@ -40,15 +44,18 @@ pub(super) struct Inbox {
     limits: RequestLimits,
     /// What has arrived of the next messages.
     buffer: BytesMut,
-    share: Arc<Share>,
+    service: Arc<Service>,
+    activity: Arc<ConnectionActivity>,
     /// For a large message in `buffer`, and then until it is answered.
     upload: Option<Upload>,
-    /// How long the next message may take. After the first, a client may be silent for any time.
-    time: Option<Duration>,
-    /// When that time is up. It does not run while the node lets the message wait.
-    due: Option<Instant>,
-    /// Until when a large message may wait for its memory.
-    pub(super) queue_deadline: Option<Instant>,
+    /// Whether the client owes bytes. Between two messages of a stream it owes none.
+    is_due: bool,
+    /// Since when the node has waited for them.
+    due_since: Option<Instant>,
+    /// That of a unary call, if its client has set one.
+    pub(super) deadline: Option<Instant>,
+    /// How long the node has let the request wait.
+    pub(super) waited: Duration,
 }
 
 fn unreadable(why: String) -> Status {
@@ -104,18 +111,56 @@ impl Source {
 }
 
 impl Inbox {
-    /// The first message must be whole within `time`.
-    pub(super) fn new(source: Source, (limits, share): (RequestLimits, Arc<Share>), time: Duration) -> Inbox {
-        Inbox {
-            source,
-            limits,
-            buffer: BytesMut::new(),
-            share,
-            upload: None,
-            time: Some(time),
-            due: None,
-            queue_deadline: None,
+    pub(super) fn new(source: Source, service: Arc<Service>, activity: Arc<ConnectionActivity>) -> Inbox {
+        let limits = service.request_limits().unwrap_or_default();
+        let (buffer, upload, due_since, deadline, waited) = Default::default();
+        Inbox { source, limits, buffer, service, activity, upload, is_due: true, due_since, deadline, waited }
+    }
+
+    /// Whether the client has ended its half of the stream, or has said where it will.
+    pub(super) fn has_ended(&self) -> bool {
+        match &self.source {
+            Source::Grpc { body, .. } => body.has_ended(),
+            Source::Gateway(body, _) => body.size_hint().exact().is_some(),
         }
+    }
+
+    /// The size of the first message, as far as the client has told it.
+    pub(super) fn announced_bytes(&self) -> usize {
+        let bytes = match &self.source {
+            Source::Grpc { body, .. } => body.announced_bytes(),
+            Source::Gateway(body, _) => body.size_hint().exact().map(|bytes| bytes as usize),
+        };
+        bytes.unwrap_or(0).min(self.message_max())
+    }
+
+    /// Waits for the `turn` of a request of `bytes`, while the node has a leader.
+    pub(super) async fn queue<T>(
+        &mut self,
+        bytes: impl FnOnce(&Inbox) -> usize,
+        turn: impl Future<Output = T>,
+    ) -> Result<T, Status> {
+        let (inbox, mut since) = (&*self, None);
+        let end = || {
+            let (now, queued) = (*since.insert(Instant::now()), inbox.service.write_queues().enter(bytes(inbox)));
+            async move {
+                let (_queued, most) = (queued, now + CALL_TIME_MAX);
+                let _ = timeout_at(inbox.deadline.map_or(most, |own| own.min(most)), inbox.service.leader.leaderless())
+                    .await;
+                inbox.service.write_queues().note_refusal();
+            }
+        };
+        let turn = within(end, turn).await.ok_or(TOO_MANY_REQUESTS);
+        self.waited += since.map_or(Duration::ZERO, |since| since.elapsed());
+        turn
+    }
+
+    async fn begin_upload(&mut self, bytes: usize) -> Result<Upload, Status> {
+        let stalls = &self.activity.clone().stalls;
+        let since = Instant::now() + if stalls.is_authorized() { UPLOAD_WAIT } else { Duration::ZERO };
+        within(|| stalls.until_yields(since), self.queue(|_| bytes, stalls.share.upload(bytes)))
+            .await
+            .ok_or(TOO_MANY_REQUESTS)?
     }
 
     /// The largest message, in bytes of protobuf. In JSON it may have twice as many.
@@ -130,25 +175,21 @@ impl Inbox {
             if needed <= SMALL_BYTES {
                 self.upload = None;
             } else if self.upload.as_ref().is_none_or(|upload| upload.bytes < needed) {
-                (self.upload, self.due) = (None, None);
-                let upload = Box::pin(self.share.upload(needed));
-                self.upload = Some(match self.queue_deadline {
-                    Some(end) => within(|| sleep_until(end), upload).await.ok_or(TOO_MANY_REQUESTS)?,
-                    None => upload.await,
-                });
+                (self.upload, self.due_since) = (None, None);
+                self.upload = Some(Box::pin(self.begin_upload(needed)).await?);
                 self.buffer.reserve((PREFIX + needed).saturating_sub(self.buffer.len()));
             }
             if let Some(message) = self.take()? {
-                (self.time, self.due) = (None, None);
+                (self.is_due, self.due_since) = (false, None);
                 return Ok(Some(message));
             }
             if self.is_empty() {
                 // An idle stream keeps no memory.
                 self.buffer = BytesMut::new();
             } else {
-                self.time.get_or_insert(ARRIVAL_TIME);
+                self.is_due = true;
             }
-            let Some(data) = self.next_in_time().await? else {
+            let Some(data) = self.next_bytes().await? else {
                 return if self.is_empty() { Ok(None) } else { Err(unreadable("it broke off".into())) };
             };
             RECEIVED_BYTES.increment(data.len() as u64);
@@ -160,13 +201,17 @@ impl Inbox {
         }
     }
 
-    async fn next_in_time(&mut self) -> Result<Option<Bytes>, Status> {
-        let Inbox { source, buffer, upload, time, due, .. } = self;
-        let Some(time) = *time else { return source.next().await };
+    async fn next_bytes(&mut self) -> Result<Option<Bytes>, Status> {
+        let Inbox { source, buffer, upload, activity, is_due, due_since, deadline, .. } = self;
+        if !*is_due {
+            return source.next().await;
+        }
         let end = move || async move {
+            let _pending = activity.stalls.share.pending(upload.as_ref().map_or(buffer.capacity(), |it| it.bytes));
             let in_the_way = upload.as_ref().map(|upload| upload.is_in_the_way(buffer.len()));
             tokio::select! {
-                () = sleep_until(*due.get_or_insert_with(|| Instant::now() + time)) => {}
+                () = activity.stalls.until_yields(*due_since.get_or_insert_with(Instant::now)) => {}
+                Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
                 Some(()) = OptionFuture::from(in_the_way) => {}
             }
         };
@@ -233,13 +278,13 @@ impl Inbox {
 
     /// The request of a call that has one. In JSON, it may be left out, and anything may follow.
     pub(super) async fn only<M: Message>(&mut self) -> Result<M, Status> {
-        let (time, message) = (self.time, self.receive().await?);
+        let message = self.receive().await?;
         if let Source::Gateway(..) = self.source {
             self.buffer = BytesMut::new();
             return Ok(message.unwrap_or_default());
         }
-        self.time = time;
-        while let Some(more) = self.next_in_time().await? {
+        self.is_due = true;
+        while let Some(more) = self.next_bytes().await? {
             if !more.is_empty() {
                 return Err(unreadable("the call takes one message".into()));
             }
@@ -256,7 +301,7 @@ impl Inbox {
     /// their whole request.
     pub(super) async fn drain(mut self, time: Duration) {
         let end = Instant::now() + time;
-        (self.buffer, self.upload, self.time, self.due) = (BytesMut::new(), None, Some(time), Some(end));
-        while Instant::now() < end && matches!(self.next_in_time().await, Ok(Some(_))) {}
+        (self.buffer, self.upload, self.is_due, self.deadline) = (BytesMut::new(), None, true, Some(end));
+        while Instant::now() < end && matches!(self.next_bytes().await, Ok(Some(_))) {}
     }
 }

@@ -2,6 +2,7 @@
 
 use super::answers::WithKeys;
 use super::call::Call;
+use super::encoding::Form;
 use super::inbox::{Inbox, within};
 use super::messages::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
@@ -9,6 +10,7 @@ use super::messages::{
 };
 use super::outbox::Outbox;
 use super::status::Status;
+use crate::api::body::Body;
 use crate::service::{Consistency, Error, Rejection};
 use futures_util::FutureExt;
 use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
@@ -26,11 +28,12 @@ pub(super) async fn revoke(call: &Call, request: LeaseId) -> Result<HeaderRespon
 
 pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     outbox.open()?;
-    let (mut ended, mut refusal) = (None, None);
+    let (mut ended, mut refusal, mut lasting) = (None, None, None);
     while ended.is_none() {
         // A refusal ends the stream, but only after the renewals that have arrived with it.
         let next = if refusal.is_some() { inbox.receive().now_or_never() } else { Some(inbox.receive().await) };
         let Some(LeaseId { id }) = next.transpose()?.flatten() else { break };
+        call.extend_login();
         // A client sends the renewals of all its leases together, and they share a slot of the log.
         let mut ids = vec![id];
         let delay_of = |id| call.service().store.delay_renewal(id, call.context().deadline);
@@ -53,29 +56,40 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
         if let Some(mut delay) = delay.filter(|_| ended.is_some()) {
             delay.wait().await;
         }
-        renew(call, ids, outbox, &mut refusal).await?;
+        // A client that has sent its last renewal waits as in a unary call. At a node that is cut
+        // off, it must get an error in time to ask another.
+        let inbox = &*inbox;
+        let goes_on = || ended.is_none() && !inbox.has_ended();
+        let (answers, denial) = call.despite_faults(goes_on, || renew(call, ids.clone(), outbox.form())).await?;
+        refusal = denial.or(refusal);
+        if lasting.is_none() {
+            lasting = Some(call.lasting()?);
+        }
+        outbox.send_each(answers).await?;
     }
     refusal.map(Err).or(ended).unwrap_or(Ok(()))
 }
 
-/// Answers those renewals that are allowed. If there are others, it sets `refusal`.
-async fn renew(call: &Call, mut ids: Vec<i64>, outbox: &Outbox, refusal: &mut Option<Status>) -> Result<(), Status> {
-    let (store, context) = (&call.service().store, call.context());
+/// The answers to those renewals that are allowed, and the refusal of the others.
+async fn renew(call: &Call, mut ids: Vec<i64>, form: Form) -> Result<(Vec<Body>, Option<Status>), Status> {
+    let (store, context, mut refusal) = (&call.service().store, call.context(), None);
     let renewed = match store.renew_leases(&context, ids.clone(), None).await {
         Err(error @ Error::Rejected(Rejection::Denied, _)) => {
-            (ids, *refusal) = (store.renewable(&context, &ids).await?, Some(error.into()));
+            refusal = Some(error.into());
+            // That read waits for this node's backlog.
+            ids = if ids.iter().all(|id| *id == ids[0]) { Vec::new() } else { store.renewable(&context, &ids).await? };
             if ids.is_empty() {
-                return Ok(());
+                return Ok((Vec::new(), refusal));
             }
             store.renew_leases(&context, ids.clone(), None).await?
         }
         renewed => renewed?,
     };
-    let (form, header) = (outbox.form(), call.header(renewed.revision));
+    let header = call.header(renewed.revision);
     let answer = |(id, ttl): (i64, Option<i64>)| {
         form.encode(&LeaseResponse { header: header.clone(), id, ttl: ttl.unwrap_or(0) })
     };
-    outbox.send_each(Vec::from_iter(ids.into_iter().zip(renewed.value).map(answer))).await
+    Ok((ids.into_iter().zip(renewed.value).map(answer).collect(), refusal))
 }
 
 pub(super) async fn time_to_live(

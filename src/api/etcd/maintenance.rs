@@ -3,16 +3,19 @@
 use super::VERSION;
 use super::call::{Call, member_id};
 use super::cluster::members;
-use super::inbox::Inbox;
+use super::inbox::{Inbox, within};
 use super::messages::{
     AlarmMember, AlarmRequest, AlarmResponse, Empty, HashResponse, HealthRequest, HealthResponse, MoveLeaderRequest,
     RevisionRequest, SnapshotResponse, StatusResponse,
 };
 use super::outbox::Outbox;
+use super::slow_reader::{UNREAD_MAX, until_outdated};
 use super::status::{Code, STOPPED, Status};
+use crate::api::shares::held_bytes;
 use crate::service::{BackupFormat, Consistency, Standing};
 use paxos_model::mvcc::{Alarm, AlarmKind, Revision};
 use sha2::{Digest, Sha256};
+use tokio::time::sleep;
 
 const GET: i32 = 0;
 const ACTIVATE: i32 = 1;
@@ -119,6 +122,18 @@ pub(super) async fn defragment(call: &Call, _: Empty) -> Result<Empty, Status> {
     Ok(Empty {})
 }
 
+/// A snapshot pins a whole state, and only few are sent at a time. So one that is not read for
+/// long is given up, if the store has compacted meanwhile or if it keeps another one out.
+async fn send_blob(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
+    call.note_authorized();
+    let in_the_way = || async {
+        let _pending = call.share.pending(held_bytes());
+        tokio::join!(sleep(UNREAD_MAX), until_outdated(call.service(), || call.service().backups.are_at_limit()));
+    };
+    let sent = within(in_the_way, outbox.send(SnapshotResponse { remaining_bytes, blob: blob.into() })).await;
+    sent.unwrap_or_else(|| Err(outbox.break_off()))
+}
+
 async fn etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> {
     let ((mut remaining_bytes, mut parts), mut sum) =
         (call.service().backups.etcd_snapshot(&call.context()).await?, Sha256::new());
@@ -127,7 +142,7 @@ async fn etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> {
         sum.update(&part);
         for blob in part.chunks(BLOB_BYTES) {
             remaining_bytes -= blob.len() as u64;
-            outbox.send(SnapshotResponse { remaining_bytes, blob: blob.to_vec().into() }).await?;
+            send_blob(call, outbox, blob.to_vec(), remaining_bytes).await?;
         }
     }
     outbox.send(SnapshotResponse { remaining_bytes, blob: sum.finalize().to_vec().into() }).await
@@ -142,8 +157,7 @@ pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) ->
     }
     let (mut length, mut sum) = (0, Sha256::new());
     // The size is not known ahead. Clients that look at this number stop at 0.
-    let send =
-        |blob: &[u8], remaining_bytes| outbox.send(SnapshotResponse { remaining_bytes, blob: blob.to_vec().into() });
+    let send = |blob: &[u8], remaining_bytes| send_blob(call, outbox, blob.to_vec(), remaining_bytes);
     for part in call.service().backups.backup(&call.context(), BackupFormat::Whole, Default::default()).await? {
         let part = part?;
         length += part.len();

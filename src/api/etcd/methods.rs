@@ -54,7 +54,7 @@ macro_rules! handler {
     (Unary $handler:path) => {
         |call, inbox, outbox| Box::pin(async move {
             let request = inbox.only().await?;
-            call.set_request_bytes(prost::Message::encoded_len(&request));
+            call.note_request(prost::Message::encoded_len(&request), inbox.waited);
             let answer = $handler(call, request).await?;
             inbox.release();
             outbox.send(answer).await

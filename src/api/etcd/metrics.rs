@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 /// etcd's name, its type, and our metric. The label `peer` becomes `To`, and `node` goes.
-const COPIES: [(&str, &str, &str); 16] = [
+const COPIES: [(&str, &str, &str); 17] = [
     ("etcd_server_is_leader", "gauge", "paxos_leading"),
     ("etcd_server_leader_changes_seen_total", "counter", "paxos_leader_changes_total"),
     ("etcd_server_proposals_committed_total", "gauge", "paxos_slots_decided"),
@@ -30,6 +30,15 @@ const COPIES: [(&str, &str, &str); 16] = [
     ("etcd_network_client_grpc_received_bytes_total", "counter", "paxos_http_received_bytes_total"),
     ("etcd_debugging_mvcc_current_revision", "gauge", "paxos_revision"),
     ("etcd_debugging_mvcc_compact_revision", "gauge", "paxos_compacted_revision"),
+    ("etcd_debugging_mvcc_watcher_total", "gauge", "paxos_watches"),
+];
+
+/// In the order of [`Figures::operations`].
+const OPERATIONS: [(&str, &str); 4] = [
+    ("etcd_mvcc_put_total", "the puts that this node has applied"),
+    ("etcd_mvcc_delete_total", "the deletes that this node has applied"),
+    ("etcd_mvcc_range_total", "the reads of keys at this node"),
+    ("etcd_mvcc_txn_total", "its transactions of more than one compare or operation"),
 ];
 
 /// The line of `ours` under the name `theirs`. `None` if it is of another metric or of another node
@@ -60,6 +69,7 @@ pub(in crate::api) fn append_to(text: &mut String, figures: &Figures) {
     }
     let (minor, _) = VERSION.rsplit_once('.').expect("a version has three parts");
     let (id, none) = (member_id(figures.node), String::new);
+    let keys = figures.keys.map(|keys| ("etcd_debugging_mvcc_keys_total", "the keys that exist", none(), keys));
     for (name, help, labels, value) in [
         ("etcd_server_has_leader", "1 if the node knows a leader", none(), figures.has_leader.into()),
         ("etcd_server_is_learner", "1 if the node does not vote", none(), figures.is_learner.into()),
@@ -69,8 +79,14 @@ pub(in crate::api) fn append_to(text: &mut String, figures: &Figures) {
         ("etcd_server_id", "always 1", format!("{{server_id=\"{id:x}\"}}"), 1),
         ("etcd_server_version", "always 1", format!("{{server_version=\"{VERSION}\"}}"), 1),
         ("etcd_cluster_version", "always 1", format!("{{cluster_version=\"{minor}\"}}"), 1),
-    ] {
+    ]
+    .into_iter()
+    .chain(keys)
+    {
         let _ = writeln!(added, "# HELP {name} {help}\n# TYPE {name} gauge\n{name}{labels} {value}");
+    }
+    for ((name, help), value) in OPERATIONS.into_iter().zip(figures.operations) {
+        let _ = writeln!(added, "# HELP {name} {help}\n# TYPE {name} counter\n{name} {value}");
     }
     text.push_str(&added);
 }

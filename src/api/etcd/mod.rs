@@ -10,6 +10,7 @@
 
 mod answers;
 mod auth;
+mod authority;
 mod call;
 mod cluster;
 mod concurrency;
@@ -27,10 +28,12 @@ mod outbox;
 mod paced_socket;
 mod request_body;
 mod response_stream;
+mod slow_reader;
 mod status;
 #[cfg(test)]
 mod tests;
 mod watch;
+mod watch_requests;
 mod windows;
 
 pub(super) use inbox::AnyBody;

@@ -3,13 +3,16 @@
 use super::encoding::{Answer, Form};
 use super::inbox::PREFIX;
 use super::response_stream::ResponseStream;
-use super::status::{CLIENT_GONE, Code, Status};
+use super::slow_reader::for_any_reader;
+use super::status::{CLIENT_GONE, Code, STALLED, Status};
 use crate::api::body::{Body, CHUNK_BYTES};
+use crate::api::shares::Share;
+use crate::service::Service;
 use hyper::http::header::CONTENT_TYPE;
 use hyper::http::{HeaderMap, HeaderName, HeaderValue, Response};
 use metrics::Counter;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use tokio::sync::mpsc;
 
 /// The largest message that clients of gRPC take, in bytes. It is etcd's limit, too.
@@ -19,7 +22,13 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 static SENT_BYTES: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_sent_bytes_total"));
 
-pub(super) enum Outbox {
+pub(super) struct Outbox {
+    pub(super) sink: Sink,
+    pub(super) service: Arc<Service>,
+    pub(super) share: Arc<Share>,
+}
+
+pub(super) enum Sink {
     Grpc(ResponseStream),
     Gateway { lines: mpsc::Sender<Result<Body, Status>>, is_stream: bool },
 }
@@ -45,12 +54,12 @@ fn trailers(result: &Result<(), Status>) -> HeaderMap {
 
 impl Outbox {
     pub(super) fn form(&self) -> Form {
-        if let Outbox::Grpc(_) = self { Form::Protobuf } else { Form::Json }
+        if let Sink::Grpc(_) = &self.sink { Form::Protobuf } else { Form::Json }
     }
 
     /// Tells the client that its stream is accepted. Some wait for that before they send.
     pub(super) fn open(&self) -> Result<(), Status> {
-        if let Outbox::Grpc(stream) = self { stream.open(|| head(HeaderMap::new())) } else { Ok(()) }
+        if let Sink::Grpc(stream) = &self.sink { stream.open(|| head(HeaderMap::new())) } else { Ok(()) }
     }
 
     pub(super) async fn send(&self, message: impl Answer) -> Result<(), Status> {
@@ -62,13 +71,16 @@ impl Outbox {
         let mut messages = messages.into_iter().peekable();
         let mut all = Body::default();
         while let Some(message) = messages.next() {
-            let stream = match self {
-                Outbox::Grpc(stream) => stream,
-                Outbox::Gateway { lines, is_stream } => {
+            let stream = match &self.sink {
+                Sink::Grpc(stream) => stream,
+                Sink::Gateway { lines, is_stream } => {
                     let mut line = Body::default();
                     line.text(if *is_stream { "{\"result\":" } else { "" });
                     line.append(message);
                     line.text(if *is_stream { "}\n" } else { "" });
+                    // Base64 adds a third. The gateway measures a single answer itself.
+                    let bytes = line.len() / 3 * 4;
+                    let line = if *is_stream { for_any_reader(line, bytes, &self.service, &self.share) } else { line };
                     lines.send(Ok(line)).await.map_err(|_| CLIENT_GONE)?;
                     continue;
                 }
@@ -87,26 +99,32 @@ impl Outbox {
             if all.len() >= CHUNK_BYTES || messages.peek().is_none() {
                 SENT_BYTES.increment(all.len() as u64);
                 self.open()?;
-                stream.send(std::mem::take(&mut all)).await?;
+                let bytes = all.len();
+                stream.send(for_any_reader(std::mem::take(&mut all), bytes, &self.service, &self.share)).await?;
             }
         }
         Ok(())
     }
 
+    /// The result of a call that is given up, perhaps in the middle of a message.
+    pub(super) fn break_off(&self) -> Status {
+        if let Sink::Grpc(stream) = &self.sink { stream.reset() } else { STALLED }
+    }
+
     /// Resolves when the client has given up the call.
     pub(super) async fn closed(&self) {
-        match self {
-            Outbox::Grpc(stream) => stream.closed().await,
-            Outbox::Gateway { lines, .. } => lines.closed().await,
+        match &self.sink {
+            Sink::Grpc(stream) => stream.closed().await,
+            Sink::Gateway { lines, .. } => lines.closed().await,
         }
     }
 
     /// Ends the call.
     pub(super) async fn finish(self, result: Result<(), Status>) {
-        match (self, result) {
-            (Outbox::Grpc(stream), result) => stream.finish(Some(trailers(&result)), head),
-            (Outbox::Gateway { lines, .. }, Err(error)) => drop(lines.send(Err(error)).await),
-            (Outbox::Gateway { .. }, Ok(())) => {}
+        match (self.sink, result) {
+            (Sink::Grpc(stream), result) => stream.finish(Some(trailers(&result)), head),
+            (Sink::Gateway { lines, .. }, Err(error)) => drop(lines.send(Err(error)).await),
+            (Sink::Gateway { .. }, Ok(())) => {}
         }
     }
 }

@@ -116,6 +116,17 @@ impl RequestBody {
         .await
     }
 
+    /// The length of the next message of gRPC, if its prefix is the next to be taken.
+    pub(super) fn announced_bytes(&self) -> Option<usize> {
+        let [_, length @ ..] = *self.lock().chunks.front()?.first_chunk::<5>()?;
+        Some(u32::from_be_bytes(length) as usize)
+    }
+
+    /// Whether the client has ended its half of the stream.
+    pub(super) fn has_ended(&self) -> bool {
+        self.lock().end.is_some()
+    }
+
     /// The next bytes, or `None` at the end. Only a call in [`Self::receive_during`] is woken.
     pub(super) fn poll_next(&self) -> Poll<Result<Option<Bytes>, Status>> {
         self.lock().poll_next()

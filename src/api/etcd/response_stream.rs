@@ -3,7 +3,7 @@
 use super::inbox::within;
 use super::status::{CLIENT_GONE, Status};
 use crate::api::body::{Body, CHUNK_BYTES};
-use crate::api::listener::until_given_up;
+use crate::api::listener::{ConnectionActivity, until_given_up};
 use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
@@ -73,6 +73,9 @@ impl Drop for Backlog {
 pub(super) struct ResponseStream {
     halves: Mutex<Halves>,
     backlog: Arc<Backlog>,
+    activity: Arc<ConnectionActivity>,
+    /// Otherwise the stream has the timeout of our own API.
+    pub(super) is_of_etcd: bool,
 }
 
 struct Halves {
@@ -82,8 +85,12 @@ struct Halves {
 }
 
 impl ResponseStream {
-    pub(super) fn new(head: SendResponse<Bytes>, backlog: Arc<Backlog>) -> ResponseStream {
-        ResponseStream { halves: Mutex::new(Halves { head, body: None }), backlog }
+    pub(super) fn new(
+        head: SendResponse<Bytes>,
+        backlog: Arc<Backlog>,
+        activity: Arc<ConnectionActivity>,
+    ) -> ResponseStream {
+        ResponseStream { halves: Mutex::new(Halves { head, body: None }), backlog, activity, is_of_etcd: true }
     }
 
     fn lock(&self) -> MutexGuard<'_, Halves> {
@@ -116,7 +123,8 @@ impl ResponseStream {
 
     /// Waits until `wanted` bytes, or fewer, may be sent.
     async fn room(&self, wanted: usize) -> Result<usize, Status> {
-        let room = within(until_given_up, poll_fn(|cx| self.poll_room(cx, wanted))).await;
+        let room =
+            within(|| until_given_up(&self.activity, self.is_of_etcd), poll_fn(|cx| self.poll_room(cx, wanted))).await;
         let room = room.ok_or_else(|| self.reset())??;
         Ok(self.backlog.take(room).await)
     }

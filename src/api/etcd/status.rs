@@ -47,6 +47,9 @@ pub(super) const WRONG_PASSWORD: Status =
     Code::InvalidArgument.of("etcdserver: authentication failed, invalid user ID or password");
 pub(super) const INVALID_TOKEN: Status = Code::Unauthenticated.of("etcdserver: invalid auth token");
 pub(super) const DENIED: Status = Code::PermissionDenied.of("etcdserver: permission denied");
+/// See `listener/stalls.rs`.
+pub(super) const STALLED: Status = Code::Unavailable
+    .of("the client has stalled, and the node needs the memory; a request that had not arrived was not carried out");
 /// Nobody receives it.
 pub(super) const CLIENT_GONE: Status = Code::Unknown.of("the client is gone");
 

@@ -1,30 +1,34 @@
 //! The service Watch: one stream carries any number of watches.
 //!
 //! The store decides what each watch is shown, and what its progress is. The revision in the header
-//! of events or of progress is one up to which all events were sent. But as in etcd, events of
-//! `paxos-etcd` have the store's revision there, also while their watch catches up.
+//! of events or of progress is one up to which all events were sent. But as in etcd, events from
+//! before their watch was created have the store's revision there under `paxos-etcd`.
 
 use super::answers::{DELETE, Events, PUT, event_len, kind};
-use super::call::Call;
+use super::call::{Call, Kept};
+use super::encoding::Form;
 use super::inbox::Inbox;
 use super::kv::key_range;
-use super::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
+use super::messages::{WatchCreateRequest, WatchResponse};
 use super::outbox::Outbox;
-use super::status::{COMPACTED, Code, OVERLOADED, Status};
-use crate::api::listener::IDLE_TIMEOUT;
+use super::slow_reader::{UNREAD_MAX, until_outdated};
+use super::status::{COMPACTED, STALLED, Status};
+use super::watch_requests::{Request, Requests};
+use crate::api::body;
 use crate::api::shares::Held;
-use crate::service::{self, Error, Paged, Polled, WatchGroup};
+use crate::service::{self, Confirmed, Error, Paged, Pins, Polled, WatchGroup};
+use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Event, Revision};
 use paxos_runtime::memory::{self, Pressure};
 use std::collections::BTreeMap;
+use std::mem::replace;
 use std::pin::pin;
+use tokio::sync::watch::Receiver;
 use tokio::task::yield_now;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 /// The ID in an answer that is about no watch, or about all.
 const NO_ID: i64 = -1;
-/// About what a watch takes of memory beside its keys, in bytes.
-const WATCH_BYTES: usize = 1 << 10;
 /// The most bytes of events in a fragment.
 const FRAGMENT_BYTES: usize = 1 << 20;
 /// The most events in a fragment.
@@ -35,7 +39,8 @@ const CATCH_UP_MAX: usize = 16;
 /// any client takes.
 const JOINED_BYTES: usize = 16 << 20;
 const JOINED_BYTES_FOR_ANY: usize = 256 << 10;
-const NEVER_USED: Status = Code::Unavailable.of("the stream has had no watch");
+/// About what an event takes of memory beside its keys and values, in bytes.
+const EVENT_BYTES: usize = 2 * size_of::<Event>();
 
 struct Watch {
     id: i64,
@@ -47,7 +52,17 @@ struct Watch {
     takes_fragments: bool,
     /// Whether it has had no event since the last time for progress.
     is_quiet: bool,
+    /// The store's revision at its creation.
+    created: Revision,
+    /// Its client would resume it after this revision, or a later one.
+    reported: Revision,
     _held: Held,
+}
+
+impl Watch {
+    fn note_events(&mut self, last: Option<Revision>) {
+        (self.is_quiet, self.reported) = (false, last.unwrap_or(self.reported));
+    }
 }
 
 /// The events of the kinds that a watch wants.
@@ -62,6 +77,24 @@ impl Paged for Wanted {
         page.retain(|event| self.1[kind(event) as usize]);
         Some(page)
     }
+
+    fn pins(&self) -> Pins {
+        self.0.pins()
+    }
+}
+
+impl Wanted {
+    /// Takes the events out of their state, if they fit into the share of the connection.
+    async fn copy(&mut self, call: &Call) -> Option<Held> {
+        let held = call.share.hold(body::sum(self, |event| EVENT_BYTES + event_len(event)).await)?;
+        let mut all = Vec::new();
+        while let Some(page) = self.next_page() {
+            all.extend(page);
+            yield_now().await;
+        }
+        self.0.replace_pages(all);
+        Some(held)
+    }
 }
 
 struct Stream<'a> {
@@ -73,48 +106,50 @@ struct Stream<'a> {
     /// The numbers by ID.
     numbers: BTreeMap<i64, u64>,
     next_id: i64,
-    has_had_watch: bool,
+    /// From its first watch on.
+    lasting: Option<Kept>,
 }
 
 pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     outbox.open()?;
     let (group, every) = (call.service().watches.group(), call.service().watches.progress_interval());
-    let mut stream = Stream {
-        call,
-        outbox,
-        group,
-        watches: BTreeMap::new(),
-        numbers: BTreeMap::new(),
-        next_id: 0,
-        has_had_watch: false,
-    };
+    let mut stream =
+        Stream { call, outbox, group, watches: BTreeMap::new(), numbers: BTreeMap::new(), next_id: 0, lasting: None };
     let mut ticks = interval_at(Instant::now() + every, every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut has_requests, mut needs_ticks) = (true, false);
-    let mut unused = pin!(sleep(IDLE_TIMEOUT));
+    let (mut requests, mut has_requests, mut expiring) = (Requests::new(call, inbox), true, None);
+    let mut unused = Some(Box::pin(call.until_yields()));
     // Watches go on after the last request, and a stream after its last watch. Java's client ends a
     // stream by ending both, and waits for the node to end it, too.
-    while has_requests || !stream.watches.is_empty() || !matches!(outbox, Outbox::Grpc(_)) {
+    while has_requests || !stream.watches.is_empty() || outbox.form() == Form::Json && stream.lasting.is_some() {
+        unused.take_if(|_| stream.lasting.is_some());
+        let needs_ticks = expiring.is_some();
         tokio::select! {
-            request = inbox.receive::<WatchRequest>(), if has_requests => match request? {
-                Some(WatchRequest { create_request: Some(create), .. }) => {
-                    if create.progress_notify && !std::mem::replace(&mut needs_ticks, true) {
+            request = requests.next(), if has_requests => match request? {
+                Some(Request::Create(create, held, confirmed)) => {
+                    if create.progress_notify && !needs_ticks {
                         ticks.reset();
+                        expiring = Some(call.service().watches.expiring());
                     }
-                    stream.create(create).await?;
+                    stream.create(create, held, confirmed).await?;
                 }
-                Some(WatchRequest { cancel_request: Some(cancel), .. }) => stream.cancel(cancel.watch_id).await?,
-                Some(WatchRequest { progress_request: Some(_), .. }) => stream.report_all().await?,
-                Some(_) => {}
+                Some(Request::Cancel(id)) => stream.cancel(id).await?,
+                Some(Request::Progress) => stream.report_all().await?,
                 None => has_requests = false,
             },
             (numbers, batch) = stream.group.next() => stream.deliver_to_all(numbers, batch).await?,
-            _ = ticks.tick(), if needs_ticks => stream.report_quiet().await?,
-            // Otherwise a stranger, whose watches are refused, could keep the connection for ever.
-            () = &mut unused, if !stream.has_had_watch => return Err(NEVER_USED),
+            _ = ticks.tick(), if needs_ticks => stream.report(|watch| replace(&mut watch.is_quiet, true)).await?,
+            Some(revision) = next_value(&mut expiring) => stream.report(|watch| watch.reported < revision).await?,
+            Some(()) = OptionFuture::from(unused.as_mut()) => return Err(STALLED),
         }
     }
     Ok(())
+}
+
+async fn next_value(values: &mut Option<Receiver<Revision>>) -> Option<Revision> {
+    let values = values.as_mut()?;
+    values.changed().await.ok()?;
+    Some(*values.borrow())
 }
 
 /// Why a watch is canceled, as Go clients expect it, or else the error that ends its stream.
@@ -133,9 +168,19 @@ impl Stream<'_> {
         WatchResponse { header: self.call.header(revision), watch_id, ..WatchResponse::default() }
     }
 
-    fn head(&self, watch_id: i64, events: &service::Events) -> WatchResponse {
-        let is_like_etcd = self.call.service().is_like_etcd();
-        self.response(watch_id, if is_like_etcd { events.revision } else { events.batch.cursor.next - 1 })
+    /// Whether `events` begin before the creation of their watch, under `paxos-etcd`.
+    fn is_in_past(&self, number: u64, events: &service::Events) -> bool {
+        let first = events.batch.events.first().map(|event| event.record.mod_revision);
+        self.call.service().is_like_etcd() && first.is_some_and(|first| first <= self.watches[&number].created)
+    }
+
+    /// Whether `events` may grow to more than the 4 MiB that most clients take.
+    fn joins_many(&self, number: u64, events: &service::Events) -> bool {
+        self.watches[&number].takes_fragments || self.is_in_past(number, events)
+    }
+
+    fn head(&self, watch_id: i64, is_in_past: bool, events: &service::Events) -> WatchResponse {
+        self.response(watch_id, if is_in_past { events.revision } else { events.batch.cursor.next - 1 })
     }
 
     async fn refuse(&self, revision: Revision, cancel_reason: String) -> Result<(), Status> {
@@ -143,9 +188,8 @@ impl Stream<'_> {
         self.outbox.send(WatchResponse { created: true, canceled: true, cancel_reason, ..response }).await
     }
 
-    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
+    async fn create(&mut self, request: WatchCreateRequest, held: Held, confirmed: Confirmed) -> Result<(), Status> {
         let keys = key_range(if request.key.is_empty() { &[0] } else { &request.key }, &request.range_end);
-        let held = self.call.share.hold(WATCH_BYTES + 2 * (keys.key.len() + keys.end.len())).ok_or(OVERLOADED)?;
         let mistake = match () {
             () if request.start_revision < 0 => Some(COMPACTED.message),
             () if !keys.contains(&keys.key) => Some("mvcc: watcher range is empty".into()),
@@ -156,7 +200,7 @@ impl Stream<'_> {
         };
         let context = self.call.context();
         let added = match mistake {
-            None => self.group.add(&context, keys, request.start_revision, request.prev_kv).await,
+            None => self.group.add(&context, confirmed, (keys, request.start_revision), request.prev_kv).await,
             Some(mistake) => match self.call.service().monitor.revision(&context).await {
                 Ok(revision) => return self.refuse(revision, mistake.into()).await,
                 Err(error) => Err(error),
@@ -180,9 +224,13 @@ impl Stream<'_> {
             wants_progress: request.progress_notify,
             takes_fragments: request.fragment,
             is_quiet: true,
+            created: added.revision,
+            reported: if request.start_revision > 0 { request.start_revision - 1 } else { added.revision },
             _held: held,
         };
-        self.has_had_watch = true;
+        if self.lasting.is_none() {
+            self.lasting = Some(self.call.lasting()?);
+        }
         self.numbers.insert(id, added.value);
         self.watches.insert(added.value, watch);
         self.outbox.send(WatchResponse { created: true, ..self.response(id, added.revision) }).await
@@ -224,28 +272,30 @@ impl Stream<'_> {
         let (form, mut ids) = (self.outbox.form(), Vec::new());
         for number in &numbers {
             if let Some(watch) = self.watches.get_mut(number) {
-                watch.is_quiet = false;
+                watch.note_events(whole.batch.events.last().map(|event| event.record.mod_revision));
                 ids.push(watch.id);
             }
         }
-        let (head, events) = (self.head(NO_ID, &whole), Events::of(form, whole.batch.events));
+        let is_in_past = numbers.iter().all(|number| self.is_in_past(*number, &whole));
+        let (head, events) = (self.head(NO_ID, is_in_past, &whole), Events::of(form, whole.batch.events));
         let message = move |watch_id| events.message(form, &WatchResponse { watch_id, ..head.clone() });
         self.outbox.send_each(ids.into_iter().map(message)).await
     }
 
     /// Sends the events of a batch, or says why its watch has ended.
     ///
-    /// etcd gives a watch that catches up all it has missed in one answer. That may be more than a
-    /// client takes, so `node` does it only for one that takes fragments.
+    /// etcd gives a watch that starts in the past all it has missed in one answer. That may be more
+    /// than a client takes, so `node` does it only for one that takes fragments.
     async fn deliver(&mut self, (number, events): Polled) -> Result<(), Status> {
-        let Some(&Watch { takes_fragments, .. }) = self.watches.get(&number) else { return Ok(()) };
+        if !self.watches.contains_key(&number) {
+            return Ok(());
+        }
         let mut events = match events {
             Ok(events) => events,
             Err(error) => return self.end(number, error).await,
         };
-        let is_like_etcd = self.call.service().is_like_etcd();
         // They are encoded at once, and stay in memory until the client has read them.
-        let joins_many = (takes_fragments || is_like_etcd) && memory::pressure() == Pressure::Low;
+        let joins_many = self.joins_many(number, &events) && memory::pressure() == Pressure::Low;
         let most = if joins_many { JOINED_BYTES } else { JOINED_BYTES_FOR_ANY };
         for _ in 0..CATCH_UP_MAX {
             let batch = &mut events.batch;
@@ -268,37 +318,69 @@ impl Stream<'_> {
         self.send(number, events).await
     }
 
-    async fn send(&mut self, number: u64, events: service::Events) -> Result<(), Status> {
+    async fn send(&mut self, number: u64, mut events: service::Events) -> Result<(), Status> {
+        let is_large =
+            events.batch.rest.is_some() || events.batch.events.iter().map(event_len).sum::<usize>() > FRAGMENT_BYTES;
+        // The last revision may just fit into a message by itself.
+        if is_large
+            && !self.joins_many(number, &events)
+            && let Some(earlier) = events.split_off_earlier()
+        {
+            self.send_as_one(number, earlier).await?;
+        }
+        self.send_as_one(number, events).await
+    }
+
+    async fn send_as_one(&mut self, number: u64, events: service::Events) -> Result<(), Status> {
         let Watch { id, wants, takes_fragments, .. } = self.watches[&number];
+        let shown = events.batch.events.iter().rfind(|it| wants[kind(it) as usize]).map(|it| it.record.mod_revision);
+        let (form, head) = (self.outbox.form(), self.head(id, self.is_in_past(number, &events), &events));
         let mut wanted = Wanted(events, wants);
-        let (form, head) = (self.outbox.form(), self.head(id, &wanted.0));
-        let last = if wanted.0.batch.rest.is_some() && !takes_fragments {
+        let last = if takes_fragments {
+            let events = self.send_fragments(wanted, &head).await?;
+            (!events.is_empty()).then(|| Events::of(form, events).message(form, &head))
+        } else if wanted.0.batch.rest.is_some() {
             Events::of_pages(wanted).await.map(|events| events.message(form, &head))
         } else {
-            let (mut events, mut bytes) = (Vec::new(), 0);
-            while let Some(page) = wanted.next_page() {
-                for event in page {
-                    bytes += event_len(&event);
-                    if takes_fragments
-                        && !events.is_empty()
-                        && (bytes > FRAGMENT_BYTES || events.len() == FRAGMENT_EVENTS)
-                    {
-                        let fragment = Events::of(form, std::mem::take(&mut events));
-                        self.outbox
-                            .send_each([fragment.message(form, &WatchResponse { fragment: true, ..head.clone() })])
-                            .await?;
-                        bytes = event_len(&event);
-                    }
-                    events.push(event);
-                }
-                if wanted.0.batch.rest.is_some() {
-                    yield_now().await;
-                }
-            }
-            (!events.is_empty()).then(|| Events::of(form, events).message(form, &head))
+            wanted.next_page().filter(|it| !it.is_empty()).map(|events| Events::of(form, events).message(form, &head))
         };
-        self.watches.entry(number).and_modify(|watch| watch.is_quiet &= last.is_none());
+        if last.is_some() {
+            self.watches.entry(number).and_modify(|watch| watch.note_events(shown));
+        }
         self.outbox.send_each(last).await
+    }
+
+    /// Sends all fragments but the last, and returns the events of that.
+    async fn send_fragments(&self, mut wanted: Wanted, head: &WatchResponse) -> Result<Vec<Event>, Status> {
+        let (form, head) = (self.outbox.form(), WatchResponse { fragment: true, ..head.clone() });
+        let (mut events, mut bytes, mut _copied) = (Vec::new(), 0, None);
+        let mut outdated =
+            (wanted.pins() != Pins::Nothing).then(|| Box::pin(until_outdated(self.call.service(), || false)));
+        while let Some(page) = wanted.next_page() {
+            let _pending = self.call.share.pending(page.iter().map(event_len).sum());
+            for event in page {
+                bytes += event_len(&event);
+                if !events.is_empty() && (bytes > FRAGMENT_BYTES || events.len() == FRAGMENT_EVENTS) {
+                    let fragment = Events::of(form, std::mem::take(&mut events)).message(form, &head);
+                    let mut sent = pin!(self.outbox.send_each([fragment]));
+                    loop {
+                        // As in `slow_reader.rs`.
+                        let is_in_the_way = outdated.is_none() && wanted.pins() != Pins::Nothing;
+                        tokio::select! {
+                            sent = &mut sent => break sent?,
+                            Some(()) = OptionFuture::from(outdated.as_mut()) => (outdated, _copied) = (None, wanted.copy(self.call).await),
+                            () = sleep(UNREAD_MAX), if is_in_the_way => return Err(self.outbox.break_off()),
+                        }
+                    }
+                    bytes = event_len(&event);
+                }
+                events.push(event);
+            }
+            if wanted.0.batch.rest.is_some() {
+                yield_now().await;
+            }
+        }
+        Ok(events)
     }
 
     async fn end(&mut self, number: u64, error: Error) -> Result<(), Status> {
@@ -317,14 +399,17 @@ impl Stream<'_> {
         self.outbox.send(response).await
     }
 
-    /// Reports the progress of each watch that wants it and has been quiet.
-    async fn report_quiet(&mut self) -> Result<(), Status> {
-        let is_due = |watch: &mut Watch| std::mem::replace(&mut watch.is_quiet, true) && watch.wants_progress;
+    /// Reports the progress of each watch that wants it and `needs_it`.
+    async fn report(&mut self, needs_it: impl Fn(&mut Watch) -> bool) -> Result<(), Status> {
+        let is_due = |watch: &mut Watch| needs_it(watch) && watch.wants_progress;
         let due = self.watches.iter_mut().filter_map(|(number, watch)| is_due(watch).then_some((*number, watch.id)));
         for (number, id) in due.collect::<Vec<_>>() {
             let Some(batch) = self.group.poll(number) else { continue };
             match batch.as_ref().ok().filter(|it| it.batch.events.is_empty()).and_then(|it| it.batch.progress) {
-                Some(revision) => self.outbox.send(self.response(id, revision)).await?,
+                Some(revision) => {
+                    self.watches.entry(number).and_modify(|watch| watch.reported = revision);
+                    self.outbox.send(self.response(id, revision)).await?;
+                }
                 None => self.deliver((number, batch)).await?,
             }
         }

@@ -59,7 +59,7 @@ pub(super) async fn serve(
         certificate,
         is_encrypted: matches!(stream, Secured::Encrypted(_)),
         reconnects: false,
-        share: Arc::default(),
+        share: activity.stalls.share.clone(),
         beyond: beyond.map(|most| too_many(most).message.into()),
     };
     let activity = &*activity;
@@ -115,6 +115,7 @@ pub(super) async fn serve(
     let is_watching = &AtomicBool::new(false);
     let service = service_fn(|request: Request<Incoming>| {
         is_watching.store(false, Relaxed);
+        activity.stalls.set_of_etcd(false);
         activity.begin_answer(matches!(*request.method(), Method::GET | Method::HEAD));
         let response = route(request.map(|body| BodyExt::boxed(body.map_err(|error| error.to_string()))));
         response.map(|response| {

@@ -133,14 +133,14 @@ type Timeout = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 /// A stream on which a write fails with a timeout if the other side reads nothing for too long.
 pub(in crate::api) struct WriteTimeout<S> {
     stream: S,
-    timeout: fn() -> Timeout,
+    timeout: Box<dyn Fn() -> Timeout + Send + Sync>,
     /// Runs while a write waits for the other side.
     stalled: Option<Timeout>,
 }
 
 impl<S> WriteTimeout<S> {
-    pub(super) fn new(stream: S, timeout: fn() -> Timeout) -> WriteTimeout<S> {
-        WriteTimeout { stream, timeout, stalled: None }
+    pub(super) fn new(stream: S, timeout: impl Fn() -> Timeout + Send + Sync + 'static) -> WriteTimeout<S> {
+        WriteTimeout { stream, timeout: Box::new(timeout), stalled: None }
     }
 
     /// Passes on the result of a write. A pending one becomes an error when the time is up.
@@ -149,7 +149,7 @@ impl<S> WriteTimeout<S> {
             self.stalled = None;
             return written;
         }
-        let stalled = self.stalled.get_or_insert_with(self.timeout);
+        let stalled = self.stalled.get_or_insert_with(&self.timeout);
         std::task::ready!(stalled.as_mut().poll(cx));
         // TLS writes again when it shuts down, and a future that has ended must not be polled.
         *stalled = Box::pin(std::future::ready(()));

@@ -1,4 +1,5 @@
-//! Chooses a connection to evict when all `connections_max` permits are taken.
+//! Chooses a connection to evict when all `connections_max` permits are taken, and the calls that
+//! end when memory is short.
 //!
 //! A connection may be evicted once it has spent [`UNUSED_MIN`] in one of these states:
 //!
@@ -6,9 +7,11 @@
 //! - A read request is pending, and the client has half-closed the connection. Usually that client
 //!   has died. If the client is in fact still waiting for the response, it gets an error.
 //!
-//! No connection is evicted while a permit is free.
+//! After those come the stalled clients of etcd's API, in the order of [`Rank`].
 
 use super::load::{ClientName, Closed, Load, Totals};
+use super::stalls::{Rank, Stalls};
+use paxos_runtime::telemetry::log_throttle;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -40,6 +43,9 @@ pub(in crate::api) struct ConnectionActivity {
     /// Whether the connection was asked to give way, and has not done so yet.
     asked: AtomicBool,
     leave: Notify,
+    /// Closes the connection whatever it is doing.
+    pub(super) evicted: Notify,
+    pub(in crate::api) stalls: Stalls,
     pub(in crate::api) load: Load,
     all: Weak<OpenConnections>,
 }
@@ -126,7 +132,16 @@ impl ConnectionActivity {
     fn unused(&self) -> Option<u64> {
         let since = self.unused_since.load(Relaxed);
         let unused = self.now().saturating_sub(since);
-        (since > 0 && u128::from(unused) >= UNUSED_MIN.as_millis()).then_some(unused)
+        (since > 0 && u128::from(unused) >= UNUSED_MIN.as_millis() && !self.stalls.has_lasting()).then_some(unused)
+    }
+
+    fn rank(&self) -> Option<Rank> {
+        self.unused().map(Rank::Unused).or_else(|| self.stalls.rank()).filter(|_| !self.asked.load(Relaxed))
+    }
+
+    fn ask_to_leave(&self, rank: Rank) {
+        self.asked.store(true, Relaxed);
+        if matches!(rank, Rank::Unused(_)) { &self.leave } else { &self.evicted }.notify_one();
     }
 
     /// Resolves when the connection shall give way.
@@ -153,31 +168,34 @@ pub(super) struct OpenConnections {
 struct Table {
     latest: u64,
     open: BTreeMap<u64, Arc<ConnectionActivity>>,
-    /// The unused connections that the last search found, as keys of `open`. The one unused for the
-    /// longest time comes last. Some may have closed since.
+    /// The connections that the last search found, as keys of `open`. The one that goes first
+    /// comes last. Some may have closed since.
     found: Vec<u64>,
     searched: Option<Instant>,
     closed: Closed,
 }
 
 impl Table {
-    /// Looks for unused connections.
+    /// The connections that may have to yield. The one that goes first comes last.
+    fn ranked(&self) -> Vec<(Rank, u64)> {
+        let mut all = Vec::from_iter(self.open.iter().filter_map(|(number, it)| Some((it.rank()?, *number))));
+        all.sort_unstable();
+        all
+    }
+
     fn search(&mut self) {
-        let candidates = self.open.iter().filter(|(_, activity)| !activity.asked.load(Relaxed));
-        let mut unused: Vec<_> =
-            candidates.filter_map(|(number, activity)| Some((activity.unused()?, *number))).collect();
-        unused.sort_unstable();
-        let longest = unused.split_off(unused.len().saturating_sub(FOUND_MAX));
-        self.found = longest.into_iter().map(|(_, number)| number).collect();
+        let mut all = self.ranked();
+        self.found = all.split_off(all.len().saturating_sub(FOUND_MAX)).into_iter().map(|(_, number)| number).collect();
         self.searched = Some(Instant::now());
     }
 
-    /// Asks the first connection that was found and is still open and unused to give way.
+    /// Asks the first connection that was found and still may be asked to give way.
     fn ask_found(&mut self) -> bool {
         while let Some(number) = self.found.pop() {
-            if let Some(activity) = self.open.get(&number).filter(|activity| activity.unused().is_some()) {
-                activity.asked.store(true, Relaxed);
-                activity.leave.notify_one();
+            if let Some(activity) = self.open.get(&number)
+                && let Some(rank) = activity.rank()
+            {
+                activity.ask_to_leave(rank);
                 return true;
             }
         }
@@ -227,6 +245,8 @@ impl OpenConnections {
             ends_at_half_close: AtomicBool::new(false),
             asked: AtomicBool::new(false),
             leave: Notify::new(),
+            evicted: Notify::new(),
+            stalls: Stalls::default(),
             load: Load::new(host),
             all: Arc::downgrade(self),
         });
@@ -237,17 +257,37 @@ impl OpenConnections {
         Registered { connections: self.clone(), number, activity }
     }
 
-    /// Asks the connection that has been unused for the longest time to close, to make room for a
-    /// new client. Returns false if no unused connection was found.
+    /// Frees some of the memory that stalled clients keep, or `all` of it. Call this again while
+    /// the shortage lasts.
+    pub(super) fn free_memory(&self, all: bool) {
+        let table = self.table();
+        let mut ranked = table.ranked();
+        ranked.retain(|(rank, number)| *rank > Rank::Stalled(0) && table.open[number].stalls.is_of_etcd());
+        let count_below = |rank| ranked.partition_point(|(other, _)| *other < rank);
+        let (authorized, stalled) = (count_below(Rank::Unauthorized), count_below(Rank::Unused(0)));
+        let spared = match () {
+            // Unused connections alone are not worth closing: their clients would come back.
+            () if stalled == 0 => return,
+            () if all => 0,
+            () if authorized < stalled => authorized,
+            () => authorized - authorized.div_ceil(8),
+        };
+        for (rank, number) in ranked[spared..].iter().rev() {
+            match rank {
+                Rank::Unused(_) => table.open[number].ask_to_leave(*rank),
+                _ => table.open[number].stalls.end_stalled(),
+            }
+        }
+        log_throttle::warn("calls of stalled clients are ended", "stalled", "the node needs the memory that they hold");
+    }
+
+    /// Asks the connection of the highest [`Rank`] to close, to make room for a new client. Returns
+    /// false if there is none.
     pub(super) fn evict(&self) -> bool {
         let mut table = self.table();
-        if table.ask_found() {
-            return true;
+        if table.searched.is_none_or(|at| at.elapsed() >= SEARCH_PAUSE) {
+            table.search();
         }
-        if table.searched.is_some_and(|at| at.elapsed() < SEARCH_PAUSE) {
-            return false;
-        }
-        table.search();
         table.ask_found()
     }
 }

@@ -1,18 +1,21 @@
 //! Accepts the connections of clients, for every API: it limits them, and does the TLS handshake.
 //!
-//! At the limit, a new client evicts an idle connection (`eviction.rs`). If none is idle, the API
-//! may send the client one response, and serves the operator. What is said on a connection is left
-//! to the API.
+//! At the limit, a new client evicts an idle or stalled connection (`eviction.rs`). If there is
+//! none, the API may send the client one response, and serves the operator. What is said on a
+//! connection is left to the API.
 
 mod client_socket;
 mod eviction;
 mod load;
 mod rewound;
+mod stalls;
 
 pub(super) use eviction::ConnectionActivity;
 pub(super) use load::Totals;
 pub(super) use rewound::Rewound;
+pub(super) use stalls::Lasting;
 
+use crate::api::shares;
 use client_socket::{ClientSocket, WriteTimeout};
 use eviction::{OpenConnections, Registered};
 use paxos_runtime::addresses::Listeners;
@@ -27,22 +30,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// How long a connection may be silent before a handshake or a request. It exceeds the 60 s that is
 /// typical of load balancers, so that they never reuse a connection just as the node closes it.
-pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(80);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(80);
 /// The same for a connection beyond `connections_max`.
 const BEYOND_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// During shutdown, a new connection gets this long for its handshake and for its first request.
 pub(super) const YOUNG: Duration = Duration::from_millis(300);
-/// The connection is closed if the client reads nothing of its response for this long.
+/// A client of our own API is given up if it reads nothing of its response for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same while the node is short of memory.
-const SHORT_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same once its quota is used up.
-const EXHAUSTED_WRITE_TIMEOUT: Duration = Duration::from_millis(250);
+/// How often the node looks for a shortage of memory.
+const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
 /// The most connections beyond `connections_max`. A further one ends the oldest without a request.
 const BEYOND_MAX: usize = 64;
 /// The longest time that a connection beyond `connections_max` is open.
@@ -84,6 +85,8 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     let free = Arc::new(Semaphore::new(connections_max));
     let free_beyond = Arc::new(Semaphore::new(BEYOND_MAX));
     let open = OpenConnections::new(Instant::now());
+    let mut background = JoinSet::new();
+    background.spawn(relieve_shortages(open.clone()));
     let mut beyond_tasks = VecDeque::<(Arc<ConnectionActivity>, JoinHandle<()>)>::new();
     loop {
         let stream = tokio::select! {
@@ -146,14 +149,25 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     let _ = free.acquire_many(all).await;
 }
 
-/// Resolves when a client that has just begun to read nothing is given up.
-pub(super) async fn until_given_up() {
-    sleep(EXHAUSTED_WRITE_TIMEOUT).await;
-    let exhausted = memory::until(|pressure| pressure == Pressure::Exhausted);
-    if timeout(SHORT_WRITE_TIMEOUT - EXHAUSTED_WRITE_TIMEOUT, exhausted).await.is_err() {
-        let short = memory::until(|pressure| pressure >= Pressure::Short);
-        let _ = timeout(WRITE_TIMEOUT - SHORT_WRITE_TIMEOUT, short).await;
+/// Lets stalled clients yield whenever memory is short. Never returns.
+async fn relieve_shortages(open: Arc<OpenConnections>) {
+    loop {
+        sleep(SHORTAGE_PAUSE).await;
+        let pressure = memory::pressure();
+        if pressure >= Pressure::Short || shares::are_nearly_used() {
+            open.free_memory(pressure == Pressure::Exhausted);
+        }
     }
+}
+
+/// Resolves when a client that has just begun to read nothing is given up.
+pub(super) async fn until_given_up(activity: &ConnectionActivity, is_of_etcd: bool) {
+    let since = Instant::now();
+    if is_of_etcd {
+        return activity.stalls.until_yields(since).await;
+    }
+    stalls::until_stalled(since).await;
+    let _ = timeout_at(since + WRITE_TIMEOUT, memory::until(|pressure| pressure >= Pressure::Short)).await;
 }
 
 /// Resolves when the node is to stop.
@@ -184,7 +198,11 @@ impl Accepted {
         let Accepted { stream, address, tls, prefers_http1, audience, mut stop, registered } = self;
         let activity = registered.activity.clone();
         let idle_timeout = if beyond.is_some() { BEYOND_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
-        let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), || Box::pin(until_given_up()));
+        let of_timeout = activity.clone();
+        let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), move || {
+            let activity = of_timeout.clone();
+            Box::pin(async move { until_given_up(&activity, activity.stalls.is_of_etcd()).await })
+        });
         let (stream, lacks_tls) = match &tls {
             None => (Secured::plain(stream), false),
             Some(tls) => {
@@ -213,6 +231,9 @@ impl Accepted {
         tokio::select! {
             biased;
             () = api(connection) => {}
+            () = registered.activity.evicted.notified() => {
+                log_throttle::warn("calls of stalled clients are ended", "stalled", "a new client needs a connection");
+            }
             why = invalid => log_throttle::warn("a client's connection is closed for its certificate", "handshake", why),
         }
     }

@@ -62,6 +62,9 @@ fn tune(flags: &Flags, config: &mut Config) -> Result<Option<u64>, String> {
     Ok(Some(quota).filter(|quota| *quota > 0))
 }
 
+/// etcd's default. Many programs take each answer of a watch for a change.
+const ETCD_WATCH_PROGRESS: Duration = Duration::from_secs(600);
+
 fn watch_progress(flags: &Flags) -> Result<Option<Duration>, String> {
     let names = ["watch-progress-notify-interval", "experimental-watch-progress-notify-interval"];
     let Some(name) = names.into_iter().find(|name| flags.given(name).is_some()) else { return Ok(None) };
@@ -158,7 +161,7 @@ impl<'a> Options<'a> {
             operations: limit(flags, "max-txn-ops", RequestLimits::CEILING.operations)?,
             bytes: limit(flags, "max-request-bytes", RequestLimits::CEILING.bytes)?,
         };
-        let progress = watch_progress(flags)?.unwrap_or(paxos::config::WATCH_PROGRESS);
+        let progress = watch_progress(flags)?.unwrap_or(ETCD_WATCH_PROGRESS);
         let peer_urls = urls::of(flags, "initial-advertise-peer-urls")?;
         let mut serving = Serving { is_like_etcd: true, ports, kept, quota_bytes, ..Serving::default() };
         (serving.is_auth_open, serving.has_etcd_snapshots, serving.logins) = (true, true, logins(flags)?);

@@ -32,6 +32,7 @@ pub(crate) struct ClusterSettings {
 }
 
 /// The operations on the cluster's settings, feature level, leader and members.
+#[derive(Clone)]
 pub(crate) struct Cluster {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,

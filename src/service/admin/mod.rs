@@ -3,12 +3,15 @@
 mod cluster;
 pub mod first_token;
 pub mod join_command;
+mod member_changes;
 mod members;
 mod roles;
 pub(crate) mod seed;
+mod unfinished;
 mod users;
 
 pub(crate) use cluster::{Cluster, ClusterSettings};
-pub(crate) use members::{Changed, How, ListedMember, NewMember, Standing};
+pub(crate) use member_changes::{Changed, How, NewMember, Prepared};
+pub(crate) use members::{ListedMember, Standing};
 pub(crate) use roles::Login;
 pub(crate) use users::{SetUser, Token, UserAdmin};

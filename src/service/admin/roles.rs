@@ -3,6 +3,7 @@
 use super::users::UserAdmin;
 use crate::service::auth::token_for;
 use crate::service::level::require_request_limits;
+use crate::service::node::OWN_TIMEOUT;
 use crate::service::request::{AtRevision, Context, Error};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Caller, PasswordHash, ROOT, Request, Required, Revision, RoleChange, Users};
@@ -101,7 +102,9 @@ impl UserAdmin {
             // Without passwords there is nothing to guess.
             let is_right =
                 !users.roles().holders.is_empty() && self.passwords.verify(context, (name, own), password).await?;
-            let token = holder.filter(|_| is_right).map(|it| token_for(&self.node, context.deadline, &users, it));
+            // The wait for bcrypt may have outlasted a sliding deadline.
+            let deadline = context.deadline.max(self.node.deadline_after(OWN_TIMEOUT)).min(context.limit());
+            let token = holder.filter(|_| is_right).map(|it| token_for(&self.node, deadline, &users, it));
             OptionFuture::from(token).await.flatten().map_or(Login::WrongPassword, Login::Token)
         };
         Ok(AtRevision { revision, repeated: false, value })

@@ -14,7 +14,7 @@
 use super::logins::{Logins, is_of_login};
 use super::users_cache::UsersCache;
 use crate::service::node::{Node, State};
-use crate::service::request::{Context, Error, Identity};
+use crate::service::request::{self, Context, Error, Identity};
 use paxos_model::mvcc::{Caller, Required, Returned, Users};
 use paxos_runtime::machine::PermissionsRecord;
 use paxos_runtime::node::Consistency;
@@ -64,6 +64,13 @@ impl Authorizer {
         context.caller.for_store()
     }
 
+    /// Counts a request on a stream as a use of its caller's login.
+    pub(crate) fn extend_login(&self, caller: &request::Caller) {
+        if let Some(users) = caller.token().filter(|token| is_of_login(token)).and_then(|_| self.local_users()) {
+            self.logins.note_use(&self.node, caller, &users);
+        }
+    }
+
     /// Whether callers are authorized at all.
     pub(crate) fn is_enabled(&self) -> bool {
         self.cache.is_some()
@@ -100,13 +107,14 @@ impl Authorizer {
             checked => return checked,
         }
         self.refuse_stranger_if_removed(context, record)?;
-        let deadline =
-            if is_local { context.deadline.min(self.node.deadline_after(CATCH_UP_TIME)) } else { context.deadline };
         // Boxed, so that the futures of plain reads and writes stay small.
-        match Box::pin(self.node.barrier(deadline, Consistency::Linearizable)).await {
-            Err(error) if !is_local => Err(error.into()),
-            _ => self.check_caller(context, &self.published_permissions(context).await?, check),
+        if is_local {
+            let deadline = context.deadline.min(self.node.deadline_after(CATCH_UP_TIME));
+            let _ = Box::pin(self.node.barrier(deadline, Consistency::Linearizable)).await;
+        } else {
+            Box::pin(self.node.confirmed_state(context, consistency)).await?;
         }
+        self.check_caller(context, &self.published_permissions(context).await?, check)
     }
 
     /// Call this before a read for a caller who is not admitted yet. A removed node answers a read

@@ -2,7 +2,8 @@
 //!
 //! A token names a user, the serial number of its password, and its own time. Its signature takes
 //! the cluster's secret and the hash of that password, which no trace has. The state machine checks
-//! the serial number. The age counts once, when a call arrives, so it ends no stream.
+//! the serial number. The age counts once, when a call arrives, so it ends no stream. Each
+//! request on a stream is a use of the token.
 //!
 //! A token also has a number, which holds the slot by which [`LoginAges`] tells its age. Nodes of
 //! 0.3.0 draw the whole number at random, so their tokens go by the wall clocks alone.
@@ -126,7 +127,14 @@ impl Logins {
 
     /// Tells `caller` who it is, if its token is that of a login among `users` and has not expired.
     pub(super) fn recognise(&self, node: &Node, caller: &Caller, users: &Users) {
-        let token = caller.unrecognised_token().filter(|_| self.accepts_tokens);
+        if caller.unrecognised_token().is_some() {
+            self.note_use(node, caller, users);
+        }
+    }
+
+    /// The same for a caller that may be known already. An expired token stays expired.
+    pub(super) fn note_use(&self, node: &Node, caller: &Caller, users: &Users) {
+        let token = caller.token().filter(|_| self.accepts_tokens);
         let Some((holder, time, number)) = token.and_then(|token| read(token, users)) else {
             return;
         };

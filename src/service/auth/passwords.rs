@@ -70,7 +70,7 @@ impl Passwords {
             own
         };
         let both = async { own.acquire_owned().await.ok().zip(self.turns.clone().acquire_owned().await.ok()) };
-        timeout_at(context.deadline, both).await.ok().flatten().ok_or_else(busy)
+        timeout_at(context.limit(), both).await.ok().flatten().ok_or_else(busy)
     }
 
     /// The hash of a new password. Only new ones are limited, since stored ones may be longer.

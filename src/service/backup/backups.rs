@@ -102,6 +102,11 @@ impl Backups {
         Backups { node, auth, gate, audit, store, permits, local }
     }
 
+    /// Whether another backup would be refused.
+    pub(crate) fn are_at_limit(&self) -> bool {
+        self.permits.available_permits() == 0
+    }
+
     fn permit(&self) -> Result<OwnedSemaphorePermit, Error> {
         let busy =
             |_| Unavailable::Busy.because(format!("{BACKUPS_MAX} backups are being read, as many as there may be"));

@@ -95,6 +95,10 @@ pub(crate) struct Figures {
     pub(crate) size: DatabaseSize,
     /// The total size from which values are refused.
     pub(crate) quota_bytes: u64,
+    /// `None` if the store has no revisions, or if the node loop is late.
+    pub(crate) keys: Option<u64>,
+    /// See [`OperationCounts::get`](paxos_runtime::machine::OperationCounts::get).
+    pub(crate) operations: [u64; 4],
 }
 
 /// A diagnosis, and when it was made.
@@ -310,7 +314,8 @@ impl Monitor {
             true => (self.own_status(false).await)(),
             false => self.status(context, false).await?,
         };
-        let figures = self.figures(&status);
+        let keys = if status.is_loop_late { None } else { self.count_keys().await };
+        let figures = self.figures(&status, keys);
         let NodeStatus {
             about, replica, members, voters, refuses, fenced, store_bytes, revisions, is_loop_late, ..
         } = status;
@@ -329,7 +334,13 @@ impl Monitor {
         Ok((self.metrics.render(), figures))
     }
 
-    fn figures(&self, status: &NodeStatus) -> Figures {
+    async fn count_keys(&self) -> Option<u64> {
+        let state = self.gate.state_with_revisions(Instant::now() + LOOP_TIMEOUT).await.ok()??;
+        let count = move || state.machine.count(&mvcc::KeyRange::all()) as u64;
+        spawn_blocking(count).await.ok()
+    }
+
+    fn figures(&self, status: &NodeStatus, keys: Option<u64>) -> Figures {
         let usage = self.node.vitals().space().0;
         let size = DatabaseSize::of(&self.node, status.revisions.and_then(|it| it.record_bytes), usage.used.max(1));
         let (used, most) = (size.total, usage.limit - usage.limit / 10);
@@ -346,6 +357,8 @@ impl Monitor {
             is_learner: self.is_learner(),
             size,
             quota_bytes: named.unwrap_or(most).min(nearer),
+            keys,
+            operations: self.node.vitals().operations.get(),
         }
     }
 

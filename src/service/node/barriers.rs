@@ -87,6 +87,10 @@ impl Node {
         context: &Context<'_>,
         consistency: Consistency,
     ) -> Result<State, Error> {
+        if context.limit() > context.deadline {
+            let result = self.while_advancing(context, self.join_barrier(context.limit(), consistency)?).await;
+            return result.ok_or(Refusal::Deadline)?.unwrap_or_else(|_| Err(Error::overloaded()));
+        }
         let result = self.state_until(context.deadline, consistency).await;
         let is_late =
             result.is_err() && context.waiter == Waiter::Patient && Instant::now() + GRACE >= context.deadline;
@@ -109,13 +113,14 @@ impl Node {
         if has_quorum || self.check_serving().is_err() { Consistency::Linearizable } else { Consistency::Local }
     }
 
-    pub(crate) async fn state_until(
+    /// Lets a read wait for the next barrier.
+    fn join_barrier(
         self: &Arc<Self>,
         deadline: Instant,
         consistency: Consistency,
-    ) -> Result<State, Error> {
+    ) -> Result<oneshot::Receiver<Result<State, Error>>, Error> {
         self.check_serving()?;
-        let (sender, mut result) = oneshot::channel();
+        let (sender, result) = oneshot::channel();
         let has_task = {
             let mut reads = self.reads(consistency);
             reads.next = reads.barriers.join((deadline, sender));
@@ -127,6 +132,15 @@ impl Node {
         if !has_task {
             tokio::spawn(Task { node: self.clone(), consistency, number: None, result: None }.run());
         }
+        Ok(result)
+    }
+
+    pub(crate) async fn state_until(
+        self: &Arc<Self>,
+        deadline: Instant,
+        consistency: Consistency,
+    ) -> Result<State, Error> {
+        let mut result = self.join_barrier(deadline, consistency)?;
         let result = match timeout_at(deadline, &mut result).await {
             Ok(result) => result,
             Err(_) if self.reads(consistency).under_way.borrow().values().all(|(end, _)| *end > deadline) => {

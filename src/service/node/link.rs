@@ -9,10 +9,10 @@ use futures_util::future::{BoxFuture, Either, join};
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{FutureExt, StreamExt};
 use paxos_model::machine::Value;
-use paxos_model::mvcc::Mvcc;
+use paxos_model::mvcc::{Command, Mvcc, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::Act;
+use paxos_model::replica::message::{Act, OperationId};
 use paxos_runtime::RequestOf;
 use paxos_runtime::cluster::labels;
 use paxos_runtime::cluster::leases::{self, Timers};
@@ -45,6 +45,11 @@ pub(crate) trait MachineHandle: Send + Sync {
     fn states(&self) -> BoxStream<'static, State>;
     /// The task that expires leases and frees history at the node with this `number`.
     fn maintenance(&self, timers: Timers, config: &Config, number: u64) -> BoxFuture<'static, ()>;
+
+    /// A machine without leases delegates nothing.
+    fn delegate(&self, _leader: Id, _: Option<(OperationId, u64)>, _: Command) -> Option<BoxFuture<'_, Option<Reply>>> {
+        None
+    }
 }
 
 /// The other methods of [`NodeHandle`].
@@ -53,6 +58,7 @@ pub(super) trait LoopHandle: Send + Sync {
     fn queue_barrier(&self, consistency: Consistency, timeout_ms: u32) -> Result<Barrier, Overloaded>;
     fn queued(&self) -> [(&'static str, usize); 2];
     fn members(&self, file: &[Member]) -> Members;
+    fn is_behind_leader(&self) -> bool;
     fn is_removed(&self) -> bool;
     fn believes_removal(&self, versions: &PeerVersions) -> bool;
     fn fenced(&self) -> Option<Arc<str>>;
@@ -111,6 +117,15 @@ impl MachineHandle for NodeHandle<Mvcc> {
         let quotas = quotas::run(self.clone(), number, config.own_limits(), kept);
         join(leases, join(quotas, labels::run(self.clone(), number, labels))).map(drop).boxed()
     }
+
+    fn delegate(
+        &self,
+        leader: Id,
+        session: Option<(OperationId, u64)>,
+        command: Command,
+    ) -> Option<BoxFuture<'_, Option<Reply>>> {
+        NodeHandle::delegate(self, leader, session, command).map(FutureExt::boxed)
+    }
 }
 
 impl<M: Hosted> LoopHandle for NodeHandle<M> {
@@ -128,6 +143,10 @@ impl<M: Hosted> LoopHandle for NodeHandle<M> {
 
     fn members(&self, file: &[Member]) -> Members {
         Members::new(file, self)
+    }
+
+    fn is_behind_leader(&self) -> bool {
+        NodeHandle::is_behind_leader(self)
     }
 
     fn is_removed(&self) -> bool {

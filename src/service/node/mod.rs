@@ -3,6 +3,7 @@
 //! Nothing here authorizes a caller. The operations that use it do.
 
 mod barriers;
+mod delegation;
 mod link;
 mod local;
 mod reads;

@@ -4,16 +4,19 @@
 
 use super::link::State;
 use super::local::Node;
+use super::turns::{Turn, queue_deadline};
 use crate::service::request::{Context, Error, Unavailable};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{self, Answer, Command, Mvcc, Query, Reply};
+use paxos_model::mvcc::delegation::is_delegable;
+use paxos_model::mvcc::{Answer, Command, Mvcc, Query, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request, Uncertainty};
 use paxos_runtime::memory::{self, Pressure};
 use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency, Waiter};
 use paxos_runtime::{OutcomeOf, RequestOf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -119,35 +122,85 @@ impl Node {
     }
 
     /// Applies a command through the log, in the caller's session if it has one. Returns once the
-    /// command is decided and this node has applied it.
+    /// command is decided and this node has applied it, or for a renewal its leader.
     pub(crate) async fn apply(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         if self.awaits_seed.load(Relaxed) {
             let state = Box::pin(self.applied_state(context.deadline, 0)).await?;
             state.machine.check_begun(&context.caller.for_store())?;
             self.awaits_seed.fetch_and(!state.machine.is_seeded(), Relaxed);
         }
-        let goes_first = matches!(&command, Command::Call(call) if matches!(call.request, mvcc::Request::Renew(_)));
-        let _turn = if goes_first {
-            None
+        let reply = if is_delegable(&command) {
+            Box::pin(self.renew(context, command)).await
         } else {
-            Some(self.turns.for_write(self.timeouts(), Mvcc::size(&command), context.deadline).await?)
+            self.write(context, command).await
+        };
+        reply.inspect_err(|_| metrics::counter!("paxos_writes_failed_total").increment(1))
+    }
+
+    async fn write(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
+        let (mut context, bytes) = (context.clone(), Mvcc::size(&command));
+        let _turn = match self.turns.try_for_write(self.timeouts(), bytes) {
+            Some(turn) => turn,
+            None => Box::pin(self.wait_for_turn(&mut context, bytes)).await?,
         };
         let mut end = None;
-        let done = loop {
+        loop {
             if memory::pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
                 let relieved = memory::until(|pressure| pressure < Pressure::Exhausted);
-                let end = *end.get_or_insert_with(|| context.deadline.min(Instant::now() + MEMORY_WAIT));
+                let end = *end.get_or_insert_with(|| context.limit().min(Instant::now() + MEMORY_WAIT));
                 Box::pin(timeout_at(end, relieved)).await.map_err(|_| no_memory())?;
             }
-            let act = Act::Apply(command.clone());
-            let done = self.act_for(context.waiter, context.deadline, context.operation(), act).await;
+            let done = self.propose(&context, command.clone()).await;
             // The memory may have run out while the value waited for the node loop.
             let is_refused = matches!(done, Err(Error::Unavailable(Unavailable::StoreFull, _)));
             if !(is_refused && memory::pressure() == Pressure::Exhausted && Mvcc::adds_data(&command)) {
-                break done;
+                return done;
             }
+        }
+    }
+
+    async fn wait_for_turn(&self, context: &mut Context<'_>, bytes: usize) -> Result<Turn<'_>, Error> {
+        let turn = self.turns.for_write(self.timeouts(), bytes);
+        let Waiter::Persistent(mut sliding) = context.waiter else {
+            return timeout_at(queue_deadline(context.deadline), turn)
+                .await
+                .ok()
+                .flatten()
+                .ok_or_else(Error::overloaded);
         };
-        match done.inspect_err(|_| metrics::counter!("paxos_writes_failed_total").increment(1))? {
+        let (_queued, since) = (self.vitals().write_queues.enter(bytes), Instant::now());
+        let turn = self.while_advancing(context, pin!(turn)).await.flatten();
+        sliding.waited += since.elapsed();
+        context.waiter = Waiter::Persistent(sliding);
+        turn.ok_or_else(Error::overloaded)
+    }
+
+    /// The deadline of `context`, as far as it has moved by now.
+    fn deadline_of(&self, context: &Context<'_>) -> Instant {
+        let Waiter::Persistent(sliding) = context.waiter else { return context.deadline };
+        let moved = self.vitals().write_queues.advanced_at().map(|at| sliding.after_advance(at).into());
+        moved.unwrap_or(context.deadline).max(context.deadline)
+    }
+
+    /// The result of `work`, unless the sliding deadline of `context` passes.
+    pub(crate) async fn while_advancing<F: Future + Unpin>(
+        &self,
+        context: &Context<'_>,
+        mut work: F,
+    ) -> Option<F::Output> {
+        let mut end = context.deadline;
+        loop {
+            if let Ok(done) = timeout_at(end, &mut work).await {
+                return Some(done);
+            }
+            let extended = context.limit().min(context.deadline + self.timeouts().extension().unwrap_or_default());
+            end = Some(self.deadline_of(context).max(extended)).filter(|end| *end > Instant::now())?;
+        }
+    }
+
+    /// Hands `command` to this node's replica, without waiting for a turn.
+    pub(super) async fn propose(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
+        match self.act_for(context.waiter, context.deadline, context.operation(), Act::Apply(command)).await? {
             Done::Applied(reply) => Ok(reply),
             other => Err(Error::unexpected(&other)),
         }
@@ -165,7 +218,7 @@ impl Node {
         self.act_for(Waiter::Punctual, deadline, session, act).await
     }
 
-    async fn act_for(
+    pub(crate) async fn act_for(
         &self,
         waiter: Waiter,
         deadline: Instant,

@@ -1,7 +1,8 @@
 //! Lets requests wait for the node loop, in the order of their arrival, where it would refuse them.
 //!
 //! Under lasting overload, every request waits for as long as it may. If that were until its
-//! deadline, none would have time left to finish. So it waits for only a part of its time.
+//! deadline, none would have time left to finish. So it waits for only a part of its time. A write
+//! with a sliding deadline waits for all of it, and the loop cuts the queue if it keeps growing.
 
 use crate::service::request::Error;
 use paxos_runtime::memory;
@@ -68,32 +69,42 @@ impl Turns {
         }
     }
 
-    /// Waits for the turn of a write of `bytes`.
-    pub(crate) async fn for_write(
-        &self,
-        timeouts: Timeouts,
-        bytes: usize,
-        deadline: Instant,
-    ) -> Result<Turn<'_>, Error> {
-        let large = match bytes {
-            ..=SMALL_BYTES => None,
-            _ => Some(take(&self.bytes, bytes.min(self.bytes_max), deadline).await?),
+    /// The permits of `self.bytes` that a write of `bytes` needs, if it is large.
+    fn large(&self, bytes: usize) -> Option<u32> {
+        (bytes > SMALL_BYTES).then(|| bytes.min(self.bytes_max) as u32)
+    }
+
+    /// The turn of a write of `bytes`, if it need not wait.
+    pub(crate) fn try_for_write(&self, timeouts: Timeouts, bytes: usize) -> Option<Turn<'_>> {
+        let large = self.large(bytes).map(|count| self.bytes.try_acquire_many(count)).transpose().ok()?;
+        Some((self.requests.try_acquire_many(one_turn(timeouts) as u32).ok()?, large))
+    }
+
+    /// Waits for that turn.
+    pub(crate) async fn for_write(&self, timeouts: Timeouts, bytes: usize) -> Option<Turn<'_>> {
+        let large = match self.large(bytes) {
+            Some(count) => self.bytes.acquire_many(count).await.ok(),
+            None => None,
         };
-        Ok((take(&self.requests, one_turn(timeouts), deadline).await?, large))
+        Some((self.requests.acquire_many(one_turn(timeouts) as u32).await.ok()?, large))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures_util::FutureExt;
     use std::time::Duration;
 
     #[tokio::test]
-    async fn a_full_loop_refuses_a_write_early_and_takes_a_read() {
-        let (turns, start, ms) = (Turns::default(), Instant::now(), Duration::from_millis);
-        let _all = turns.requests.try_acquire_many(ALL_TURNS as u32).unwrap();
-        assert!(turns.for_read(Timeouts::default(), start + ms(900)).await.is_ok());
-        let refused = timeout_at(start + ms(800), turns.for_write(Timeouts::default(), 1, start + ms(900))).await;
-        assert!(matches!(refused, Ok(Err(Error::Unavailable(..)))) && start.elapsed() >= ms(300));
+    async fn a_full_loop_takes_a_read_and_lets_a_write_wait_for_a_third_of_its_time() {
+        let (turns, start, seconds) = (Turns::default(), Instant::now(), Duration::from_secs);
+        let all = turns.requests.try_acquire_many(ALL_TURNS as u32).unwrap();
+        assert!(turns.for_read(Timeouts::default(), start + seconds(900)).await.is_ok());
+        let mut write = turns.for_write(Timeouts::default(), 1).boxed();
+        assert!(turns.try_for_write(Timeouts::default(), 1).is_none() && (&mut write).now_or_never().is_none());
+        assert!((seconds(300)..seconds(310)).contains(&(queue_deadline(start + seconds(900)) - start)));
+        drop(all);
+        assert!(write.await.is_some());
     }
 }

@@ -53,7 +53,11 @@ impl Caller {
 
     /// Its token, unless that is known to be one of a login.
     pub(crate) fn unrecognised_token(&self) -> Option<&str> {
-        if let (Credentials::Token(token), None) = (&self.credentials, self.login.get()) { Some(token) } else { None }
+        self.token().filter(|_| self.login.get().is_none())
+    }
+
+    pub(crate) fn token(&self) -> Option<&str> {
+        if let Credentials::Token(token) = &self.credentials { Some(token) } else { None }
     }
 
     pub(crate) fn recognise(&self, login: mvcc::Caller) {

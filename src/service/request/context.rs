@@ -29,6 +29,14 @@ pub(crate) struct InSession {
 }
 
 impl Context<'_> {
+    /// The latest that the deadline can become. Work at this node alone may take until then.
+    pub(crate) fn limit(&self) -> Instant {
+        match self.waiter {
+            Waiter::Persistent(sliding) => self.deadline.max(sliding.limit.into()),
+            _ => self.deadline,
+        }
+    }
+
     /// Refuses a session that the caller, who has this `identity`, has not opened.
     pub(crate) fn check_session(&self, identity: &Identity) -> Result<(), Error> {
         self.session.as_ref().map_or(Ok(()), |session| identity.check_session(Some(&session.name)))

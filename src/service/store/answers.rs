@@ -7,7 +7,7 @@ use paxos_model::mvcc::{self, Listing, Read, Record, Response, Returned, Txn, Tx
 use paxos_runtime::memory;
 use paxos_runtime::node::Consistency;
 use std::sync::{Arc, LazyLock};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout_at;
 
 /// A read of up to so many keys is answered in its own task, and waits for no larger one.
@@ -20,6 +20,8 @@ static SORTED_KIB: LazyLock<(Semaphore, usize)> = LazyLock::new(|| {
     let kib = memory::shares::SORTING.up_to(1 << 30) >> 10;
     (Semaphore::new(kib), kib)
 });
+/// Has a receiver for each request that waits for that memory.
+static WAITING_TO_SORT: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
 /// The most memory for sorting the records of one answer.
 pub(super) fn sorted_bytes_max() -> u64 {
@@ -32,12 +34,34 @@ pub(crate) trait Paged: Clone + Send + Sync + 'static {
 
     /// The next items, or `None` at the end. A page may be empty.
     fn next_page(&mut self) -> Option<Vec<Self::Item>>;
+
+    fn pins(&self) -> Pins {
+        Pins::Nothing
+    }
+}
+
+/// What an answer keeps until it is read, beside its own items. Each includes those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pins {
+    #[default]
+    Nothing,
+    /// A whole state, which the store may have replaced since.
+    State,
+    SortingMemory,
+}
+
+impl Pins {
+    /// Whether another request waits for it.
+    pub(crate) fn is_awaited(self) -> bool {
+        self == Pins::SortingMemory && WAITING_TO_SORT.receiver_count() > 0
+    }
 }
 
 /// The records of a range, or the previous ones of a deletion.
 #[derive(Clone, Default)]
 pub(crate) struct Records {
     listing: Listing,
+    pins: Pins,
     _memory: Option<Arc<SemaphorePermit<'static>>>,
 }
 
@@ -52,6 +76,10 @@ impl Paged for Records {
 
     fn next_page(&mut self) -> Option<Vec<Record>> {
         self.listing.next_page(PAGE_VISITS)
+    }
+
+    fn pins(&self) -> Pins {
+        self.pins
     }
 }
 
@@ -88,13 +116,14 @@ impl Stored {
     /// The records of the next range or deletion, whose response has those that are `listed`. Call
     /// this for each, in the order of the operations.
     pub(crate) fn next_or(&mut self, listed: Vec<Record>) -> Records {
-        self.0.next().unwrap_or_else(|| Records { listing: listed.into(), _memory: None })
+        self.0.next().unwrap_or_else(|| Records { listing: listed.into(), ..Records::default() })
     }
 
     fn of(listings: Vec<Listing>, memory: Option<SemaphorePermit<'static>>) -> Stored {
+        let pins = if memory.is_some() { Pins::SortingMemory } else { Pins::State };
         let memory = memory.map(Arc::new);
         Stored(
-            Vec::from_iter(listings.into_iter().map(|listing| Records { listing, _memory: memory.clone() }))
+            Vec::from_iter(listings.into_iter().map(|listing| Records { listing, pins, _memory: memory.clone() }))
                 .into_iter(),
         )
     }
@@ -109,6 +138,7 @@ impl Store {
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, Stored), Error> {
         self.gate.admit_to(context, consistency, || read.required()).await?;
+        self.node.vitals().operations.add_read(&read);
         let is_quick = match &read {
             Read::Get(_) | Read::Lease { keys: false, .. } => true,
             // A read at an old revision visits all later records of the key.
@@ -157,7 +187,10 @@ impl Store {
         let late = |_| Error::read_failed("other sorted listings have the memory");
         let memory = match kib {
             0 => None,
-            _ => timeout_at(context.deadline, free.acquire_many(kib as u32)).await.map_err(late)?.ok(),
+            _ => {
+                let _waits = WAITING_TO_SORT.subscribe();
+                timeout_at(context.limit(), free.acquire_many(kib as u32)).await.map_err(late)?.ok()
+            }
         };
         let sort = move |_: &_, _: &_| {
             listings.iter_mut().for_each(Listing::sort);

@@ -74,14 +74,14 @@ impl Store {
         let own = self.scans_of(context.caller.address);
         let permits = async { (own.acquire_owned().await, self.scans.clone().acquire_owned().await) };
         let late = |_| Error::read_failed("other listings took all of its time");
-        let permit = timeout_at(context.deadline, permits).await.map_err(late)?;
-        let state = self.node.applied_state(context.deadline, slot).await?;
+        let permit = timeout_at(context.limit(), permits).await.map_err(late)?;
+        let state = self.node.applied_state(context.limit(), slot).await?;
         let caller = context.caller.for_store();
         let scan = spawn_blocking(move || {
             let _permit = permit;
             read(&state.machine, &caller)
         });
-        match timeout_at(context.deadline, scan).await {
+        match timeout_at(context.limit(), scan).await {
             Ok(Ok(found)) => Ok(found),
             Ok(Err(error)) if error.is_panic() => Err(Error::Internal("the read has panicked".into())),
             Ok(Err(_)) => Err(Unavailable::Stopping.because("the node stops; ask another")),

@@ -19,7 +19,7 @@ impl Store {
             let value = (checksum(store, caller, revision)?, store.compacted());
             Ok(AtRevision { revision: store.revision(), repeated: false, value })
         };
-        let slot = self.node.barrier(context.deadline, consistency).await?;
+        let slot = self.node.confirmed_state(context, consistency).await?.applied;
         self.scan(context, slot, read).await?
     }
 }

@@ -146,7 +146,7 @@ impl Store {
         consistency: Consistency,
     ) -> Result<AtRevision<Vec<LeaseId>>, Error> {
         let mut found = self.leases(context, consistency).await?;
-        let state = self.node.applied_state(context.deadline, 0).await?;
+        let state = self.node.applied_state(context.limit(), 0).await?;
         self.lease_timers.sort_by_expiry(&mut found.value, &state.machine);
         Ok(found)
     }

@@ -68,7 +68,9 @@ impl Store {
         key: &Key,
         consistency: Consistency,
     ) -> Result<Found, Error> {
-        let (returned, applied) = self.gate.query(context, Read::Get(key.bytes().clone()), consistency).await?;
+        let read = Read::Get(key.bytes().clone());
+        self.node.vitals().operations.add_read(&read);
+        let (returned, applied) = self.gate.query(context, read, consistency).await?;
         match &returned.result {
             Ok(Response::Record(record)) => {
                 Ok(Found { record: record.clone(), revision: revision_in(&returned), applied })

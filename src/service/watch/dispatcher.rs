@@ -1,4 +1,5 @@
-//! Hands each applied state to the watchers of ranges, and ends them if the node falls behind.
+//! Hands each applied state to the watchers of ranges, and ends them if the node cannot serve
+//! them. Those of etcd's API outlast a lost quorum and any lag, since few of its clients resume.
 
 use super::streams::Streams;
 use crate::service::node::Node;
@@ -12,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 /// How often a node with watchers makes sure that it is up to date.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
-/// All watches end if that takes longer than this, and longer than a failover.
+/// The watches of our own API end if that takes longer than this, and longer than a failover.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause after a barrier has failed.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
@@ -25,7 +26,7 @@ pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<Streams>) {
             tokio::select! {
                 _ = are_open.changed() => {}
                 () = follow_state(&node, &streams) => {}
-                why = lost_contact(&node) => streams.end_all(&why),
+                why = lost_contact(&node, &streams) => streams.end_all(&why, node.check_serving().is_err()),
             }
         } else {
             let _ = are_open.changed().await;
@@ -45,13 +46,18 @@ async fn follow_state(node: &Node, streams: &Streams) {
 
 /// Returns once a read barrier fails: the node is fenced, removed, cut off or far behind.
 /// Its watchers would otherwise take its silence for a store in which nothing happens.
-async fn lost_contact(node: &Node) -> Error {
+async fn lost_contact(node: &Node, streams: &Streams) -> Error {
     loop {
         sleep(CONFIRM_EVERY).await;
+        if let Err(error) = node.check_serving() {
+            return error;
+        }
         let since = Instant::now();
         // The timeouts may grow during an election.
         let deadline = || since + node.timeouts().across_failover(CONFIRM_TIMEOUT);
-        while let Err(error) = node.barrier(deadline(), Consistency::Linearizable).await {
+        while streams.has_lone_watchers()
+            && let Err(error) = node.barrier(deadline(), Consistency::Linearizable).await
+        {
             if matches!(error, Error::Unavailable(Unavailable::Removed | Unavailable::NotReady, _)) {
                 return error;
             }

@@ -4,7 +4,9 @@ use super::streams::{Events, Notifier, Watcher};
 use super::watches::Watches;
 use crate::service::request::{AtRevision, Context, Error};
 use paxos_model::mvcc::dispatcher::stream_progress;
-use paxos_model::mvcc::{KeyRange, Revision};
+use paxos_model::mvcc::{KeyRange, Required, Revision};
+use paxos_model::replica::ballot::Slot;
+use paxos_runtime::node::Consistency;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::coop::consume_budget;
@@ -30,20 +32,39 @@ impl Watches {
     pub(crate) fn group(&self) -> WatchGroup {
         WatchGroup { watches: self.clone(), notifier: Arc::default(), watchers: BTreeMap::new(), last_polled: 0 }
     }
+
+    /// Passes a read barrier for all watches that the caller has asked for so far.
+    pub(crate) async fn confirm(&self, context: &Context<'_>) -> Result<Confirmed, Error> {
+        self.auth.refuse_stranger_if_removed(context, &self.auth.published_permissions(context).await?)?;
+        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
+        Ok(Confirmed { slot: state.applied, revision: state.machine.revision() })
+    }
+}
+
+/// Where a read barrier has passed. It keeps no state, since its stream may be stalled.
+#[derive(Clone, Copy)]
+pub(crate) struct Confirmed {
+    slot: Slot,
+    revision: Revision,
 }
 
 impl WatchGroup {
-    /// Like [`Watches::watch`], and returns the number of the watch. If `start` is compacted, its
-    /// first poll says so.
+    /// Like [`Watches::watch`] at the moment of `confirmed`, and returns the number of the watch.
+    /// If `start` is compacted, its first poll says so.
     pub(crate) async fn add(
         &mut self,
         context: &Context<'_>,
-        keys: KeyRange,
-        start: Revision,
+        confirmed: Confirmed,
+        (keys, start): (KeyRange, Revision),
         wants_previous: bool,
     ) -> Result<AtRevision<u64>, Error> {
-        let AtRevision { revision, repeated, value: mut watcher } =
-            self.watches.begin_watch(context, keys, start, Some(self.notifier.clone())).await?;
+        let state = self.watches.node.applied_state(context.limit(), confirmed.slot).await?;
+        self.watches.auth.authorize_against(context, &Required::Read(keys.clone()), &state.machine.permissions())?;
+        self.watches.validate(&keys)?;
+        let revision = confirmed.revision.max(state.machine.compacted());
+        let start = if start > 0 { start } else { revision + 1 };
+        let AtRevision { repeated, value: mut watcher, .. } =
+            self.watches.begin_watch(context, state, (keys, start), Some(self.notifier.clone()))?;
         watcher.set_wants_previous(wants_previous);
         let number = watcher.number;
         self.watchers.insert(number, watcher);
@@ -74,7 +95,9 @@ impl WatchGroup {
                 Err(error) => return (vec![self.last_polled], Err(error)),
             };
             let mut numbers = vec![self.last_polled];
+            // Sharers would pin the state of a very large revision while their client stalls.
             while numbers.len() < SHARERS_MAX
+                && events.batch.rest.is_none()
                 && let Some(number) = self.notifier.notified_after(self.last_polled)
                 && self.watchers.get_mut(&number).is_some_and(|watcher| watcher.share(&poll, &events.batch))
             {

@@ -1,11 +1,12 @@
 //! The operations that wait for changes: watches of ranges, and reads that wait for one key.
 
 mod dispatcher;
+mod expiry;
 mod group;
 mod keys;
 mod streams;
 mod watches;
 
-pub(crate) use group::{Polled, WatchGroup};
+pub(crate) use group::{Confirmed, Polled, WatchGroup};
 pub(crate) use streams::{Events, Watcher};
 pub(crate) use watches::Watches;

@@ -12,7 +12,7 @@
 
 use crate::service::node::State;
 use crate::service::request::{Caller, Error, Unavailable};
-use crate::service::store::{PAGE_VISITS, Paged};
+use crate::service::store::{PAGE_VISITS, Paged, Pins};
 use paxos_model::mvcc::dispatcher::{Dispatcher, Poll};
 use paxos_model::mvcc::{self, Batch, Cursor, Event, Revision};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +45,28 @@ impl Paged for Events {
         }
         Some(std::mem::take(&mut self.batch.events))
     }
+
+    fn pins(&self) -> Pins {
+        if self.state.is_some() { Pins::State } else { Pins::Nothing }
+    }
+}
+
+impl Events {
+    /// Lets go of the state. `all` are the events of the pages that were left.
+    pub(crate) fn replace_pages(&mut self, all: Vec<Event>) {
+        (self.batch.events, self.batch.rest, self.state) = (all, None, None);
+    }
+
+    /// Takes out the events of all revisions but the last, if there are such.
+    pub(crate) fn split_off_earlier(&mut self) -> Option<Events> {
+        let Batch { events, rest, .. } = &mut self.batch;
+        let last = rest.map_or(events.last()?.record.mod_revision, |rest| rest.revision);
+        let count = Some(events.partition_point(|it| it.record.mod_revision < last)).filter(|count| *count > 0)?;
+        let mut earlier = self.clone();
+        earlier.replace_pages(self.batch.events.drain(..count).collect());
+        (earlier.batch.cursor.next, earlier.batch.progress) = (last, None);
+        Some(earlier)
+    }
 }
 
 /// The watchers of a node.
@@ -60,6 +82,8 @@ struct Registry {
     /// It holds a state only while there are watchers.
     dispatcher: Dispatcher,
     watchers: BTreeMap<u64, Mailbox>,
+    /// Those that are in no group.
+    lone: BTreeSet<u64>,
     last_number: u64,
 }
 
@@ -156,6 +180,7 @@ impl Streams {
         let mut registry = self.registry();
         registry.dispatcher.remove(number);
         registry.watchers.remove(&number);
+        registry.lone.remove(&number);
         if registry.watchers.is_empty() {
             self.are_open.send_replace(false);
             // A group may still hold the number of a watch that has ended.
@@ -186,8 +211,13 @@ impl Streams {
         !has_ended && registry.dispatcher.wait(number, poll, cursor)
     }
 
-    pub(super) fn end_all(&self, why: &Error) {
-        for (number, mailbox) in &mut self.registry().watchers {
+    pub(super) fn has_lone_watchers(&self) -> bool {
+        !self.registry().lone.is_empty()
+    }
+
+    pub(super) fn end_all(&self, why: &Error, ends_groups: bool) {
+        let Registry { watchers, lone, .. } = &mut *self.registry();
+        for (number, mailbox) in watchers.iter_mut().filter(|(number, _)| ends_groups || lone.contains(number)) {
             mailbox.ended.get_or_insert_with(|| why.clone());
             mailbox.notifier.notify(*number);
         }
@@ -218,6 +248,9 @@ impl Watcher {
         connection: Option<OwnedSemaphorePermit>,
     ) -> Watcher {
         let number = streams.add(state, notifier.clone());
+        if connection.is_some() {
+            streams.registry().lone.insert(number);
+        }
         Watcher { streams, stop, caller, number, cursor, notifier, _connection: connection }
     }
 

@@ -1,18 +1,19 @@
 //! Begins watches of ranges and waits for single keys, and limits the connections that they keep.
 
 use super::dispatcher::dispatch;
+use super::expiry;
 use super::keys::KeyWatches;
 use super::streams::{Notifier, Streams, Watcher};
 use crate::service::auth::Authorizer;
 use crate::service::level::Gate;
-use crate::service::node::Node;
+use crate::service::node::{Node, State};
 use crate::service::request::{AtRevision, Context, Error, Key, Rejection, Unavailable};
 use crate::service::store::{Found, Store};
 use paxos_model::mvcc::{self, KeyRange, Range, Read, Required, Revision};
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
@@ -20,13 +21,14 @@ use tokio::time::timeout_at;
 #[derive(Clone)]
 pub(crate) struct Watches {
     pub(super) node: Arc<Node>,
-    auth: Arc<Authorizer>,
+    pub(super) auth: Arc<Authorizer>,
     gate: Arc<Gate>,
     store: Arc<Store>,
     /// The watches of ranges.
     pub(super) streams: Arc<Streams>,
     /// The keys that requests wait for.
     keys: Arc<KeyWatches>,
+    expiring: watch::Sender<Revision>,
     /// How many requests may keep a connection for any time, in all APIs together.
     connections_max: usize,
     /// One permit for each of them.
@@ -37,7 +39,17 @@ impl Watches {
     /// No request may keep a connection until [`Watches::limit_connections`] allows it.
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<Gate>, store: Arc<Store>) -> Watches {
         let (streams, keys, connections) = (Arc::default(), Arc::default(), Arc::new(Semaphore::new(0)));
-        Watches { node, auth, gate, store, streams, keys, connections_max: 0, connections }
+        Watches {
+            node,
+            auth,
+            gate,
+            store,
+            streams,
+            keys,
+            expiring: watch::Sender::default(),
+            connections_max: 0,
+            connections,
+        }
     }
 
     /// Lets `most` requests keep a connection, counted over this value and its later clones.
@@ -50,6 +62,7 @@ impl Watches {
     pub(crate) fn spawn_into(&self, tasks: &mut JoinSet<()>) {
         tasks.spawn(self.keys.clone().run(self.node.clone()));
         tasks.spawn(dispatch(self.node.clone(), self.streams.clone()));
+        tasks.spawn(expiry::announce(self.node.clone(), self.expiring.clone()));
     }
 
     /// The number of watches of ranges.
@@ -60,6 +73,11 @@ impl Watches {
     /// How often a watch that asks for it is told its progress.
     pub(crate) fn progress_interval(&self) -> Duration {
         self.node.deployment.progress_interval
+    }
+
+    /// Tells of each revision up to which the history may soon be compacted without a request.
+    pub(crate) fn expiring(&self) -> watch::Receiver<Revision> {
+        self.expiring.subscribe()
     }
 
     /// The record of a key once its version is greater than `above`, or else at the deadline.
@@ -97,24 +115,30 @@ impl Watches {
         keys: KeyRange,
         start: Revision,
     ) -> Result<AtRevision<Watcher>, Error> {
-        self.begin_watch(context, keys, start, None).await
+        self.gate
+            .admit_to(context, Consistency::Linearizable, || Read::Range(Range::of(keys.clone())).required())
+            .await?;
+        self.validate(&keys)?;
+        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
+        self.begin_watch(context, state, (keys, start), None)
     }
 
-    /// The same, also for a group, which shares a notifier.
-    pub(super) async fn begin_watch(
-        &self,
-        context: &Context<'_>,
-        keys: KeyRange,
-        start: Revision,
-        of_group: Option<Arc<Notifier>>,
-    ) -> Result<AtRevision<Watcher>, Error> {
-        let read = Read::Range(Range::of(keys.clone()));
-        self.gate.admit_to(context, Consistency::Linearizable, || read.required()).await?;
-        read.validate_within(self.node.request_limits())?;
+    pub(super) fn validate(&self, keys: &KeyRange) -> Result<(), Error> {
+        Read::Range(Range::of(keys.clone())).validate_within(self.node.request_limits())?;
         if !keys.contains(&keys.key) {
             return Err(Rejection::InvalidKey.because("the range is empty: its end must be above its first key"));
         }
-        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
+        Ok(())
+    }
+
+    /// Begins a watch in a `state` that a read barrier has confirmed. A group shares a notifier.
+    pub(super) fn begin_watch(
+        &self,
+        context: &Context<'_>,
+        state: State,
+        (keys, start): (KeyRange, Revision),
+        of_group: Option<Arc<Notifier>>,
+    ) -> Result<AtRevision<Watcher>, Error> {
         let (revision, cursor) = (state.machine.revision(), state.machine.watch(keys, start));
         // A watch that would end at its first poll is refused.
         match state.machine.poll_page(&context.caller.for_store(), &cursor, (0, 0)) {

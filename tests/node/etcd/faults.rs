@@ -1,6 +1,6 @@
 //! What clients are told when the node has no quorum, or stops.
 
-use super::grpc::{Client, PUT, RANGE, WATCH, message};
+use super::grpc::{Client, KEEP_ALIVE, PUT, RANGE, WATCH, message};
 use super::one_node;
 use crate::levels::raised;
 use paxos_harness::until;
@@ -31,7 +31,11 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
     others.iter().for_each(|node| cluster.kill(*node));
     let mut errors = vec![hurried.call(PUT, message().with(1, "k0")).unwrap_err()];
     assert_eq!(impatient.next(), Err((14, NO_LEADER.into())));
-    assert!(matches!(patient.next(), Err((14, why)) if why != NO_LEADER), "Go clients must resume it");
+    let mut renewals = client.open(KEEP_ALIVE);
+    renewals.send(message().with_number(1, 1));
+    let mut late = client.begin(WATCH, message().with(1, message().with(1, "quiet")));
+    let mut single = client.begin(KEEP_ALIVE, message().with_number(1, 1));
+    assert_eq!(single.next().unwrap_err().0, 14, "its client must ask another node");
     until("the leader to step down", || cluster.status(own)?["leader"].is_null().then_some(()));
     assert_eq!(needs_leader.call(RANGE, message().with(1, "k")), Err((14, NO_LEADER.into())));
     assert_eq!(hurried.call(RANGE, message().with(1, "k")).unwrap_err().0, 14);
@@ -43,6 +47,9 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
     until("a write", || client.call(PUT, message().with(1, "after")).ok());
     until("the release", || client.call("/v3lockpb.Lock/Unlock", message().with(1, "m/1")).ok());
     assert_eq!(waiter.next().unwrap().text(2), "m/2", "it has waited through the outage");
+    assert_eq!((renewals.next().unwrap().number(3), late.next().unwrap().number(3)), (600, 1));
+    let revision = client.put("quiet", "v");
+    assert_eq!([patient.next(), late.next()].map(|it| it.unwrap().at(11).at(2).number(3)), [revision; 2]);
     let keys = client.keys("k");
     for (number, (code, why)) in errors.into_iter().enumerate() {
         let is_true = why == "etcdserver: request timed out" || !keys.contains(&format!("k{number}"));

@@ -14,6 +14,7 @@ mod memory;
 mod odd_member;
 mod proxies;
 mod roles;
+mod streams;
 pub(crate) mod swap;
 mod users;
 mod watches;

@@ -14,6 +14,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 const LEADERLESS_MIN: Duration = Duration::from_secs(3);
 /// A change of members, users or settings takes up to so many reads and writes, one after another.
 const ADMIN_STEPS: u32 = 4;
+/// How long after a deadline the loop may report it.
+const LOOP_DELAY: Duration = Duration::from_millis(250);
 
 impl Timeouts {
     /// The time for one small request, for which `floor` is enough on fast links and disks.
@@ -110,6 +112,10 @@ impl Waiter {
         end: Instant,
         timeouts: impl FnOnce() -> Timeouts,
     ) -> Option<F::Output> {
+        let end = match self {
+            Waiter::Persistent(sliding) => end.max(Instant::from_std(sliding.limit) + LOOP_DELAY),
+            _ => end,
+        };
         match timeout_at(end, &mut answer).await {
             Ok(answer) => return Some(answer),
             Err(_) if self != Waiter::Patient => return None,

@@ -78,6 +78,7 @@ impl AddressBook {
             successor: greeting.successor,
             reads_reports: true,
             reads_probes: true,
+            reads_delegations: true,
             lacks_quorum,
             extent: pins.extent(),
             predecessors: pins.predecessors(),

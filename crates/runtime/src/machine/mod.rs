@@ -31,6 +31,7 @@
 //! }
 //! ```
 
+mod counts;
 mod kv;
 mod laws;
 pub(crate) mod mvcc;
@@ -40,6 +41,8 @@ pub mod users;
 
 pub use laws::broken_law;
 
+#[doc(hidden)]
+pub use counts::OperationCounts;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::RequestLimits;
 use paxos_model::replica::executor::Executor;
@@ -141,6 +144,16 @@ pub trait Hosted: StateMachine {
     fn is_urgent(_command: &Self::Command) -> bool {
         false
     }
+
+    /// Whether a member may ask its leader to perform `command`, and also propose it itself.
+    #[doc(hidden)]
+    fn is_delegable(_command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Counts an applied `command` for the metrics. Its session may have dropped its `reply`.
+    #[doc(hidden)]
+    fn count_operations(_command: &Self::Command, _reply: Option<&Self::Reply>, _counts: &OperationCounts) {}
 
     /// It is asked for often, so it must be cheap.
     #[doc(hidden)]

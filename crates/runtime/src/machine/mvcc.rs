@@ -60,6 +60,14 @@ impl Hosted for Mvcc {
         }
     }
 
+    fn is_delegable(command: &Command) -> bool {
+        paxos_model::mvcc::delegation::is_delegable(command)
+    }
+
+    fn count_operations(command: &Command, reply: Option<&Self::Reply>, counts: &super::OperationCounts) {
+        counts.add_command(command, reply);
+    }
+
     fn intake(state: &Executor<Mvcc>) -> Intake {
         Intake {
             awaits_restore: state.machine.check_restored().is_err(),

@@ -3,6 +3,7 @@
 use super::doorbell::Doorbell;
 use super::handle::Delivered;
 use super::requests::applied_state::StatePublisher;
+use super::requests::delegation::Delegator;
 use super::{ClientAnswer, Common, NodeHandle, NumberedRequest, Status};
 use crate::machine::PermissionsRecord;
 use crossbeam_channel::{Receiver, bounded};
@@ -50,6 +51,7 @@ impl Default for FakeLoop {
             stays_out: Default::default(),
             vitals,
             links: Default::default(),
+            delegator: Delegator::new(None).into(),
         };
         FakeLoop { handle, inbox, asked, publisher: Mutex::new(publisher) }
     }

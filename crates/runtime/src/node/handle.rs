@@ -7,8 +7,10 @@ use super::doorbell::Doorbell;
 use super::driver::timers::now;
 use super::health::vitals::Vitals;
 use super::requests::applied_state::{AppliedStates, StateChannel};
-use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, Waiter, is_urgent};
+use super::requests::delegation::Delegator;
+use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, is_urgent};
 use super::requests::sizes;
+use super::requests::waiter::Waiter;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::memory::headroom::TOO_SMALL;
 use crate::{MessageOf, RequestOf, memory};
@@ -129,6 +131,7 @@ pub struct NodeHandle<M: Hosted = Kv> {
     pub(super) stays_out: Arc<AtomicBool>,
     pub(super) vitals: Arc<Vitals>,
     pub(crate) links: Arc<super::Links>,
+    pub(super) delegator: Arc<Delegator<M>>,
 }
 
 impl<M: Hosted> NodeHandle<M> {

@@ -67,9 +67,11 @@ pub use health::vitals;
 pub use requests::applied_state::AppliedStates;
 #[doc(hidden)]
 pub use requests::barrier::{BarrierError, Consistency};
+#[doc(hidden)]
+pub use requests::pending_requests::is_urgent;
 pub use requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 #[doc(hidden)]
-pub use requests::pending_requests::{Waiter, is_urgent};
+pub use requests::waiter::{QueuedWrite, SlidingDeadline, Waiter, WriteQueues};
 pub use run::{Ended, start};
 pub(crate) use run::{Loaded, no_thread, start_boxed};
 

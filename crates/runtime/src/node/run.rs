@@ -20,6 +20,7 @@ use super::health::peer_contact::PeerContact;
 use super::health::vitals::{EventKind, OfLoop};
 use super::memory_guard::MemoryGuard;
 use super::requests::applied_state::StatePublisher;
+use super::requests::delegation::Delegator;
 use super::requests::pending_requests::PendingRequests;
 use super::stale_snapshot::StaleSnapshot;
 use crate::StoredOf;
@@ -143,6 +144,7 @@ pub(crate) fn start_boxed<M: Hosted>(
         stays_out: memory_guard.stays_out.clone(),
         vitals: router.vitals.clone(),
         links: router.peers.links().unwrap_or_default(),
+        delegator: Arc::new(Delegator::new(Some(Arc::downgrade(&router.peers)))),
     };
     let (id, members, begin) = (settings.id, settings.configuration.members.keys().copied(), now());
     let leadership = Leadership::new(id, begin);

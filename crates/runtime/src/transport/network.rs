@@ -69,6 +69,10 @@ impl<M: Hosted> Peers<M> for Network<M> {
     fn send_probe(&self, dst: Id, body: Vec<u8>) {
         self.tcp.push(dst, &[body.into()]);
     }
+
+    fn send_delegation(&self, dst: Id, body: Vec<u8>) -> bool {
+        self.tcp.push_urgent(dst, body.into())
+    }
 }
 
 impl<M: Hosted> Network<M> {

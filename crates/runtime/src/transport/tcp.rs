@@ -114,7 +114,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                     refused = book.until_refused(&peer, &pins) => {
                         Err(io::Error::other(book.explain(&refused, &peer.hello, &pins)))
                     }
-                    ended = pump(stream, seal, &mut queue) => ended,
+                    ended = pump(stream, seal, &mut queue, peer.reads_delegations) => ended,
                     never = stalls => match never {},
                 };
                 links.disconnected(id(node));
@@ -162,13 +162,19 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
 /// Sends the messages in `queue` over `stream`. While the queue is empty, the threads that produce
 /// messages may write to the connection directly (see `direct_writer.rs`). Returns `Ok` when the
 /// queue is closed. Fails when the connection breaks.
-async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd) -> io::Result<()> {
+async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd, reads_urgent: bool) -> io::Result<()> {
+    let mut urgent = queue.open_urgent(reads_urgent);
     let (mut from_peer, to_peer) = stream.into_halves();
     let mut mine = Some(to_peer);
     let mut buffer = Vec::new();
     loop {
         queue.lend(&mut mine, seal);
+        let mut first_urgent = None;
         let received = tokio::select! {
+            Some(frame) = urgent.recv() => {
+                first_urgent = Some(frame);
+                Ok(Some(Encoded::default()))
+            }
             received = timeout(IDLE, queue.receiver.recv()) => received,
             // The peer sends nothing on this connection. Reading from it shows at once when the
             // peer closes it, before more messages are written and lost.
@@ -178,6 +184,9 @@ async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd) 
         if let Some((lent, mut rest)) = queue.take_back() {
             mine = Some(lent);
             buffer.append(&mut rest);
+        }
+        for frame in first_urgent.into_iter().chain((0..urgent.len()).map_while(|_| urgent.try_recv().ok())) {
+            codec::frame(&mut buffer, seal, &frame);
         }
         // A large message is written from where it is, since the buffer keeps its size.
         let mut large = Encoded::default();
@@ -402,6 +411,9 @@ async fn receive_frames<M: Hosted>(
             continue;
         }
         let Some(envelope) = codec::decode_envelope::<M>(&body) else {
+            if to.upgrade()?.node.take_delegation(id(peer), &body) {
+                continue;
+            }
             return Some(Ok(("undecodable", format!("{} bytes are no message", body.len()))));
         };
         if !to.upgrade()?.node.deliver_envelope(id(peer), envelope) {

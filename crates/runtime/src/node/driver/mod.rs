@@ -277,6 +277,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let hands_over = !was_leaving && self.is_leaving_leader(&state);
         self.state = Some(state);
         self.carry_out(out, now);
+        self.count_operations(applied);
         // The replica does both on a resend tick.
         if (asks_again || hands_over) && self.timers.cancel(&Timer::Resend) {
             self.timers.set(Timer::Resend, Duration::ZERO..Duration::ZERO, now);
@@ -508,7 +509,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         } else if !self.step(Step::Timer(timer.clone()), now) {
             self.timers.set(timer.clone(), FULL_PAUSE..FULL_PAUSE, now);
         } else if *timer == Timer::Resend {
-            self.router.clients().set_timeouts(self.timeouts());
+            self.tick_requests(now);
             self.continue_handover(now);
         }
         true

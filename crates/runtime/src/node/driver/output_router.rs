@@ -58,6 +58,13 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
     /// Sends a frame with `body` to node `dst`, in order with the large messages.
     #[doc(hidden)]
     fn send_probe(&self, _dst: Id, _body: Vec<u8>) {}
+
+    /// Sends a frame of a delegation to node `dst`, ahead of the queued messages. Returns false if
+    /// it is not sent, as to a peer that cannot read it.
+    #[doc(hidden)]
+    fn send_delegation(&self, _dst: Id, _body: Vec<u8>) -> bool {
+        false
+    }
 }
 
 /// Where released messages go.

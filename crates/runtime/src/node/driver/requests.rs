@@ -61,8 +61,15 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Extends the deadline of the write that has `number` in the replica, if it may be extended.
     /// Returns the new time that is left.
     pub(super) fn extend_deadline(&self, number: u64, now: Instant) -> Option<Duration> {
-        let client = self.state().gateway.writes.get(&number).filter(|write| write.handed_on)?.client;
-        self.timeouts().extension().filter(|time| self.router.clients().extend(client.number, now + *time))
+        let write = self.state().gateway.writes.get(&number)?;
+        self.router.clients().extend(write.client.number, now, self.timeouts().extension().filter(|_| write.handed_on))
+    }
+
+    /// Tells the waiting requests on each resend tick whether they are advancing.
+    pub(super) fn tick_requests(&self, now: Instant) {
+        let takes_entries = !self.space.is_full() && self.pressure != Pressure::Exhausted;
+        let is_receiving = takes_entries && self.flow.as_ref().is_some_and(|flow| flow.is_receiving(self.state()));
+        self.router.clients().tick(self.timeouts(), &self.router.vitals.write_queues, is_receiving, now);
     }
 
     /// Asks for the setting that flow control needs, if any. No client waits for number 0.

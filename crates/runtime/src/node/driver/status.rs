@@ -6,8 +6,10 @@ use crate::node::Timeouts;
 use crate::node::handle::Status;
 use crate::node::health::leadership::View;
 use paxos_model::identity;
-use paxos_model::replica::Role;
+use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Done, Entry, Operation};
+use paxos_model::replica::{Role, State};
 
 impl<M: Hosted> ReplicaDriver<M> {
     /// What the rules of identity read of the replica.
@@ -25,6 +27,19 @@ impl<M: Hosted> ReplicaDriver<M> {
     #[doc(hidden)]
     pub fn timeouts(&self) -> Timeouts {
         self.router.vitals.timeouts()
+    }
+
+    /// Counts the operations that the latest step has applied, from slot `first` on.
+    pub(super) fn count_operations(&self, first: Slot) {
+        let State { durable, executor, .. } = self.state();
+        // A snapshot leaves no entries.
+        let entries = (first..executor.applied).rev().map_while(|slot| durable.log.get(&slot));
+        for operation in entries.flat_map(Entry::operations) {
+            if let Operation::InSession { id, by_node, act: Act::Apply(command), .. } = operation {
+                let reply = if let Some(Done::Applied(it)) = executor.answer(id, *by_node) { Some(it) } else { None };
+                M::count_operations(command, reply, &self.router.vitals.operations);
+            }
+        }
     }
 
     /// What the replica says about its leader.

@@ -181,6 +181,15 @@ impl<M: Hosted> FlowControl<M> {
         })
     }
 
+    /// Whether entries or a snapshot arrive, while this node's requests have a way to the leader.
+    pub(super) fn is_receiving(&self, state: &State<M>) -> bool {
+        let conditions = &self.conditions;
+        let sends =
+            |peer| links::since(conditions.link(peer).heard_large, conditions.now) <= 2 * conditions.options.resend;
+        let next_hop = self.route.next_hop.filter(|peer| conditions.reaches(*peer) && !conditions.disk_hangs());
+        next_hop.is_some_and(|peer| sends(peer) || state.source.is_some_and(sends))
+    }
+
     /// The time for one commit, after which the disk counts as hanging.
     pub(super) fn hang_time(&self) -> Duration {
         self.conditions.commits.hang_time()

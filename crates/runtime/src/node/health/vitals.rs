@@ -4,8 +4,9 @@
 use super::retention::Retained;
 pub use super::retention::RetentionLoss;
 use super::timeouts::Timeouts;
-use crate::machine::Intake;
+use crate::machine::{Intake, OperationCounts};
 use crate::node::driver::timers::now;
+use crate::node::requests::waiter::WriteQueues;
 use crate::storage::Usage;
 use crossbeam_utils::atomic::AtomicCell;
 use paxos_model::replica::ballot::{Ballot, Slot};
@@ -46,6 +47,8 @@ pub struct Vitals {
     timeouts: AtomicCell<Timeouts>,
     /// When the node last knew a leader.
     pub leader_known_at: AtomicCell<Option<Instant>>,
+    pub operations: OperationCounts,
+    pub write_queues: WriteQueues,
     /// Whether the node has just started, and is about to register its store in the log.
     pub(crate) is_registering: watch::Sender<bool>,
 }

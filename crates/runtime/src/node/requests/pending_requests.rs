@@ -12,12 +12,14 @@
 //! so the client is told that the outcome is unknown.
 
 use super::sizes;
+use super::waiter::{Waiter, WriteQueues};
 use crate::machine::Hosted;
 use crate::node::Timeouts;
 use crate::{OutcomeOf, RequestOf, memory};
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::{Act, Outcome, Refusal, Request};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -70,18 +72,6 @@ pub enum ClientAnswer<M: Hosted = Kv> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overloaded;
 
-/// How the sender of a request waits for its answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waiter {
-    /// It may drop the receiver, and still want the request done.
-    Detached,
-    /// It drops the receiver only if it gives up.
-    Punctual,
-    /// The same, and its deadline is a default, which may get one
-    /// [extension](crate::node::Timeouts::extension).
-    Patient,
-}
-
 /// The admitted, unanswered writes that are not urgent.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Admitted {
@@ -101,9 +91,8 @@ struct Pending<M: Hosted> {
     waiter: Waiter,
     /// Whether it has waited long for its admission.
     was_held: bool,
-    /// Whether the replica was given the request. If not, the request was certainly not carried
-    /// out.
-    admitted: bool,
+    /// When the replica was given the request. Without that, it was certainly not carried out.
+    admitted_at: Option<Instant>,
 }
 
 /// The requests that are not answered yet, by their numbers.
@@ -139,12 +128,17 @@ struct Table<M: Hosted> {
     standing_bytes: Option<usize>,
     /// What a request takes while the cluster has no backlog.
     request_time: Duration,
+    /// Whether a write that is not urgent was done since the last tick.
+    has_written: bool,
+    /// These two are those of [`WriteQueues`] at the last tick.
+    advanced_at: Option<Instant>,
+    outside_bytes: usize,
     closed: bool,
 }
 
 impl<M: Hosted> Pending<M> {
     fn due(&self) -> Instant {
-        if self.admitted { self.deadline + GRACE } else { self.deadline }
+        if self.admitted_at.is_some() { self.deadline + GRACE } else { self.deadline }
     }
 
     fn is_abandoned(&self) -> bool {
@@ -174,10 +168,37 @@ impl<M: Hosted> Table<M> {
         }
     }
 
+    /// See [`PendingRequests::extend`].
+    fn extend(&mut self, number: u64, now: Instant, once: Option<Duration>) -> Option<Duration> {
+        let waiting = self.waiting.get_mut(&number).filter(|it| !it.is_abandoned())?;
+        let (deadline, waiter) = match waiting.waiter {
+            Waiter::Detached | Waiter::Punctual => return None,
+            Waiter::Patient => (now + once?, Waiter::Punctual),
+            Waiter::Persistent(sliding) => match self.advanced_at.map(|at| sliding.after_advance(at)) {
+                Some(deadline) if deadline > now => (deadline, waiting.waiter),
+                _ => (sliding.limit.min(now + once?), Waiter::Punctual),
+            },
+        };
+        let left = deadline.checked_duration_since(now).filter(|left| !left.is_zero())?;
+        self.due.remove(&(waiting.due(), number));
+        (waiting.deadline, waiting.waiter) = (deadline, waiter);
+        self.due.insert((waiting.due(), number));
+        Some(left)
+    }
+
+    /// Whether a write that has been queued `since` then would take capacity, and still fail.
+    fn is_too_late(&self, write: &Pending<M>, since: Instant, now: Instant) -> bool {
+        let is_half_over = |end: Instant| since + (end - since) / 2 <= now;
+        let Waiter::Persistent(sliding) = write.waiter else { return is_half_over(write.deadline) };
+        // The age of the oldest admitted write shows how long this one would take.
+        let oldest = || self.waiting.values().find(|it| it.queued_at.is_some()).and_then(|it| it.admitted_at);
+        is_half_over(sliding.limit) && oldest().is_some_and(|at| now + (now - at) * 3 / 2 >= sliding.limit)
+    }
+
     fn remove(&mut self, number: u64) -> Option<Pending<M>> {
         let waiting = self.waiting.remove(&number)?;
         self.due.remove(&(waiting.due(), number));
-        if waiting.admitted {
+        if waiting.admitted_at.is_some() {
             self.admitted_bytes -= waiting.cost();
             if self.largest.1 == number {
                 self.largest = (0, 0);
@@ -234,7 +255,8 @@ impl<M: Hosted> PendingRequests<M> {
         now: Instant,
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
         let timeout = Duration::from_millis(timeout_ms.into());
-        let queued_at = (!is_urgent::<M>(request)).then_some(now);
+        let waited = if let Waiter::Persistent(sliding) = waiter { sliding.waited } else { Duration::ZERO };
+        let queued_at = (!is_urgent::<M>(request)).then(|| now.checked_sub(waited).unwrap_or(now));
         self.insert(waiter, now + timeout, queued_at, sizes::of_request::<M>(request))
     }
 
@@ -263,7 +285,7 @@ impl<M: Hosted> PendingRequests<M> {
         table.due.insert((deadline, number));
         table
             .waiting
-            .insert(number, Pending { client, deadline, queued_at, bytes, waiter, was_held: false, admitted: false });
+            .insert(number, Pending { client, deadline, queued_at, bytes, waiter, was_held: false, admitted_at: None });
         Ok((number, answer))
     }
 
@@ -274,9 +296,19 @@ impl<M: Hosted> PendingRequests<M> {
         table.left_queue(number);
     }
 
-    /// Adopts the timeouts in force. The backlog is left out, or an overload would excuse itself.
-    pub(crate) fn set_timeouts(&self, timeouts: Timeouts) {
-        self.table().request_time = timeouts.request(0) - timeouts.backlog;
+    /// Call this on each resend tick. `is_receiving` says that entries are arriving.
+    pub(crate) fn tick(&self, timeouts: Timeouts, queues: &WriteQueues, is_receiving: bool, now: Instant) {
+        let mut table = self.table();
+        // The backlog is left out, or an overload would excuse itself.
+        table.request_time = timeouts.request(0) - timeouts.backlog;
+        if std::mem::take(&mut table.has_written) || is_receiving {
+            table.advanced_at = Some(now);
+            queues.advanced_at.store(Some(now));
+        }
+        table.outside_bytes = queues.bytes.load(Relaxed);
+        if let refusals @ 1.. = queues.refusals.swap(0, Relaxed) {
+            table.count_refusals(refusals);
+        }
     }
 
     /// The number of requests that are not answered yet.
@@ -295,14 +327,10 @@ impl<M: Hosted> PendingRequests<M> {
         admitted.bytes < memory::shares::ADMITTED_WRITES.up_to(ADMITTED_BYTES) && flow_admits(admitted)
     }
 
-    /// Moves the deadline of request `number`, if its waiter is patient. Returns whether it did.
-    pub(crate) fn extend(&self, number: u64, deadline: Instant) -> bool {
-        let Table { waiting, due, .. } = &mut *self.table();
-        let waiting = waiting.get_mut(&number).filter(|it| it.waiter == Waiter::Patient && !it.is_abandoned());
-        let Some(waiting) = waiting else { return false };
-        due.remove(&(waiting.due(), number));
-        (waiting.deadline, waiting.waiter) = (deadline, Waiter::Punctual);
-        due.insert((waiting.due(), number))
+    /// Moves the deadline of request `number`, which has run out, if its [`Waiter`] allows that.
+    /// `once` is the [extension](Timeouts::extension). Returns the new time that is left.
+    pub(crate) fn extend(&self, number: u64, now: Instant, once: Option<Duration>) -> Option<Duration> {
+        self.table().extend(number, now, once)
     }
 
     /// Admits request `number`, which the loop took out of its queue. Returns the time until its
@@ -310,15 +338,18 @@ impl<M: Hosted> PendingRequests<M> {
     /// because it has waited too long.
     pub(crate) fn admit(&self, number: u64, now: Instant) -> Option<Duration> {
         let mut table = self.table();
-        // A write that is admitted just before its deadline would take capacity, and still fail.
+        if table.waiting.get(&number).is_some_and(|it| it.deadline <= now) {
+            table.extend(number, now, None);
+        }
         // Under overload the queue is kept shorter, so that it is gone soon after the overload.
         let patience = if table.refusals >= OVERLOAD_REFUSALS { OVERLOAD_TIME } else { Duration::MAX };
-        let Some(waiting) = table.waiting.get_mut(&number) else {
+        let Some(waiting) = table.waiting.get(&number) else {
             table.left_queue(number);
             return None;
         };
         let patience = if waiting.is_abandoned() { ABANDONED_TIME } else { patience };
-        if waiting.queued_at.map_or(waiting.deadline, |at| at + patience.min((waiting.deadline - at) / 2)) <= now {
+        let has_waited_too_long = |since| now - since >= patience || table.is_too_late(waiting, since, now);
+        if waiting.deadline <= now || waiting.queued_at.is_some_and(has_waited_too_long) {
             let waiting = table.remove(number)?;
             table.count_refusals(weight(waiting.bytes));
             table.left_queue(number);
@@ -327,11 +358,12 @@ impl<M: Hosted> PendingRequests<M> {
             let _ = waiting.client.send(ClientAnswer::Outcome(Outcome::Refused(refusal)));
             return None;
         }
+        let waiting = table.waiting.get_mut(&number)?;
         let (deadline, bytes, before) = (waiting.deadline, waiting.bytes, waiting.due());
-        waiting.admitted = true;
+        waiting.admitted_at = Some(now);
         let waited = waiting.queued_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
         waiting.was_held = waited >= ABANDONED_TIME;
-        let (due, cost, queued_bytes) = (waiting.due(), waiting.cost(), table.queued_bytes);
+        let (due, cost, queued_bytes) = (waiting.due(), waiting.cost(), table.queued_bytes + table.outside_bytes);
         table.queued_bytes -= bytes;
         table.admitted_bytes += cost;
         if cost > 0 {
@@ -360,7 +392,12 @@ impl<M: Hosted> PendingRequests<M> {
             return;
         }
         let mut table = self.table();
-        let waiting = |(number, answer)| table.remove(number).map(|waiting| (waiting.client, answer));
+        let waiting = |(number, answer)| {
+            let waiting = table.remove(number)?;
+            table.has_written |=
+                waiting.queued_at.is_some() && matches!(answer, ClientAnswer::Outcome(Outcome::Done(_)));
+            Some((waiting.client, answer))
+        };
         let woken: Vec<_> = answers.into_iter().filter_map(waiting).collect();
         drop(table);
         for (client, answer) in woken {
@@ -381,16 +418,22 @@ impl<M: Hosted> PendingRequests<M> {
         while let Some((at, number)) = table.due.first().copied()
             && at <= now
         {
-            if let Some(waiting) = table.remove(number) {
+            if table.extend(number, now, None).is_none()
+                && let Some(waiting) = table.remove(number)
+            {
                 let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
-                let _ = waiting.client.send(if waiting.admitted { ClientAnswer::Interrupted } else { refused });
+                let _ = waiting.client.send(if waiting.admitted_at.is_some() {
+                    ClientAnswer::Interrupted
+                } else {
+                    refused
+                });
             }
         }
     }
 
     /// Tells every client whose request was admitted that the outcome is unknown.
     pub(crate) fn interrupt_admitted(&self) {
-        self.table().interrupt(|waiting| waiting.admitted);
+        self.table().interrupt(|waiting| waiting.admitted_at.is_some());
     }
 
     /// Tells every client that the outcome of its request is unknown, and accepts no further
@@ -404,109 +447,4 @@ impl<M: Hosted> PendingRequests<M> {
 
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
-mod tests {
-    use super::*;
-
-    const SECOND: Duration = Duration::from_secs(1);
-
-    #[test]
-    fn each_request_is_answered_once_and_the_counts_return_to_zero() {
-        let clients = PendingRequests::<Kv>::default();
-        let now = Instant::now();
-        let (first, mut first_answer) = clients.insert(Waiter::Punctual, now + SECOND, Some(now + SECOND), 10).unwrap();
-        let (second, mut second_answer) =
-            clients.insert(Waiter::Punctual, now + 2 * SECOND, Some(now + 2 * SECOND), 10).unwrap();
-        let (third, mut third_answer) =
-            clients.insert(Waiter::Punctual, now + 3 * SECOND, Some(now + 3 * SECOND), 10).unwrap();
-        assert_eq!(clients.admit(second, now), Some(2 * SECOND));
-        assert_eq!(clients.next_due(), Some(now + SECOND));
-        clients.end_overdue(now + SECOND);
-        assert_eq!(first_answer.try_recv(), Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline))));
-        assert_eq!(clients.admit(first, now), None, "its client was told that it is not done");
-        clients.end_overdue(now + 2 * SECOND);
-        assert!(second_answer.try_recv().is_err(), "the replica has a little longer to answer");
-        clients.end_overdue(now + 2 * SECOND + GRACE);
-        assert_eq!(second_answer.try_recv(), Ok(ClientAnswer::Interrupted));
-        clients.answer(second, ClientAnswer::Full);
-        clients.interrupt_admitted();
-        assert!(third_answer.try_recv().is_err(), "it was not admitted");
-        clients.close();
-        assert_eq!(third_answer.try_recv(), Ok(ClientAnswer::Interrupted));
-        assert_eq!(clients.admit(third, now), None);
-        assert_eq!(
-            (clients.insert(Waiter::Punctual, now, Some(now), 1).err(), clients.waiting()),
-            (Some(Overloaded), 0)
-        );
-        let table = clients.table();
-        assert_eq!((table.queued_bytes, table.admitted_bytes, table.due.len(), table.waiting.len()), (0, 0, 0, 0));
-    }
-
-    #[test]
-    fn a_write_waits_for_half_its_time_and_less_under_overload() {
-        let (clients, now) = (PendingRequests::<Kv>::default(), Instant::now());
-        let is_admitted = |queued_at, seconds: u32, is_awaited: bool| {
-            let (number, answer) = clients.insert(Waiter::Punctual, now + 8 * SECOND, queued_at, 1).unwrap();
-            let _answer = is_awaited.then_some(answer);
-            clients.admit(number, now + seconds * SECOND).is_some()
-        };
-        assert!(is_admitted(Some(now), 3, true) && is_admitted(Some(now), 0, false) && is_admitted(None, 7, true));
-        assert!(!is_admitted(Some(now), 1, false));
-        assert!((0..OVERLOAD_REFUSALS).all(|_| !is_admitted(Some(now), 4, true)));
-        assert!(!is_admitted(Some(now), 3, true));
-        assert!((0..OVERLOAD_REFUSALS).all(|_| is_admitted(Some(now), 1, true)) && is_admitted(Some(now), 3, true));
-    }
-
-    #[test]
-    fn a_growing_queue_is_cut_long_before_its_deadlines_and_a_burst_is_not() {
-        // One write is admitted in each second.
-        let first_refusal = |(burst, per_second, round): (u32, u32, u32)| {
-            let (clients, start) = (PendingRequests::<Kv>::default(), Instant::now());
-            clients.set_timeouts(Timeouts { round: round * SECOND, backlog: 60 * SECOND, ..Timeouts::default() });
-            (1..30).find(|second| {
-                let now = start + *second * SECOND;
-                for _ in 0..if *second == 1 { burst } else { per_second } {
-                    clients.insert(Waiter::Detached, now + 100 * SECOND, Some(now), 1).unwrap();
-                }
-                clients.admit((*second).into(), now).is_none()
-            })
-        };
-        assert_eq!([(30, 0, 0), (20, 1, 0), (3, 3, 0), (3, 3, 1)].map(first_refusal), [None, None, Some(15), Some(18)]);
-    }
-
-    #[test]
-    fn a_default_deadline_is_extended_once_and_a_detached_write_is_not_abandoned() {
-        let (clients, now) = (PendingRequests::<Kv>::default(), Instant::now());
-        let begin = |waiter| clients.insert(waiter, now + 4 * SECOND, Some(now), 1).unwrap();
-        let detached = begin(Waiter::Detached).0;
-        assert!(clients.admit(detached, now + SECOND).is_some());
-        let [punctual, patient] = [Waiter::Punctual, Waiter::Patient].map(begin);
-        assert_eq!(
-            [punctual.0, patient.0, patient.0].map(|it| clients.extend(it, now + 9 * SECOND)),
-            [false, true, false]
-        );
-        clients.end_overdue(now + 8 * SECOND);
-        assert_eq!((clients.waiting(), clients.next_due()), (1, Some(now + 9 * SECOND)));
-    }
-
-    #[test]
-    fn waiting_requests_are_bounded_in_bytes() {
-        let clients = PendingRequests::<Kv>::default();
-        let at = Instant::now() + SECOND;
-        let (large, _answer) = clients
-            .insert(Waiter::Punctual, at, Some(at), 2 * QUEUED_BYTES)
-            .expect("a single request may be larger than the limit");
-        assert_eq!(clients.insert(Waiter::Punctual, at, Some(at), 1).err(), Some(Overloaded));
-        assert!(clients.admits(|_| true));
-        clients.admit(large, Instant::now()).expect("there is time");
-        assert!(!clients.admits(|_| true));
-        let (small, _answer) = clients.insert(Waiter::Punctual, at, Some(at), 1).expect("there is room in the queue");
-        // `small` times out while admission is paused. So it stays in the loop's queue, and its
-        // bytes still count towards the queue's limit.
-        clients.end_overdue(at);
-        assert_eq!(clients.insert(Waiter::Punctual, at, Some(at), QUEUED_BYTES).err(), Some(Overloaded));
-        assert_eq!(clients.admit(small, Instant::now()), None);
-        clients.insert(Waiter::Punctual, at, Some(at), QUEUED_BYTES).expect("there is room again");
-        clients.answer(large, ClientAnswer::Full);
-        assert!(clients.admits(|_| true));
-    }
-}
+mod tests;

@@ -14,7 +14,7 @@ use paxos_model::replica::settings::Change;
 use stateright::actor::Id;
 
 /// What a request, operation or message takes beside its keys and values.
-const OVERHEAD_BYTES: usize = 128;
+pub(super) const OVERHEAD_BYTES: usize = 128;
 
 /// About how many bytes of memory `request` takes.
 pub(crate) fn of_request<M: Hosted>(request: &RequestOf<M>) -> usize {

@@ -56,7 +56,11 @@ struct PeerQueue {
     queued: Arc<QueuedBytes>,
     writer: Arc<DirectWriter>,
     reached: ReachedAddress,
+    urgent: UrgentQueue,
 }
+
+/// For the frames of delegations. It is open only during a connection to a peer that reads them.
+type UrgentQueue = Arc<Mutex<Option<mpsc::Sender<Encoded>>>>;
 
 /// The address at which the peer is connected over TCP. UDP datagrams go to the same address,
 /// because UDP itself does not reveal which of the peer's addresses works.
@@ -129,6 +133,17 @@ impl PeerQueues {
         }
     }
 
+    /// Queues a frame that overtakes the queued messages. Returns false if it is dropped.
+    pub(crate) fn push_urgent(&self, dst: Id, frame: Encoded) -> bool {
+        self.queues().get(&dst).is_some_and(|(_, queue)| {
+            let urgent = queue.urgent.lock().unwrap_or_else(PoisonError::into_inner);
+            urgent.as_ref().is_some_and(|it| {
+                // A large frame needs more free places, which bounds the bytes to a few MiB.
+                frame.len().saturating_mul(URGENT_MAX - it.capacity()) <= URGENT_BYTES && it.try_send(frame).is_ok()
+            })
+        })
+    }
+
     /// The address at which `dst` is connected.
     pub(crate) fn reached(&self, dst: Id) -> Option<SocketAddr> {
         self.queues().get(&dst)?.1.reached.get()
@@ -148,21 +163,31 @@ pub(crate) struct PeerQueueEnd {
     writer: Arc<DirectWriter>,
     queued: Arc<QueuedBytes>,
     pub(crate) reached: ReachedAddress,
+    urgent: UrgentQueue,
     pub(crate) links: Arc<Links>,
 }
 
 /// At most this many messages wait for one peer.
 const MESSAGES_MAX: usize = 16 * 1024;
+/// The same for urgent frames, and about how many bytes they may have.
+const URGENT_MAX: usize = 8 * 1024;
+const URGENT_BYTES: usize = 1 << 20;
 
 impl PeerQueue {
     fn new(node: u64, peer: u64, links: Arc<Links>) -> (PeerQueue, PeerQueueEnd) {
         let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
         let queued = Arc::new(QueuedBytes(0.into(), crate::telemetry::metrics::peer_queue_bytes(node, peer)));
         let writer = Arc::new(DirectWriter::default());
-        let reached = ReachedAddress::default();
+        let (reached, urgent) = (ReachedAddress::default(), UrgentQueue::default());
         (
-            PeerQueue { sender, queued: queued.clone(), writer: writer.clone(), reached: reached.clone() },
-            PeerQueueEnd { receiver, writer, queued, reached, links },
+            PeerQueue {
+                sender,
+                queued: queued.clone(),
+                writer: writer.clone(),
+                reached: reached.clone(),
+                urgent: urgent.clone(),
+            },
+            PeerQueueEnd { receiver, writer, queued, reached, urgent, links },
         )
     }
 
@@ -201,6 +226,13 @@ fn queue_full(dst: Id) {
 }
 
 impl PeerQueueEnd {
+    /// The urgent frames for a new connection. There are none unless its peer `reads_them`.
+    pub(crate) fn open_urgent(&self, reads_them: bool) -> mpsc::Receiver<Encoded> {
+        let (sender, receiver) = mpsc::channel(URGENT_MAX);
+        *self.urgent.lock().unwrap_or_else(PoisonError::into_inner) = reads_them.then_some(sender);
+        receiver
+    }
+
     /// Lends `stream` to the senders, if nothing is queued.
     pub(crate) fn lend(&self, stream: &mut Option<WritingHalf>, seal: Seal) {
         // While this is locked, no sender can queue a message.

@@ -13,6 +13,7 @@
 //! | the digest of its founders | the same |
 //! | whether it reads probes | flow control |
 //! | whether it lacks a quorum, and how much data it has | feature level 4 |
+//! | whether it reads delegations | release 0.5.0 |
 //!
 //! An answer has `Ok` before its `Hello`, or else is a [`Rejection`]. A caller that sent an
 //! addendum, and is refused for a store, gets a whole handshake after the rejection: it may be
@@ -65,6 +66,8 @@ pub(crate) struct Handshake {
     /// See [`Greeting::lacks_quorum`].
     pub(crate) lacks_quorum: bool,
     pub(crate) extent: Option<Extent>,
+    /// Whether the sender reads the frames of `node/requests/delegation.rs`.
+    pub(crate) reads_delegations: bool,
 }
 
 fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
@@ -89,6 +92,7 @@ impl Handshake {
             reads_probes: false,
             lacks_quorum: false,
             extent: None,
+            reads_delegations: false,
         };
         if rest.is_empty() {
             return Some(read);
@@ -109,7 +113,9 @@ impl Handshake {
                 (read.reads_reports, read.predecessors) = of_level_3;
                 let (founders, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
                 read.founders = founders;
-                (read.reads_probes, read.lacks_quorum, read.extent) = postcard::from_bytes(rest).unwrap_or_default();
+                let (of_level_4, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                (read.reads_probes, read.lacks_quorum, read.extent) = of_level_4;
+                read.reads_delegations = postcard::from_bytes(rest).unwrap_or_default();
             }
         }
         Some(read)
@@ -127,7 +133,7 @@ impl Handshake {
                 bytes.clone(),
                 &(&hosts, self.draft, self.successor, self.reads_reports, &self.predecessors, self.founders),
             );
-            let whole = append(whole, &(self.reads_probes, self.lacks_quorum, self.extent));
+            let whole = append(whole, &(self.reads_probes, self.lacks_quorum, self.extent, self.reads_delegations));
             if whole.len() <= HELLO_MAX || hosts.pop_first().is_none() {
                 return whole;
             }
@@ -176,11 +182,19 @@ mod tests {
         let mut bytes = own.write(Vec::new());
         bytes.push(9);
         assert_eq!(Handshake::read(&bytes).as_ref(), Some(&own), "a later version may append more");
+        let of_0_4 = Handshake::read(&bytes[..bytes.len() - 2]);
+        assert_eq!(of_0_4, Some(Handshake { reads_delegations: false, ..own.clone() }));
         let (released, _) = postcard::take_from_bytes::<(Hello, Versions, Told)>(&bytes).unwrap();
         assert_eq!(released, (me.clone(), Versions::OWN, own.told.clone()));
         assert_eq!(
             Handshake::read(&append(Vec::new(), &released)),
-            Some(Handshake { addendum: None, reads_reports: false, reads_probes: false, ..own.clone() })
+            Some(Handshake {
+                addendum: None,
+                reads_reports: false,
+                reads_probes: false,
+                reads_delegations: false,
+                ..own.clone()
+            })
         );
         let first = append(Vec::new(), &me);
         assert_eq!(Handshake::read(&first).map(|read| read.versions), Some(Versions::RELEASED));

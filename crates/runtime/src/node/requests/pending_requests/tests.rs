@@ -1,0 +1,132 @@
+//! Admission, deadlines and overload, with an injected clock.
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn persistent(limit: Instant) -> Waiter {
+    Waiter::Persistent(crate::node::SlidingDeadline { timeout: 5 * SECOND, limit, waited: Duration::ZERO })
+}
+
+#[test]
+fn each_request_is_answered_once_and_the_counts_return_to_zero() {
+    let clients = PendingRequests::<Kv>::default();
+    let now = Instant::now();
+    let (first, mut first_answer) = clients.insert(Waiter::Punctual, now + SECOND, Some(now + SECOND), 10).unwrap();
+    let (second, mut second_answer) =
+        clients.insert(Waiter::Punctual, now + 2 * SECOND, Some(now + 2 * SECOND), 10).unwrap();
+    let (third, mut third_answer) =
+        clients.insert(Waiter::Punctual, now + 3 * SECOND, Some(now + 3 * SECOND), 10).unwrap();
+    assert_eq!(clients.admit(second, now), Some(2 * SECOND));
+    assert_eq!(clients.next_due(), Some(now + SECOND));
+    clients.end_overdue(now + SECOND);
+    assert_eq!(first_answer.try_recv(), Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline))));
+    assert_eq!(clients.admit(first, now), None, "its client was told that it is not done");
+    clients.end_overdue(now + 2 * SECOND);
+    assert!(second_answer.try_recv().is_err(), "the replica has a little longer to answer");
+    clients.end_overdue(now + 2 * SECOND + GRACE);
+    assert_eq!(second_answer.try_recv(), Ok(ClientAnswer::Interrupted));
+    clients.answer(second, ClientAnswer::Full);
+    clients.interrupt_admitted();
+    assert!(third_answer.try_recv().is_err(), "it was not admitted");
+    clients.close();
+    assert_eq!(third_answer.try_recv(), Ok(ClientAnswer::Interrupted));
+    assert_eq!(clients.admit(third, now), None);
+    assert_eq!((clients.insert(Waiter::Punctual, now, Some(now), 1).err(), clients.waiting()), (Some(Overloaded), 0));
+    let table = clients.table();
+    assert_eq!((table.queued_bytes, table.admitted_bytes, table.due.len(), table.waiting.len()), (0, 0, 0, 0));
+}
+
+#[test]
+fn a_write_waits_for_half_its_time_and_less_under_overload() {
+    let (clients, now) = (PendingRequests::<Kv>::default(), Instant::now());
+    let is_admitted = |queued_at, seconds: u32, is_awaited: bool| {
+        let (number, answer) = clients.insert(Waiter::Punctual, now + 8 * SECOND, queued_at, 1).unwrap();
+        let _answer = is_awaited.then_some(answer);
+        clients.admit(number, now + seconds * SECOND).is_some()
+    };
+    assert!(is_admitted(Some(now), 3, true) && is_admitted(Some(now), 0, false) && is_admitted(None, 7, true));
+    assert!(!is_admitted(Some(now), 1, false));
+    assert!((0..OVERLOAD_REFUSALS).all(|_| !is_admitted(Some(now), 4, true)));
+    assert!(!is_admitted(Some(now), 3, true));
+    assert!((0..OVERLOAD_REFUSALS).all(|_| is_admitted(Some(now), 1, true)) && is_admitted(Some(now), 3, true));
+}
+
+#[test]
+fn a_growing_queue_is_cut_long_before_its_deadlines_and_a_burst_is_not() {
+    // One write is admitted in each second.
+    let first_refusal = |(burst, per_second, round): (u32, u32, u32)| {
+        let (clients, start) = (PendingRequests::<Kv>::default(), Instant::now());
+        let timeouts = Timeouts { round: round * SECOND, backlog: 60 * SECOND, ..Timeouts::default() };
+        clients.tick(timeouts, &WriteQueues::default(), false, start);
+        (1..30).find(|second| {
+            let now = start + *second * SECOND;
+            for _ in 0..if *second == 1 { burst } else { per_second } {
+                clients.insert(Waiter::Detached, now + 100 * SECOND, Some(now), 1).unwrap();
+            }
+            clients.admit((*second).into(), now).is_none()
+        })
+    };
+    assert_eq!([(30, 0, 0), (20, 1, 0), (3, 3, 0), (3, 3, 1)].map(first_refusal), [None, None, Some(15), Some(18)]);
+}
+
+#[test]
+fn a_default_deadline_is_extended_once_and_a_detached_write_is_not_abandoned() {
+    let (clients, now) = (PendingRequests::<Kv>::default(), Instant::now());
+    let begin = |waiter| clients.insert(waiter, now + 4 * SECOND, Some(now), 1).unwrap();
+    let detached = begin(Waiter::Detached).0;
+    assert!(clients.admit(detached, now + SECOND).is_some());
+    let [punctual, patient] = [Waiter::Punctual, Waiter::Patient].map(begin);
+    assert_eq!(
+        [punctual.0, patient.0, patient.0].map(|it| clients.extend(it, now, Some(9 * SECOND)).is_some()),
+        [false, true, false]
+    );
+    clients.end_overdue(now + 8 * SECOND);
+    assert_eq!((clients.waiting(), clients.next_due()), (1, Some(now + 9 * SECOND)));
+}
+
+#[test]
+fn a_sliding_deadline_moves_with_each_advance_up_to_its_limit() {
+    let ends_at = |last_advance: u32| {
+        let (clients, start) = (PendingRequests::<Kv>::default(), Instant::now());
+        let _write = clients.insert(persistent(start + 60 * SECOND), start + 5 * SECOND, Some(start), 1).unwrap();
+        (1..100).find(|second| {
+            let now = start + *second * SECOND;
+            clients.tick(Timeouts::default(), &WriteQueues::default(), *second <= last_advance, now);
+            clients.end_overdue(now);
+            clients.waiting() == 0
+        })
+    };
+    assert_eq!([0, 20, 100].map(ends_at), [5, 25, 60].map(Some));
+}
+
+#[test]
+fn a_write_with_a_sliding_deadline_is_admitted_as_long_as_it_can_finish() {
+    let (clients, start) = (PendingRequests::<Kv>::default(), Instant::now());
+    let end = start + 10 * SECOND;
+    let writes = [7, 8, 9].map(|second| (second, clients.insert(persistent(end), end, Some(start), 1).unwrap()));
+    let admitted = writes.each_ref().map(|(second, write)| clients.admit(write.0, start + *second * SECOND).is_some());
+    assert_eq!(admitted, [true, true, false]);
+}
+
+#[test]
+fn waiting_requests_are_bounded_in_bytes() {
+    let clients = PendingRequests::<Kv>::default();
+    let at = Instant::now() + SECOND;
+    let (large, _answer) = clients
+        .insert(Waiter::Punctual, at, Some(at), 2 * QUEUED_BYTES)
+        .expect("a single request may be larger than the limit");
+    assert_eq!(clients.insert(Waiter::Punctual, at, Some(at), 1).err(), Some(Overloaded));
+    assert!(clients.admits(|_| true));
+    clients.admit(large, Instant::now()).expect("there is time");
+    assert!(!clients.admits(|_| true));
+    let (small, _answer) = clients.insert(Waiter::Punctual, at, Some(at), 1).expect("there is room in the queue");
+    // `small` times out while admission is paused. So it stays in the loop's queue, and its
+    // bytes still count towards the queue's limit.
+    clients.end_overdue(at);
+    assert_eq!(clients.insert(Waiter::Punctual, at, Some(at), QUEUED_BYTES).err(), Some(Overloaded));
+    assert_eq!(clients.admit(small, Instant::now()), None);
+    clients.insert(Waiter::Punctual, at, Some(at), QUEUED_BYTES).expect("there is room again");
+    clients.answer(large, ClientAnswer::Full);
+    assert!(clients.admits(|_| true));
+}

@@ -1,0 +1,134 @@
+//! The requests of a watch stream, from their arrival until their turn.
+//!
+//! A watch begins after a read barrier. All creations that arrive together share one, and later
+//! ones begin theirs at once. Requests keep their order, and the stream's events wait for none.
+
+use super::call::Call;
+use super::inbox::Inbox;
+use super::messages::{WatchCreateRequest, WatchRequest};
+use super::status::{OVERLOADED, Status};
+use crate::api::shares::Held;
+use crate::service::Confirmed;
+use futures_util::FutureExt;
+use futures_util::future::OptionFuture;
+use std::collections::VecDeque;
+use tokio::task::JoinSet;
+
+/// About what a watch takes of memory beside its keys, in bytes.
+const WATCH_BYTES: usize = 1 << 10;
+/// The same for any other request while it waits.
+const REQUEST_BYTES: usize = 256;
+/// The most requests that are read before their barrier begins.
+const BATCH_MAX: usize = 1024;
+/// No request is read while so many are waiting.
+const WAITING_MAX: usize = 64 << 10;
+
+pub(super) enum Request {
+    Create(WatchCreateRequest, Held, Confirmed),
+    Cancel(i64),
+    Progress,
+}
+
+enum Waiting {
+    /// A task, because the result of a barrier holds a state, and the stream may be stalled.
+    Barrier(JoinSet<Result<Confirmed, Status>>),
+    Request(WatchRequest, Held),
+}
+
+pub(super) struct Requests<'a> {
+    call: &'a Call,
+    inbox: &'a mut Inbox,
+    waiting: VecDeque<Waiting>,
+    /// By the latest barrier that has left `waiting`.
+    confirmed: Option<Confirmed>,
+    /// How the requests end after those that wait.
+    end: Option<Result<(), Status>>,
+}
+
+/// Passes a read barrier, however long the node has no quorum or is behind.
+pub(super) async fn confirm(call: &Call) -> Result<Confirmed, Status> {
+    call.despite_faults(|| true, || async { call.service().watches.confirm(&call.context()).await }).await
+}
+
+impl<'a> Requests<'a> {
+    pub(super) fn new(call: &'a Call, inbox: &'a mut Inbox) -> Requests<'a> {
+        Requests { call, inbox, waiting: VecDeque::new(), confirmed: None, end: None }
+    }
+
+    /// The next request whose turn has come, or `None` at the end. None is lost if the future is
+    /// dropped.
+    pub(super) async fn next(&mut self) -> Result<Option<Request>, Status> {
+        loop {
+            if let Some(request) = self.take() {
+                return Ok(Some(request));
+            }
+            let reads = self.end.is_none() && self.waiting.len() < WAITING_MAX;
+            let barrier =
+                if let Some(Waiting::Barrier(task)) = self.waiting.front_mut() { Some(task.join_next()) } else { None };
+            tokio::select! {
+                Some(Some(passed)) = OptionFuture::from(barrier) => {
+                    self.confirmed = Some(passed.unwrap_or(Err(super::status::STOPPED))?);
+                    self.waiting.pop_front();
+                }
+                first = self.inbox.receive(), if reads => self.read_batch(first),
+                else => return self.end.clone().transpose().map(|_| None),
+            }
+        }
+    }
+
+    /// The first request, unless a barrier comes before it.
+    fn take(&mut self) -> Option<Request> {
+        while let Some(Waiting::Request(request, held)) =
+            self.waiting.pop_front_if(|it| matches!(it, Waiting::Request(..)))
+        {
+            if self.waiting.is_empty() {
+                // An idle stream keeps no memory.
+                self.waiting = VecDeque::new();
+            }
+            match request {
+                WatchRequest { create_request: Some(create), .. } => {
+                    return Some(Request::Create(
+                        create,
+                        held,
+                        self.confirmed.expect("a barrier precedes each creation"),
+                    ));
+                }
+                WatchRequest { cancel_request: Some(cancel), .. } => return Some(Request::Cancel(cancel.watch_id)),
+                WatchRequest { progress_request: Some(_), .. } => return Some(Request::Progress),
+                _ => {}
+            }
+        }
+        None
+    }
+
+    /// Queues `first`, and all requests that have arrived behind it.
+    fn read_batch(&mut self, first: Result<Option<WatchRequest>, Status>) {
+        let (before, mut first_creation) = (self.waiting.len(), None);
+        for received in
+            [first].into_iter().chain(std::iter::from_fn(|| self.inbox.receive().now_or_never())).take(BATCH_MAX)
+        {
+            let Ok(Some(request)) = received else {
+                self.end = Some(received.map(drop));
+                break;
+            };
+            let create = request.create_request.as_ref();
+            let bytes = create.map_or(REQUEST_BYTES, |it| {
+                WATCH_BYTES + 2 * (it.key.len() + it.range_end.len()) + 4 * it.filters.len()
+            });
+            let Some(held) = self.call.share.hold(bytes) else {
+                self.end = Some(Err(OVERLOADED));
+                break;
+            };
+            first_creation = first_creation.or(create.map(|_| self.waiting.len()));
+            self.waiting.push_back(Waiting::Request(request, held));
+        }
+        if self.waiting.len() > before {
+            self.call.extend_login();
+        }
+        if let Some(index) = first_creation {
+            let (mut task, call) = (JoinSet::new(), self.call.clone());
+            task.spawn(async move { confirm(&call).await });
+            self.waiting.insert(index, Waiting::Barrier(task));
+        }
+    }
+}
