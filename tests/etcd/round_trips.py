@@ -35,7 +35,10 @@ from launcher import FAILURES, ROOT, Processes, Untried, Wrong, expect, same
 
 ROUND_TRIP_S, SYNC_MS, DEADLINE_S, EXTRA_MAX = 0.3, 100, 5, 2
 # Row of the table -> the round trips that it may take instead, and the reason.
-EXCEPTIONS: dict[str, tuple[int, str]] = {}
+EXCEPTIONS = dict.fromkeys(
+    ["MemberAdd, learner", "MemberAdd, voter", "MemberRemove, running voter", "MemberRemove, never started"],
+    (10, "it returns only when a quorum of the new members has the whole log"),
+)
 
 LEADER, FOLLOWER = 0, 1
 PLACES = {FOLLOWER: "follower", LEADER: "leader"}
