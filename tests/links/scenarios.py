@@ -431,8 +431,11 @@ async def lagging_member(cluster: Cluster, report: Report) -> None:
     await sleep(1)
     holder, watch = Holder(partial(far.renew, await far.grant(5)), 5), await far.watch(b"last")
     await cluster.fill(400, 64 * KIB)
+    late = asyncio.create_task(far.watch(b"last"))
+    await sleep(2)
     await cluster.at[0].put(key=b"last")
     report.check(await asyncio.wait_for(watch, 90), "the watch gets its event")
+    report.check(await asyncio.wait_for(await late, 5), "so does one that began meanwhile")
     report.at_most("holder unanswered for", holder.silence_s(), 5, "s")
 
 

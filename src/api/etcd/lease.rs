@@ -13,6 +13,7 @@ use super::status::Status;
 use crate::api::body::Body;
 use crate::service::{Consistency, Error, Rejection};
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
 
 pub(super) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<LeaseResponse, Status> {
@@ -60,7 +61,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
         // off, it must get an error in time to ask another.
         let inbox = &*inbox;
         let goes_on = || ended.is_none() && !inbox.has_ended();
-        let (answers, denial) = call.despite_faults(goes_on, || renew(call, ids.clone(), outbox.form())).await?;
+        let (answers, denial) = call.despite_faults(goes_on, || renew(call, &ids, outbox.form())).await?;
         refusal = denial.or(refusal);
         if lasting.is_none() {
             lasting = Some(call.lasting()?);
@@ -71,25 +72,25 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
 }
 
 /// The answers to those renewals that are allowed, and the refusal of the others.
-async fn renew(call: &Call, mut ids: Vec<i64>, form: Form) -> Result<(Vec<Body>, Option<Status>), Status> {
-    let (store, context, mut refusal) = (&call.service().store, call.context(), None);
-    let renewed = match store.renew_leases(&context, ids.clone(), None).await {
-        Err(error @ Error::Rejected(Rejection::Denied, _)) => {
-            refusal = Some(error.into());
-            // That read waits for this node's backlog.
-            ids = if ids.iter().all(|id| *id == ids[0]) { Vec::new() } else { store.renewable(&context, &ids).await? };
-            if ids.is_empty() {
-                return Ok((Vec::new(), refusal));
-            }
-            store.renew_leases(&context, ids.clone(), None).await?
-        }
-        renewed => renewed?,
+async fn renew(call: &Call, ids: &[i64], form: Form) -> Result<(Vec<Body>, Option<Status>), Status> {
+    let context = &call.context();
+    let renew = |ids: Vec<i64>| async move {
+        let renewed = call.service().store.renew_leases(context, ids.clone(), None).await?;
+        let header = call.header(renewed.revision);
+        let answer = |(id, ttl): (i64, Option<i64>)| {
+            form.encode(&LeaseResponse { header: header.clone(), id, ttl: ttl.unwrap_or(0) })
+        };
+        Ok(Vec::from_iter(ids.into_iter().zip(renewed.value).map(answer)))
     };
-    let header = call.header(renewed.revision);
-    let answer = |(id, ttl): (i64, Option<i64>)| {
-        form.encode(&LeaseResponse { header: header.clone(), id, ttl: ttl.unwrap_or(0) })
-    };
-    Ok((ids.into_iter().zip(renewed.value).map(answer).collect(), refusal))
+    let is_denied = |result: &Result<_, Error>| matches!(result, Err(Error::Rejected(Rejection::Denied, _)));
+    let together = renew(ids.into()).await;
+    if !is_denied(&together) {
+        return Ok((together?, None));
+    }
+    // A read could tell which are allowed, but it would wait for this node's backlog.
+    let singly = join_all(ids.iter().filter(|_| ids.len() > 1).map(|id| renew(vec![*id]))).await;
+    let allowed = singly.into_iter().filter(|it| !is_denied(it)).collect::<Result<Vec<_>, _>>()?;
+    Ok((allowed.concat(), together.err().map(Status::from)))
 }
 
 pub(super) async fn time_to_live(

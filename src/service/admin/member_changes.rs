@@ -20,14 +20,14 @@ use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::desired::{Desired, Step};
 use paxos_runtime::config::{check_advertised, split};
-use paxos_runtime::node::{Common, Consistency};
+use paxos_runtime::node::{Common, Consistency, Waiter};
 use paxos_runtime::transport;
 use stateright::actor::Id;
 use std::fmt::Debug;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// How long the address of a new node may take to show that somebody listens there.
 const PROBE_TIME: Duration = Duration::from_millis(500);
@@ -247,7 +247,10 @@ impl Cluster {
                 Step::Wait if how.dry_run => return Ok(self.changed(&desired, &before, None)),
                 Step::Wait => {
                     has_waited = true;
-                    self.until_complete(context, &desired).await?
+                    tokio::select! {
+                        done = self.until_complete(context, &desired) => done?,
+                        Some(node) = self.as_good_as_gone(context, &desired, (&before, settings)) => Some(node),
+                    }
                 }
                 Step::Act(act) => {
                     let act = of_replica(act).ok_or_else(|| Error::unexpected(&desired))?;
@@ -298,6 +301,22 @@ impl Cluster {
             }
             removed => Ok(removed),
         }
+    }
+
+    /// A removal completes by itself, but that of a leader takes an election, and etcd's tools allow
+    /// little time. Just before their deadline, returns the node if it may be switched off already.
+    async fn as_good_as_gone(
+        &self,
+        context: &Context<'_>,
+        desired: &Desired,
+        (before, now): (&Settings, &Settings),
+    ) -> Option<Id> {
+        let (&Desired::Gone(node), Waiter::Persistent(_)) = (desired, context.waiter) else { return None };
+        (before.latest().members.contains_key(&node) && !now.latest().members.contains_key(&node)).then_some(())?;
+        sleep_until(context.limit().checked_sub(PROBE_TIME + self.node.timeouts().round)?).await;
+        let peers = self.node.vitals().read().peers.into_iter().filter(|peer| peer.link.is_some());
+        let others = peers.map(|peer| peer.node).chain([self.node.about.node]).map(id).filter(|other| *other != node);
+        before.latest().is_quorum(&others.collect()).then_some(node)
     }
 
     /// Refuses a step to a wrong address, or to voters that do not answer. Returns whether it had

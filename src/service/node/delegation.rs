@@ -16,10 +16,23 @@ const LATE_TIME: Duration = Duration::from_millis(250);
 const LATE_ROUNDS: u32 = 3;
 
 impl Node {
+    fn late_time(&self) -> Duration {
+        LATE_TIME + LATE_ROUNDS * self.timeouts().round
+    }
+
+    /// Resolves when a request that is still unanswered may be waiting for this node's backlog.
+    pub(crate) async fn until_late(&self) {
+        if !self.link.handle.is_behind_leader() {
+            sleep(self.late_time()).await;
+        }
+        if self.other_leader().is_none() {
+            std::future::pending().await
+        }
+    }
+
     /// Performs a renewal. It waits for no other write.
     pub(super) async fn renew(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
-        let late = LATE_TIME + LATE_ROUNDS * self.timeouts().round;
-        let late = late.min(context.deadline.saturating_duration_since(Instant::now()) / 2);
+        let late = self.late_time().min(context.deadline.saturating_duration_since(Instant::now()) / 2);
         let (is_behind, mut has_delegated) = (self.link.handle.is_behind_leader(), false);
         let own = async {
             if is_behind {

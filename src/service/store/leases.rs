@@ -81,13 +81,6 @@ impl Store {
         })
     }
 
-    /// Those of `ids` that the caller may renew.
-    pub(crate) async fn renewable(&self, context: &Context<'_>, ids: &[LeaseId]) -> Result<Vec<LeaseId>, Error> {
-        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
-        state.machine.check_restored()?;
-        Ok(state.machine.renewable(&context.caller.for_store(), ids))
-    }
-
     /// Ends a lease, and deletes its keys.
     pub(crate) async fn revoke_lease(
         &self,

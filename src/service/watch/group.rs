@@ -36,8 +36,20 @@ impl Watches {
     /// Passes a read barrier for all watches that the caller has asked for so far.
     pub(crate) async fn confirm(&self, context: &Context<'_>) -> Result<Confirmed, Error> {
         self.auth.refuse_stranger_if_removed(context, &self.auth.published_permissions(context).await?)?;
-        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
-        Ok(Confirmed { slot: state.applied, revision: state.machine.revision() })
+        let mut revision = Revision::MAX;
+        // A member that is behind passes the barrier with much later writes, which the watch would
+        // miss. The leader answers a renewal at once, and with its revision.
+        let asking = async {
+            self.node.until_late().await;
+            let renewed = Box::pin(self.store.renew_leases(context, Vec::new(), None)).await;
+            revision = renewed.map_or(revision, |renewed| renewed.revision);
+            std::future::pending().await
+        };
+        let state = tokio::select! {
+            state = self.node.confirmed_state(context, Consistency::Linearizable) => state?,
+            never = asking => never,
+        };
+        Ok(Confirmed { slot: state.applied, revision: revision.min(state.machine.revision()) })
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct Watches {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
     gate: Arc<Gate>,
-    store: Arc<Store>,
+    pub(super) store: Arc<Store>,
     /// The watches of ranges.
     pub(super) streams: Arc<Streams>,
     /// The keys that requests wait for.

@@ -126,6 +126,8 @@ struct Table<M: Hosted> {
     refusals: usize,
     /// The queued bytes when writes began to wait for longer than [`OVERLOAD_TIME`].
     standing_bytes: Option<usize>,
+    /// The most bytes that were queued since then, and when.
+    longest: Option<(usize, Instant)>,
     /// What a request takes while the cluster has no backlog.
     request_time: Duration,
     /// Whether a write that is not urgent was done since the last tick.
@@ -158,10 +160,13 @@ impl<M: Hosted> Table<M> {
     }
 
     /// A write is admitted after it has `waited`. The queue of a burst shrinks, and that of clients
-    /// who wait for their answers stays as it is. Only an overload doubles it.
-    fn note_wait(&mut self, waited: Duration, queued_bytes: usize) {
+    /// who wait for their answers stays as it is. Only an overload doubles it, and goes on.
+    fn note_wait(&mut self, waited: Duration, queued_bytes: usize, now: Instant) {
+        self.longest.take_if(|(bytes, _)| queued_bytes >= *bytes || waited <= OVERLOAD_TIME);
+        let is_growing = now < self.longest.get_or_insert((queued_bytes, now)).1 + OVERLOAD_TIME;
         self.standing_bytes = self.standing_bytes.or(Some(queued_bytes)).filter(|_| waited > OVERLOAD_TIME);
-        if waited > STANDING_TIME.max(self.request_time)
+        if is_growing
+            && waited > STANDING_TIME.max(self.request_time)
             && self.standing_bytes.is_some_and(|before| queued_bytes > 2 * before)
         {
             self.count_refusals(OVERLOAD_REFUSALS);
@@ -370,7 +375,7 @@ impl<M: Hosted> PendingRequests<M> {
             table.admitted_writes += 1;
             table.largest = table.largest.max((cost, number));
             table.refusals = table.refusals.saturating_sub(weight(cost));
-            table.note_wait(waited, queued_bytes);
+            table.note_wait(waited, queued_bytes, now);
         }
         table.due.remove(&(before, number));
         table.due.insert((due, number));

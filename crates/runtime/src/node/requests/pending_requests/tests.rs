@@ -130,3 +130,15 @@ fn waiting_requests_are_bounded_in_bytes() {
     clients.answer(large, ClientAnswer::Full);
     assert!(clients.admits(|_| true));
 }
+
+#[test]
+fn a_burst_in_two_waves_is_no_overload() {
+    let (clients, start) = (PendingRequests::<Kv>::default(), Instant::now());
+    for second in 1..=50 {
+        let now = start + second * SECOND;
+        for _ in 0..[(1, 10), (5, 40)].iter().find(|(at, _)| *at == second).map_or(0, |(_, count)| *count) {
+            clients.insert(Waiter::Detached, now + 100 * SECOND, Some(now), 1).unwrap();
+        }
+        assert!(clients.admit(second.into(), now).is_some(), "{second}");
+    }
+}
