@@ -244,22 +244,26 @@ def compare(costs: dict[str, Counts], recorded: dict[str, Counts], names: list[s
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--programs", type=Path, default=PROGRAMS, metavar="DIR", help="has a dev build of `node`")
-    parser.add_argument("--write", action="store_true", help=f"write the counts to {RECORD.name}")
+    parser.add_argument("--write", action="store_true", help=f"lower the counts in {RECORD.name}")
     arguments = parser.parse_args()
     try:
         build, costs = build_of(arguments.programs / "node"), measure(arguments.programs.resolve())
     except (Untried, *FAILURES) as error:
         print(f"nothing was counted: {error}")
         return 2
-    if arguments.write:
-        RECORD.write_text(json.dumps({"build": build, **costs}, indent=2) + "\n")
     record, names = json.loads(RECORD.read_text()), list(NAMES)
+    if arguments.write:
+        # The record only falls. Another compiler has its own count of instructions.
+        kept = names if record["build"] == build else names[:-1]
+        lowest = {kind: new | {it: min(new[it], record[kind][it]) for it in kept} for kind, new in costs.items()}
+        record = {"build": build, **lowest}
+        RECORD.write_text(json.dumps(record, indent=2) + "\n")
     if record["build"] != build:
         print(f"Instructions are not compared: the record is of {record['build']}, and this node of {build}.")
         names.remove("instructions")
     if compare(costs, record, names):
         return 0
-    print(f"If the change is intended, run `benches/costs.py --write`, and commit benches/{RECORD.name}.")
+    print(f"If a count has fallen, run `benches/costs.py --write`, and commit benches/{RECORD.name}.")
     return 1
 
 

@@ -15,9 +15,11 @@ use paxos_model::mvcc::Mvcc;
 use paxos_runtime::addresses::NodeSockets;
 pub use paxos_runtime::addresses::sockets::Sockets;
 use paxos_runtime::cluster::Member;
-use paxos_runtime::config::{Audience, Config, NodeConfig, TlsMode};
+use paxos_runtime::config::Config;
+use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::{Ended, NodeHandle, Status, Timeouts};
+use paxos_runtime::options::{Audience, NodeConfig, Options, TlsMode};
 use paxos_runtime::running::{NodeIdentity, Running};
 pub use paxos_runtime::running::{limit_store, open_store};
 use paxos_runtime::storage::Store;
@@ -58,7 +60,7 @@ pub struct Server {
 trait Runs: Send + Sync {
     fn timeouts(&self) -> Timeouts;
     fn status(&self) -> watch::Receiver<Status>;
-    fn failed(&mut self) -> BoxFuture<'_, String>;
+    fn failure(&mut self) -> BoxFuture<'_, Failure>;
     fn stop(&mut self) -> BoxFuture<'_, Ended>;
 }
 
@@ -71,8 +73,8 @@ impl<M: Hosted> Runs for Running<M> {
         self.node.status()
     }
 
-    fn failed(&mut self) -> BoxFuture<'_, String> {
-        Box::pin(Running::failed(self))
+    fn failure(&mut self) -> BoxFuture<'_, Failure> {
+        Box::pin(Running::failure(self))
     }
 
     fn stop(&mut self) -> BoxFuture<'_, Ended> {
@@ -81,12 +83,12 @@ impl<M: Hosted> Runs for Running<M> {
 }
 
 /// Node `index` of the file `config`.
-fn in_file(config: &Config, index: usize) -> NodeIdentity {
+pub(crate) fn in_file(nodes: &[NodeConfig], index: usize) -> NodeIdentity {
     let member = |node: &NodeConfig| Member { rpc: node.rpc.clone(), store: node.store.clone() };
-    NodeIdentity { number: index as u64, file: config.nodes.iter().map(member).collect(), cluster_id: 0 }
+    NodeIdentity { number: index as u64, file: nodes.iter().map(member).collect(), cluster_id: 0 }
 }
 
-fn joining((number, cluster_id): (u64, u64)) -> NodeIdentity {
+pub(crate) fn joining((number, cluster_id): (u64, u64)) -> NodeIdentity {
     NodeIdentity { number, file: Vec::new(), cluster_id }
 }
 
@@ -102,7 +104,7 @@ impl Server {
         metrics: PrometheusHandle,
         trace: Option<Trace<Mvcc>>,
     ) -> Result<Server, String> {
-        Server::run((config, index), in_file(config, index), (store, pins), sockets, metrics, trace)
+        Ok(Server::run((&config.into(), index), in_file(&config.nodes, index), (store, pins), sockets, metrics, trace)?)
     }
 
     /// Starts a node that joins a cluster. `joins` has its number, and the cluster's ID or 0 if
@@ -116,7 +118,7 @@ impl Server {
         metrics: PrometheusHandle,
         trace: Option<Trace<Mvcc>>,
     ) -> Result<Server, String> {
-        Server::run((config, 0), joining(joins), (store, pins), sockets, metrics, trace)
+        Ok(Server::run((&config.into(), 0), joining(joins), (store, pins), sockets, metrics, trace)?)
     }
 
     /// Like [`Server::start_mvcc`], for a node that supports feature level 1 at most.
@@ -129,7 +131,14 @@ impl Server {
         metrics: PrometheusHandle,
         trace: Option<Trace>,
     ) -> Result<Server, String> {
-        Server::run((config, index), in_file(config, index), (Box::new(store), pins), sockets.into(), metrics, trace)
+        Ok(Server::run(
+            (&config.into(), index),
+            in_file(&config.nodes, index),
+            (Box::new(store), pins),
+            sockets.into(),
+            metrics,
+            trace,
+        )?)
     }
 
     /// Like [`Server::join_mvcc`], for a node that supports feature level 1 at most.
@@ -142,21 +151,21 @@ impl Server {
         metrics: PrometheusHandle,
         trace: Option<Trace>,
     ) -> Result<Server, String> {
-        Server::run((config, 0), joining(joins), (Box::new(store), pins), sockets.into(), metrics, trace)
+        Ok(Server::run((&config.into(), 0), joining(joins), (Box::new(store), pins), sockets.into(), metrics, trace)?)
     }
 
     /// Starts the node with this `identity`, whose options are those of `config.nodes[index]`.
     ///
     /// Only generic functions call it for the released machine. So a program that doesn't use
     /// those does not compile the runtime for it.
-    fn run<M: Hosted>(
-        (config, index): (&Config, usize),
+    pub(crate) fn run<M: Hosted>(
+        (config, index): (&Options, usize),
         identity: NodeIdentity,
         (store, pins): (Box<dyn Store<M>>, Pins),
         sockets: NodeSockets,
         metrics: PrometheusHandle,
         trace: Option<Trace<M>>,
-    ) -> Result<Server, String>
+    ) -> Result<Server, Failure>
     where
         Link: From<NodeHandle<M>>,
     {
@@ -171,14 +180,14 @@ impl Server {
         let is_on_loopback = sockets.are_on_loopback();
         let NodeSockets { peers, datagrams, clients } = sockets;
         let address = clients.local_addr().map_err(|error| error.to_string())?;
-        let mut running = Running::start((config, index), identity, (store, pins), (peers, datagrams), trace)?;
+        let mut running = Running::launch((config, index), identity, (store, pins), (peers, datagrams), trace)?;
         if about.members.is_empty() {
             running.spawn(warn_if_unknown(running.pins.clone(), about.node));
         }
         let (stop, stopped) = watch::channel(false);
         let service = Service::start(&mut running, (config, !is_on_loopback), about, metrics, stopped);
         let is_plain =
-            config.serving().ports.iter().find(|it| it.audience != Audience::Peers).is_some_and(|it| it.is_plain);
+            config.serving.ports.iter().find(|it| it.audience != Audience::Peers).is_some_and(|it| it.is_plain);
         let is_encrypted = !is_plain && config.tls.as_ref().is_some_and(|tls| tls.clients == TlsMode::Required);
         let scheme = if is_encrypted { "https" } else { "http" };
         let phase = service.is_like_etcd().then(|| {
@@ -202,7 +211,11 @@ impl Server {
 
     /// Waits until the node stops with a fatal error, and returns the reason.
     pub fn failed(&mut self) -> BoxFuture<'_, String> {
-        self.running.failed()
+        Box::pin(async { self.failure().await.into() })
+    }
+
+    pub(crate) fn failure(&mut self) -> BoxFuture<'_, Failure> {
+        self.running.failure()
     }
 
     /// Stops the node as described at the top of this file.

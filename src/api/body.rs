@@ -11,7 +11,8 @@ use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::stream::unfold;
 use paxos_model::mvcc::{self, Event, Revision};
-use paxos_runtime::memory::{self, Pressure};
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::memory::Pressure;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -77,6 +78,8 @@ pub(super) struct Body {
     /// When the first of several chunks was made.
     begun: Option<Instant>,
     pub(super) pins: Pins,
+    /// Set when it begins to be sent.
+    pub(super) memory: Option<Gauge>,
     /// Counts it towards its connection until it is sent.
     pub(super) pending: Option<Arc<Pending>>,
 }
@@ -131,6 +134,11 @@ impl From<Vec<u8>> for Body {
 }
 
 impl Body {
+    /// The same body, to be sent by a node with this `memory`.
+    pub(super) fn within(self, memory: Gauge) -> Body {
+        Body { memory: Some(memory), ..self }
+    }
+
     /// A body that takes its bytes from `chunks`. It does not know its length.
     pub(super) fn external(chunks: Arc<dyn Chunks>) -> Body {
         Body { parts: [Part::External(chunks)].into(), ..Body::default() }
@@ -300,7 +308,7 @@ impl Body {
             return Ok(());
         }
         let is_in_the_way = self.begun.get_or_insert_with(Instant::now).elapsed() > SLOW
-            && memory::pressure() >= Pressure::Short
+            && self.memory.is_some_and(|memory| memory.pressure() >= Pressure::Short)
             && self.pending.as_ref().is_none_or(|pending| pending.share.excess() > 0);
         if is_in_the_way || matches!(self.parts.front(), Some(Part::External(chunks)) if chunks.is_given_up()) {
             return Err("the client reads slowly, and the node is short of memory".into());
@@ -324,7 +332,8 @@ pub(super) fn chunks(
             if body.is_empty() {
                 body = futures_util::StreamExt::next(&mut bodies).await?;
             }
-            let chunk = body.next_chunk(CHUNK_BYTES);
+            let is_tight = body.memory.is_some_and(|memory| memory.pressure() >= Pressure::Tight);
+            let chunk = body.next_chunk(if is_tight { CHUNK_BYTES / 4 } else { CHUNK_BYTES });
             if !chunk.is_empty() {
                 metrics::counter!("paxos_http_sent_bytes_total").increment(chunk.len() as u64);
                 return Some((Ok(guarded(chunk, turn)), (bodies, body, turns)));

@@ -8,10 +8,11 @@
 //! - A message of etcd's API that its client is still sending or reading is *pending*. That is only
 //!   counted, so that the right connection yields in a shortage: see `listener/stalls.rs`.
 
-use paxos_runtime::memory;
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::memory::shares;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -27,57 +28,80 @@ const MEDIUM_BYTES: usize = 256 << 10;
 /// While others wait for its memory, an upload may take this long, and [`BYTE_TIME`] for each byte.
 const UPLOAD_TIME: Duration = Duration::from_secs(2);
 const BYTE_TIME: Duration = Duration::from_micros(4);
-/// See [`wait_for_upload`].
+/// See [`Pools::wait_for_upload`].
 const LONG_WAIT: Duration = Duration::from_secs(5);
 /// How often an upload that waits for bytes measures how late its task runs.
 const LAG_SAMPLE_TIME: Duration = Duration::from_millis(50);
 
-static HELD: AtomicUsize = AtomicUsize::new(0);
-/// The number of shares.
-static CONNECTIONS: AtomicUsize = AtomicUsize::new(0);
-/// For requests of up to [`MEDIUM_BYTES`], and for larger ones.
-static UPLOADS: LazyLock<[Semaphore; 2]> =
-    LazyLock::new(|| [memory::shares::MEDIUM_UPLOADS.up_to(128 << 20), upload_bytes()].map(Semaphore::new));
-/// Has a receiver for each request that waits for `UPLOADS`.
-static WAITING: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
-static BEGINS_TO_WAIT: Notify = Notify::const_new();
-/// Notified when an upload is refused for its slowness.
-static WAS_IN_THE_WAY: Notify = Notify::const_new();
-/// For each of `UPLOADS`: the one place in its queue for all requests that have waited long.
-static LONG_WAITERS: [Semaphore; 2] = [const { Semaphore::const_new(1) }; 2];
-
-/// What all connections may hold together.
-pub(super) fn held_bytes() -> usize {
-    memory::shares::STREAMS.up_to(1 << 30)
+/// What the connections of all nodes in a process share.
+#[derive(Debug)]
+pub(super) struct Pools {
+    pub(super) memory: Gauge,
+    /// What they may hold together.
+    pub(super) held_max: usize,
+    held: AtomicUsize,
+    connections: AtomicUsize,
+    /// The memory for all large uploads. A request is there twice while it is decoded.
+    upload_bytes: usize,
+    /// For requests of up to [`MEDIUM_BYTES`], and for larger ones.
+    uploads: [Semaphore; 2],
+    /// For each of those: the one place in its queue for all requests that have waited long.
+    long_waiters: [Semaphore; 2],
+    /// Has a receiver for each request that waits for `uploads`.
+    waiting: watch::Sender<()>,
+    begins_to_wait: Notify,
+    /// Notified when an upload is refused for its slowness.
+    was_in_the_way: Notify,
+    /// The bytes of HTTP/2 that may wait for sockets, beyond what each connection has for itself.
+    pub(super) unsent: Semaphore,
+    /// The bytes of wide receive windows.
+    pub(super) wide_windows: Semaphore,
 }
 
-/// Whether the connections hold so much that a new one gets little.
-pub(super) fn are_nearly_used() -> bool {
-    HELD.load(Relaxed) > held_bytes() / 4 * 3
-}
-
-/// Waits for `count` bytes of one of the `UPLOADS`. That a client has stalled shows only in its
-/// turn, so thousands of them would block the queue. Once one has, those that have waited long
-/// share one place in it.
-async fn wait_for_upload(kind: usize, count: u32) -> Option<SemaphorePermit<'static>> {
-    let _waits = WAITING.subscribe();
-    BEGINS_TO_WAIT.notify_waiters();
-    tokio::select! {
-        permit = UPLOADS[kind].acquire_many(count) => return permit.ok(),
-        () = async { sleep(LONG_WAIT).await; WAS_IN_THE_WAY.notified().await } => {}
+impl Pools {
+    pub(super) fn of(memory: Gauge) -> &'static Pools {
+        let (held_max, upload_bytes) =
+            (memory.share(shares::STREAMS, 1 << 30), memory.share(shares::LARGE_UPLOADS, 256 << 20));
+        memory.pool(|| Pools {
+            memory,
+            held_max,
+            held: 0.into(),
+            connections: 0.into(),
+            upload_bytes,
+            uploads: [memory.share(shares::MEDIUM_UPLOADS, 128 << 20), upload_bytes].map(Semaphore::new),
+            long_waiters: [1, 1].map(Semaphore::new),
+            waiting: watch::Sender::default(),
+            begins_to_wait: Notify::new(),
+            was_in_the_way: Notify::new(),
+            unsent: Semaphore::new(memory.share(shares::UNSENT_ANSWERS, 1 << 30)),
+            wide_windows: Semaphore::new(held_max / 2),
+        })
     }
-    let _place = LONG_WAITERS[kind].acquire().await;
-    UPLOADS[kind].acquire_many(count).await.ok()
-}
 
-/// The memory for all large uploads. A request is there twice while it is decoded.
-fn upload_bytes() -> usize {
-    memory::shares::LARGE_UPLOADS.up_to(256 << 20)
+    /// Whether the connections hold so much that a new one gets little.
+    pub(super) fn are_nearly_used(&self) -> bool {
+        self.held.load(Relaxed) > self.held_max / 4 * 3
+    }
+
+    /// Waits for `count` bytes of one of the `uploads`. That a client has stalled shows only in its
+    /// turn, so thousands of them would block the queue. Once one has, those that have waited long
+    /// share one place in it.
+    async fn wait_for_upload(&self, kind: usize, count: u32) -> Option<SemaphorePermit<'_>> {
+        let _waits = self.waiting.subscribe();
+        self.begins_to_wait.notify_waiters();
+        tokio::select! {
+            permit = self.uploads[kind].acquire_many(count) => return permit.ok(),
+            () = async { sleep(LONG_WAIT).await; self.was_in_the_way.notified().await } => {}
+        }
+        let _place = self.long_waiters[kind].acquire().await;
+        self.uploads[kind].acquire_many(count).await.ok()
+    }
 }
 
 /// The share of one connection.
 #[derive(Debug)]
 pub(super) struct Share {
+    pub(super) pools: &'static Pools,
     held: AtomicUsize,
     pending: AtomicUsize,
     /// The bytes that its HTTP/2 streams have received, and whose window is not given back yet.
@@ -88,18 +112,26 @@ pub(super) struct Share {
     uploads: Arc<Semaphore>,
 }
 
-impl Default for Share {
-    fn default() -> Share {
+impl Share {
+    pub(super) fn new(pools: &'static Pools) -> Share {
         let turns = [(); 2].map(|()| Semaphore::new(ALL_TURNS));
-        CONNECTIONS.fetch_add(1, Relaxed);
+        pools.connections.fetch_add(1, Relaxed);
         let [held, pending, unread, largest_upload] = Default::default();
-        Share { held, pending, unread, largest_upload, turns, uploads: Arc::new(Semaphore::new(upload_bytes() / 2)) }
+        Share {
+            pools,
+            held,
+            pending,
+            unread,
+            largest_upload,
+            turns,
+            uploads: Arc::new(Semaphore::new(pools.upload_bytes / 2)),
+        }
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        CONNECTIONS.fetch_sub(1, Relaxed);
+        self.pools.connections.fetch_sub(1, Relaxed);
     }
 }
 
@@ -125,6 +157,7 @@ pub(super) struct Held {
 /// The memory for one large request, until this is dropped.
 #[derive(Debug)]
 pub(super) struct Upload {
+    pools: &'static Pools,
     pub(super) bytes: usize,
     since: Instant,
     received: AtomicUsize,
@@ -147,7 +180,7 @@ impl Share {
 
     /// By how much its held and pending bytes exceed an equal part of what all may hold.
     pub(super) fn excess(&self) -> usize {
-        let fair = HELD_MIN.max(held_bytes() / CONNECTIONS.load(Relaxed).max(1));
+        let fair = HELD_MIN.max(self.pools.held_max / self.pools.connections.load(Relaxed).max(1));
         (self.held.load(Relaxed) + self.pending.load(Relaxed)).saturating_sub(fair)
     }
 
@@ -163,7 +196,7 @@ impl Share {
     /// Waits until fewer than `most` reads, or writes, of this connection are under way.
     pub(super) async fn turn(&self, writes: bool, most: usize) -> Option<SemaphorePermit<'_>> {
         // Each call may have a chunk of its answer under way.
-        let part = (ALL_TURNS / (held_bytes() / (64 << 10)).clamp(1, most)) as u32;
+        let part = (ALL_TURNS / (self.pools.held_max / (64 << 10)).clamp(1, most)) as u32;
         let turns = &self.turns[usize::from(writes)];
         match turns.try_acquire_many(part) {
             Ok(turn) => Some(turn),
@@ -174,18 +207,18 @@ impl Share {
     /// Waits for the memory of a request of `bytes`. It is taken whole, since requests that each
     /// had a part could wait for each other.
     pub(super) async fn upload(&self, bytes: usize) -> Upload {
-        let own = self.uploads.clone().acquire_many_owned(bytes.min(upload_bytes() / 2) as u32).await;
+        let own = self.uploads.clone().acquire_many_owned(bytes.min(self.pools.upload_bytes / 2) as u32).await;
         let (kind, count) = match bytes {
-            ..=MEDIUM_BYTES => (0, bytes.min(upload_bytes() / 2) as u32),
-            _ => (1, bytes.min(upload_bytes()) as u32),
+            ..=MEDIUM_BYTES => (0, bytes.min(self.pools.upload_bytes / 2) as u32),
+            _ => (1, bytes.min(self.pools.upload_bytes) as u32),
         };
-        let all = match UPLOADS[kind].try_acquire_many(count) {
+        let all = match self.pools.uploads[kind].try_acquire_many(count) {
             Ok(permit) => Some(permit),
-            Err(_) => wait_for_upload(kind, count).await,
+            Err(_) => self.pools.wait_for_upload(kind, count).await,
         };
         self.largest_upload.fetch_max(bytes, Relaxed);
         let [received, lag_ms] = Default::default();
-        Upload { bytes, since: Instant::now(), received, lag_ms, _permits: own.ok().zip(all) }
+        Upload { pools: self.pools, bytes, since: Instant::now(), received, lag_ms, _permits: own.ok().zip(all) }
     }
 }
 
@@ -201,11 +234,11 @@ impl Upload {
             sleep_until(wake).await;
             self.lag_ms.fetch_add(wake.elapsed().as_millis() as usize, Relaxed);
         }
-        let begins = BEGINS_TO_WAIT.notified();
-        if WAITING.receiver_count() == 0 {
+        let begins = self.pools.begins_to_wait.notified();
+        if self.pools.waiting.receiver_count() == 0 {
             begins.await;
         }
-        WAS_IN_THE_WAY.notify_waiters();
+        self.pools.was_in_the_way.notify_waiters();
     }
 }
 
@@ -213,7 +246,7 @@ impl Held {
     /// Returns false, and stays as it is, if the connection would have more than its share.
     pub(super) fn grow(&mut self, bytes: usize) -> bool {
         let own = self.share.held.fetch_add(bytes, Relaxed) + bytes;
-        let free = held_bytes().saturating_sub(HELD.fetch_add(bytes, Relaxed) + bytes);
+        let free = self.share.pools.held_max.saturating_sub(self.share.pools.held.fetch_add(bytes, Relaxed) + bytes);
         self.bytes += bytes;
         let fits = own <= HELD_MIN.max(2 * free);
         if !fits {
@@ -236,7 +269,7 @@ impl Held {
     pub(super) fn shrink(&mut self, bytes: usize) {
         self.bytes -= bytes;
         self.share.held.fetch_sub(bytes, Relaxed);
-        HELD.fetch_sub(bytes, Relaxed);
+        self.share.pools.held.fetch_sub(bytes, Relaxed);
     }
 }
 
@@ -254,19 +287,21 @@ mod tests {
 
     #[test]
     fn a_connection_that_holds_all_it_may_leaves_a_share_to_each_later_one() {
+        let pools = Pools::of(Gauge::new(Some(1 << 30)));
         let fill = |share: &Arc<Share>| Vec::from_iter(std::iter::from_fn(|| share.hold(4096)));
-        let all = [(); 20].map(|()| fill(&Arc::default()));
+        let all = [(); 20].map(|()| fill(&Arc::new(Share::new(pools))));
         let bytes = all.each_ref().map(|held| 4096 * held.len());
-        assert!((bytes[0] * 3 / 2).abs_diff(held_bytes()) < 1 << 20 && bytes[1] > bytes[0] / 4, "{bytes:?}");
+        assert!((bytes[0] * 3 / 2).abs_diff(pools.held_max) < 1 << 20 && bytes[1] > bytes[0] / 4, "{bytes:?}");
         assert_eq!(bytes[19], HELD_MIN);
         drop(all);
-        assert!(Arc::<Share>::default().hold(held_bytes() / 2).is_some(), "it is given back");
+        assert!(Arc::new(Share::new(pools)).hold(pools.held_max / 2).is_some(), "it is given back");
     }
 
     #[tokio::test]
     async fn the_uploads_of_a_connection_wait_for_each_other_and_leave_memory_to_others() {
-        let (busy, other) = (Share::default(), Share::default());
-        let first = busy.upload(upload_bytes() / 2).await;
+        let pools = Pools::of(Gauge::new(Some(1 << 30)));
+        let (busy, other) = (Share::new(pools), Share::new(pools));
+        let first = busy.upload(pools.upload_bytes / 2).await;
         assert!(busy.upload(1).now_or_never().is_none() && other.upload(1 << 20).now_or_never().is_some());
         drop(first);
         assert!(busy.upload(1).now_or_never().is_some());

@@ -1,6 +1,6 @@
 //! The node's allocator, the return of the memory that it has freed, and how much is in use.
 
-use paxos_runtime::memory::{self, Pressure, headroom};
+use paxos_runtime::memory::Gauge;
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::ptr::null_mut;
 use std::time::Duration;
@@ -56,20 +56,14 @@ fn command(name: &CStr) -> c_int {
 }
 
 /// Measures the memory of this process, on a thread of its own, for as long as it runs.
-pub(crate) fn measure_memory() -> std::io::Result<()> {
-    headroom::measure();
-    let measure = || {
-        let mut spare = u64::MAX;
-        while let Some(mut used) = memory::used() {
+pub(crate) fn measure_memory(memory: Gauge) -> std::io::Result<()> {
+    memory.measure(|| {});
+    let measure = move || {
+        loop {
             // Pages that the allocator only keeps for later are no reason to do anything.
-            if memory::pressure_at(used) > Pressure::Low || spare == 0 {
-                command(c"arena.4096.purge");
-                used = memory::used().unwrap_or(used);
-            }
-            memory::note_usage(used);
-            spare = headroom::measure();
+            let spare = memory.measure(|| _ = command(c"arena.4096.purge"));
             // No node takes more than a byte in a nanosecond.
-            let until_tight = Duration::from_nanos((memory::limit() / 2).saturating_sub(used).min(spare));
+            let until_tight = Duration::from_nanos(spare);
             #[allow(clippy::disallowed_methods, reason = "nothing announces that memory has grown")]
             std::thread::sleep(until_tight.clamp(Duration::from_millis(20), Duration::from_secs(1)));
         }

@@ -1,21 +1,21 @@
 //! Reads a configuration file, with the home directory in place of `~` in its paths.
 
-use crate::config::{Config, ConfigError};
 use crate::typed;
+use paxos_runtime::options::{ConfigError, Options};
 use std::path::{Path, PathBuf};
 
-/// Like [`Config::read`].
+/// Like [`Options::read`].
 #[allow(dead_code, reason = "`paxos-etcd` shares this file, and has no such configuration")]
-pub fn read(file: &Path) -> Result<Config, ConfigError> {
-    Config::read(file).map(with_home)
+pub fn read(file: &Path) -> Result<Options, ConfigError> {
+    Options::read(file).map(with_home)
 }
 
-/// Like [`Config::read_options`].
-pub fn read_options(file: &Path) -> Result<Config, ConfigError> {
-    Config::read_options(file).map(with_home)
+/// Like [`Options::read_options`].
+pub fn read_options(file: &Path) -> Result<Options, ConfigError> {
+    Options::read_options(file).map(with_home)
 }
 
-fn with_home(mut config: Config) -> Config {
+fn with_home(mut config: Options) -> Options {
     for node in &mut config.nodes {
         node.data = typed::path(&node.data);
         let folder = node.data.iter().next().unwrap_or_default().to_string_lossy();

@@ -11,7 +11,7 @@ use tracing_subscriber::filter::LevelFilter;
 const RENAMED: &[(&str, &[&str])] = &[
     ("addresses", &["paxos_runtime::addresses"]),
     ("cluster_settings", &["paxos_runtime::node::health::cluster_settings"]),
-    ("config", &["paxos_runtime::config"]),
+    ("config", &["paxos_runtime::options"]),
     ("differing_state", &["paxos_runtime::node::health::differing_state"]),
     ("first_token", &["paxos::service::admin::first_token"]),
     ("http::connections", &["paxos::api::http::connection"]),
@@ -39,8 +39,12 @@ const RENAMED: &[(&str, &[&str])] = &[
     ("upkeep", &["paxos_runtime::cluster::maintenance"]),
 ];
 
-/// Modules that log, below `paxos_runtime::`: the path in 0.3.0, and the present one.
+/// Modules that log, below `paxos_runtime::`: the path in a release, and the present one.
 const MOVED: &[(&str, &str)] = &[
+    ("identity::introduction", "identity::verification"),
+    ("identity::probe", "transport::probe"),
+    ("node::run", "node::event_loop"),
+    ("transport::wire", "wire"),
     ("node::cluster_settings", "node::health::cluster_settings"),
     ("node::differing_state", "node::health::differing_state"),
     ("node::leadership", "node::health::leadership"),
@@ -52,7 +56,6 @@ const MOVED: &[(&str, &str)] = &[
     ("transport::pin_files", "identity::pin_files"),
     ("transport::pins", "identity::pins"),
     ("transport::predecessors", "identity::predecessors"),
-    ("transport::probe", "identity::probe"),
     ("transport::reach", "transport::peers::reach"),
 ];
 
@@ -125,7 +128,7 @@ mod tests {
         );
         assert_eq!(with_present_names("paxos_node::serve=off"), "paxos_node::serve=off,paxos::daemon::serve=off");
         let filter = with_moved_modules("paxos_runtime::transport::pins=debug,paxos_runtime::transport=off");
-        assert!(filter.contains("identity::pins=debug") && filter.contains("identity::probe=off"), "{filter}");
+        assert!(filter.contains("identity::pins=debug") && filter.contains("identity::pin_files=off"), "{filter}");
         let moved = MOVED.iter().map(|(_, new)| format!("paxos_runtime::{new}"));
         for name in RENAMED.iter().flat_map(|(_, names)| *names).map(ToString::to_string).chain(moved) {
             let path = name.replace("paxos_runtime::", "crates/runtime/src/").replace("paxos::", "src/");

@@ -6,14 +6,13 @@ use super::signals::Signals;
 use super::started_with::{StartedWith, absolute};
 use super::{etcd_member, service_manager, spare_bootstrap};
 use crate::addresses::NodeSockets;
-use crate::config::{Config, NodeConfig, TlsMode, TlsOptions};
 use crate::first_token;
 use crate::join_command::word;
 use crate::metrics;
 use crate::model::mvcc::Mvcc;
 use crate::node::Status;
 use crate::private_files::create_directory;
-use crate::server::{self, Server, Sockets, limit_store};
+use crate::server::{self, Server, Sockets};
 use crate::storage::Store;
 use crate::storage::disk::DiskStore;
 use crate::storage::memory::MemoryStore;
@@ -25,7 +24,11 @@ use clap::Args;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_runtime::advice::Setup;
 use paxos_runtime::cluster::repair::Repair;
-use paxos_runtime::memory::{self, headroom};
+use paxos_runtime::errors::Failure;
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::memory::TOO_SMALL;
+use paxos_runtime::memory::shares;
+use paxos_runtime::options::{NodeConfig, Options, TlsMode, TlsOptions};
 use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -71,7 +74,7 @@ pub struct Allowed {
 }
 
 /// Runs `work` to its end on a new tokio runtime.
-pub fn block_on(work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+pub fn block_on(memory: Gauge, work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     // Before any thread starts: one that finds no address space aborts the process without a word.
     if let Some(SmallerStore { mib: 0, limit }) = store_mib_max(1) {
         return Err(format!("{limit} of this process is limited, and leaves no room for a store: allow it more"));
@@ -79,11 +82,11 @@ pub fn block_on(work: impl Future<Output = Result<(), String>>) -> Result<(), St
     // None is left to the thread that steps the replica: reads hardly need it, and writes wait for
     // it.
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let workers = memory::shares::WORKERS.up_to(cpus).max(1);
+    let workers = memory.share(shares::WORKERS, cpus).max(1);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
     runtime.spawn(super::allocator::return_memory());
-    super::allocator::measure_memory().map_err(|error| format!("cannot start: {error}"))?;
+    super::allocator::measure_memory(memory).map_err(|error| format!("cannot start: {error}"))?;
     let ended = runtime.block_on(work);
     // A thread may still be looking up a peer's name, which cannot be cancelled.
     runtime.shutdown_timeout(Duration::from_secs(1));
@@ -110,7 +113,7 @@ impl Seat {
     }
 
     /// The number of the node in the cluster.
-    fn number(self) -> u64 {
+    pub(super) fn number(self) -> u64 {
         match self {
             Seat::InFile(index) => index as u64,
             Seat::Joins(number, _) => number,
@@ -128,7 +131,7 @@ pub struct Start {
 /// Runs one node, whose options come from `file` if there is one. If its store is damaged, the node
 /// runs fenced until its peers grant a repair, and then starts on a new store.
 pub async fn one_node(
-    config: (Config, Option<&Path>),
+    config: (Options, Option<&Path>),
     seat: Seat,
     start: Start,
     trace: &TraceFlags,
@@ -140,18 +143,18 @@ pub async fn one_node(
 /// The same for a process that takes its `signals` already.
 pub async fn one_node_until(
     mut signals: Signals,
-    (mut config, file): (Config, Option<&Path>),
+    (mut config, file): (Options, Option<&Path>),
     seat: Seat,
     Start { requires_init, may_repair }: Start,
     trace: &TraceFlags,
     allowed: Allowed,
 ) -> Result<(), String> {
     limit_connections(&mut config, 1)?;
-    limit_store(&mut config, 1)?;
+    config.limit_store(1)?;
     let index = seat.index();
     origin::refuse_retired(&config.node(index).map_err(|error| error.to_string())?.data)?;
     // This may wait for a name. A signal ends the process meanwhile.
-    let mut sockets = NodeSockets::bind(&config, index).await?;
+    let mut sockets = NodeSockets::of_node(&config, index).await?;
     if !sockets.are_on_loopback() {
         refuse_insecure(&config, seat, allowed.insecure)?;
     }
@@ -165,7 +168,7 @@ pub async fn one_node_until(
             store.1.refused.setup.get_or_init(|| setup.clone());
             // Otherwise the defaults do for `node recover` and `node replace`.
             let is_needed = config.tls.is_some() || matches!(seat, Seat::Joins(..));
-            let client_cert_auth = config.serving().tls.demands_certificate;
+            let client_cert_auth = config.serving.tls.demands_certificate;
             StartedWith::new(file.filter(|_| is_needed), config.details(index).listen, client_cert_auth)
                 .record(&config.nodes[index].data);
             spare_bootstrap::keep(&config.nodes[index].data);
@@ -188,16 +191,19 @@ pub async fn one_node_until(
                 }
             }
         };
-        let bind = async || NodeSockets::bind(&config, index).await;
+        let bind = async || NodeSockets::of_node(&config, index).await;
         // A process that ended would be started over and over, and could tell the doctor nothing.
-        if headroom::has_failed_to_load() && failed.is_empty() {
-            tracing::error!("this node stays out of its cluster: {}", headroom::TOO_SMALL);
+        if let Failure::OutOfMemory(_) = error {
+            let config = Options { stays_out: true, ..config.clone() };
+            tracing::error!("this node stays out of its cluster: {TOO_SMALL}");
             let empty = (MemoryStore::of_machine(&config.cluster, seat.number()), Pins::open(None, 0, false)?);
             let mut idle = vec![(seat.number(), start(&config, seat, empty, released(bind).await?, metrics, None)?)];
-            return until_stopped(&mut idle, &mut signals, |_| {}, pending::<()>()).await.map(drop);
+            return until_stopped(&mut idle, &mut signals, |_| {}, pending::<()>())
+                .await
+                .map(drop)
+                .map_err(String::from);
         }
-        let (mut repair, store, pins) =
-            Repair::begin((&config, index), seat.number(), may_repair, error).map_err(|why| with_steps(why, &setup))?;
+        let (mut repair, store, pins) = Repair::begin((&config, index), seat.number(), may_repair, (error, &setup))?;
         pins.refused.setup.get_or_init(|| setup.clone());
         for (_, server) in failed {
             // Its error is the one above.
@@ -214,26 +220,14 @@ pub async fn one_node_until(
 }
 
 /// Fails if the node could not start, whatever its store holds. It `binds` the sockets if asked to.
-pub fn check_start(config: &Config, seat: Seat, allowed: Allowed, binds: bool) -> StartCheck<'_> {
+pub fn check_start(config: &Options, seat: Seat, allowed: Allowed, binds: bool) -> StartCheck<'_> {
     Box::pin(async move {
         let NodeConfig { data, rpc, .. } = &config.nodes[seat.index()];
         limit_connections(&mut config.clone(), 1)?;
         crate::tls::check_files(config, seat.number(), rpc)?;
         crate::storage::refuse_network(data, allowed.allow_network_disk)?;
-        Ok(if binds { Some(NodeSockets::bind(config, seat.index()).await?) } else { None })
+        Ok(if binds { Some(NodeSockets::of_node(config, seat.index()).await?) } else { None })
     })
-}
-
-/// Adds the commands to an error after which the node must be replaced.
-fn with_steps(why: String, setup: &Setup) -> String {
-    let has_bad_sector = why.contains("cannot be read") && why.contains("(os error 5)");
-    if !has_bad_sector
-        && !["replace the node", "replace this node"].iter().any(|words| why.to_lowercase().contains(words))
-    {
-        return why;
-    }
-    let why = if setup.is_etcd() { why.replace(" (`node replace`)", "") } else { why };
-    format!("{why}. {}. If no other node has the data, restore a backup", setup.without_its_disk(true))
 }
 
 /// Takes what the tasks of a stopped node let go of as they end, which nothing announces.
@@ -254,7 +248,7 @@ pub async fn dev_cluster(
     data: Option<PathBuf>,
     encrypts: bool,
     logs_json: bool,
-    with_flags: impl Fn(Config) -> Config,
+    with_flags: impl Fn(Options) -> Options,
     trace: &TraceFlags,
     allowed: Allowed,
 ) -> Result<(), String> {
@@ -277,9 +271,9 @@ pub async fn dev_cluster(
         nodes.push(NodeConfig { data, rpc: address(&bound.tcp)?, store: address(&bound.http)?, transport: None });
         sockets.push(bound);
     }
-    let mut config = with_flags(Config::of_nodes(nodes));
+    let mut config = with_flags(Options::of_nodes(nodes));
     limit_connections(&mut config, count)?;
-    limit_store(&mut config, count)?;
+    config.limit_store(count)?;
     let token = if encrypts { Some(secure(&mut config, &root)?) } else { None };
     config.validate().map_err(|error| error.to_string())?;
     let metrics = metrics::install()?;
@@ -310,7 +304,7 @@ pub async fn dev_cluster(
         print_line(format_args!("export PAXOS_TOKEN={token} PAXOS_CA={ca} PAXOS_ENDPOINTS={}", all.join(",")));
         print_line(format_args!("curl --cacert {ca} -H \"Authorization: Bearer {token}\" {}/kvstore/", first.url()));
     };
-    until_stopped(&mut servers, &mut signals, tell_first_steps, pending::<()>()).await.map(drop)
+    until_stopped(&mut servers, &mut signals, tell_first_steps, pending::<()>()).await.map(drop).map_err(String::from)
 }
 
 /// Writes to the standard error, because scripts parse every line of the standard output.
@@ -328,7 +322,7 @@ fn suggest_first_steps(url: &str, needs_token: bool) {
 const TLS: &str = "tls";
 
 /// Makes certificates for the nodes of `config`, and a token, which is returned.
-fn secure(config: &mut Config, root: &Path) -> Result<String, String> {
+fn secure(config: &mut Options, root: &Path) -> Result<String, String> {
     let directory = root.join(TLS);
     if !directory.join("ca.pem").exists() {
         // A first start that was killed may have left a key that has signed nothing.
@@ -358,7 +352,7 @@ fn secure(config: &mut Config, root: &Path) -> Result<String, String> {
 /// was given (`is_wanted`); the node is listed in a configuration file that uses only options of
 /// this program's first release; or TLS is configured but not required everywhere, as during a
 /// migration.
-fn refuse_insecure(config: &Config, seat: Seat, is_wanted: bool) -> Result<(), String> {
+fn refuse_insecure(config: &Options, seat: Seat, is_wanted: bool) -> Result<(), String> {
     if config.requires_tls() {
         return Ok(());
     }
@@ -375,15 +369,15 @@ fn refuse_insecure(config: &Config, seat: Seat, is_wanted: bool) -> Result<(), S
 /// Raises the limit of open files as far as the system allows. If the limit is still too low for
 /// `nodes` nodes with `connections_max` connections each, lowers `connections_max`. Its default
 /// also yields to a quarter of the memory quota.
-fn limit_connections(config: &mut Config, nodes: usize) -> Result<(), String> {
+fn limit_connections(config: &mut Options, nodes: usize) -> Result<(), String> {
     let limit =
         rlimit::increase_nofile_limit(u64::MAX).map_err(|error| format!("cannot raise the limit of files: {error}"))?;
     let each = usize::try_from(limit.saturating_sub(OTHER_DESCRIPTORS)).unwrap_or(usize::MAX) / nodes;
     if each == 0 {
         return Err(format!("this process may have {limit} open files: allow it more (`ulimit -n`)"));
     }
-    if config.connections_max == Config::default().connections_max {
-        let by_memory = memory::shares::CONNECTIONS.up_to(usize::MAX) / CONNECTION_BYTES / nodes;
+    if config.connections_max == Options::default().connections_max {
+        let by_memory = config.memory.share(shares::CONNECTIONS, usize::MAX) / CONNECTION_BYTES / nodes;
         config.connections_max =
             config.connections_max.min(by_memory.max(CONNECTIONS_MIN)).min(each.max(CONNECTIONS_MIN));
     }
@@ -395,33 +389,31 @@ fn limit_connections(config: &mut Config, nodes: usize) -> Result<(), String> {
 }
 
 /// The trace of a node, if the command line asks for one.
-fn open_trace(flags: &TraceFlags, config: &Config, seat: Seat) -> Result<Option<Trace<Mvcc>>, String> {
+fn open_trace(flags: &TraceFlags, config: &Options, seat: Seat) -> Result<Option<Trace<Mvcc>>, String> {
     let create = |directory: &PathBuf| Trace::of_machine(directory, &config.cluster, seat.number(), flags.trace_mib);
     flags.trace.as_ref().map(create).transpose()
 }
 
 /// Starts a node with its `store`.
 fn start(
-    config: &Config,
+    config: &Options,
     seat: Seat,
     (store, pins): (impl Store<Mvcc>, Pins),
     sockets: impl Into<NodeSockets>,
     metrics: PrometheusHandle,
     trace: Option<Trace<Mvcc>>,
-) -> Result<Server, String> {
-    let (store, sockets) = (Box::new(store), sockets.into());
-    match seat {
-        Seat::InFile(index) => Server::start_mvcc(config, index, store, pins, sockets, metrics, trace),
-        Seat::Joins(number, cluster_id) => {
-            Server::join_mvcc(config, (number, cluster_id), store, pins, sockets, metrics, trace)
-        }
-    }
+) -> Result<Server, Failure> {
+    let identity = match seat {
+        Seat::InFile(index) => server::in_file(&config.nodes, index),
+        Seat::Joins(number, cluster_id) => server::joining((number, cluster_id)),
+    };
+    Server::run((config, seat.index()), identity, (Box::new(store), pins), sockets.into(), metrics, trace)
 }
 
 /// Opens the store of a node, and the file beside it that names the stores of the peers.
-pub fn open_store(config: &Config, seat: Seat, allow_network_disk: bool) -> Result<(DiskStore<Mvcc>, Pins), String> {
+pub fn open_store(config: &Options, seat: Seat, allow_network_disk: bool) -> Result<(DiskStore<Mvcc>, Pins), Failure> {
     let joins = matches!(seat, Seat::Joins(..));
-    server::open_store(config, seat.index(), (seat.number(), joins), allow_network_disk)
+    paxos_runtime::running::open_directory(config, seat.index(), (seat.number(), joins), allow_network_disk)
 }
 
 /// Keeps the service manager's line about a node up to date, until the node ends.
@@ -451,7 +443,7 @@ async fn until_stopped<T>(
     signals: &mut Signals,
     tell_more: impl FnOnce(&[(u64, Server)]),
     event: impl Future<Output = T>,
-) -> Result<Option<T>, String> {
+) -> Result<Option<T>, Failure> {
     signals.serve();
     for (number, server) in &*servers {
         let line = format!("node {number} serves {}/kvstore/", server.url());
@@ -466,14 +458,14 @@ async fn until_stopped<T>(
         service_manager::tell(service_manager::READY);
     }
     let numbers: Vec<u64> = servers.iter().map(|(number, _)| *number).collect();
-    let failed = futures_util::future::select_all(servers.iter_mut().map(|(_, server)| server.failed()));
+    let failed = futures_util::future::select_all(servers.iter_mut().map(|(_, server)| server.failure()));
     let event = tokio::select! {
         () = signals.asked() => None,
         event = event => Some(event),
         (why, index, _) = failed => {
-            return Err(format!("node {} stopped: {why}", numbers[index]));
+            return Err(why.context(format_args!("node {} stopped", numbers[index])));
         }
     };
     let ended = futures_util::future::join_all(servers.drain(..).map(|(_, server)| server.stop())).await;
-    ended.into_iter().collect::<Result<(), _>>().map(|()| event)
+    ended.into_iter().collect::<Result<(), _>>().map(|()| event).map_err(Failure::Other)
 }

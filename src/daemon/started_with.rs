@@ -1,8 +1,8 @@
 //! Records in a data directory where the options of its node are. `node recover` and `node replace`
 //! may get nothing but that directory, and must not drop TLS.
 
-use crate::config::{Config, Listen};
 use crate::private_files::NewFile;
+use paxos_runtime::options::{Listen, Options};
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -61,8 +61,8 @@ impl StartedWith {
     }
 
     /// The options in the file, or the defaults if there is none.
-    pub(crate) fn options(&self) -> Result<Config, String> {
-        let options = self.config.as_deref().map_or_else(|| Ok(Config::default()), super::config_file::read_options);
+    pub(crate) fn options(&self) -> Result<Options, String> {
+        let options = self.config.as_deref().map_or_else(|| Ok(Options::default()), super::config_file::read_options);
         options.map_err(|error| format!("{error}. {REMEDY}"))
     }
 

@@ -4,11 +4,12 @@ use super::session::{Error, Session, ask};
 use paxos_model::replica::message::{Outcome, Request};
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::cluster::Member;
-use paxos_runtime::cluster::patience::DefaultTimeout;
-use paxos_runtime::config::{self, CLUSTER_NAME_MAX, NodeConfig, TlsMode};
+use paxos_runtime::config;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Status;
-use paxos_runtime::running::{NodeIdentity, Running, cluster_of, limit_store, open_store};
+use paxos_runtime::node::deadlines::DefaultTimeout;
+use paxos_runtime::options::{CLUSTER_NAME_MAX, NodeConfig, Options, TlsMode};
+use paxos_runtime::running::{NodeIdentity, Running, open_directory};
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -43,7 +44,7 @@ impl Config {
     }
 
     /// The options of node `number`, whose data are in `directory`.
-    fn of_node(&self, number: usize, directory: PathBuf) -> Result<config::Config, String> {
+    fn of_node(&self, number: usize, directory: PathBuf) -> Result<Options, String> {
         let node = |(index, address): (usize, &String)| {
             // Nobody uses the directories of the others here, but no two may be the same.
             let data = if index == number { directory.clone() } else { format!("of node {index}").into() };
@@ -51,10 +52,10 @@ impl Config {
             NodeConfig { data, rpc: address.clone(), store: "127.0.0.1:0".into(), transport: None }
         };
         let nodes = self.addresses.iter().enumerate().map(node).collect();
-        let mut config = config::Config { nodes, ..self.options.clone() };
+        let mut config = Options { nodes, ..Options::from(&self.options) };
         config.validate().map_err(|error| error.to_string())?;
         config.node(number).map_err(|error| error.to_string())?;
-        limit_store(&mut config, 1)?;
+        config.limit_store(1)?;
         Ok(config)
     }
 }
@@ -111,7 +112,7 @@ impl<M: Hosted> Node<M> {
 
     async fn begin(given: &Config, number: usize, directory: PathBuf) -> Result<Node<M>, StartError> {
         let config = given.of_node(number, directory).map_err(StartError::Config)?;
-        ensure_short(&cluster_of::<M>(&config)).map_err(StartError::Config)?;
+        ensure_short(&config.cluster_of::<M>()).map_err(StartError::Config)?;
         let NodeSockets { peers, datagrams, clients: _ } =
             NodeSockets::bind_without_warning(&config, number).await.map_err(StartError::Listen)?;
         let is_encrypted = config.tls.as_ref().is_some_and(|tls| tls.peers == TlsMode::Required);
@@ -119,13 +120,13 @@ impl<M: Hosted> Node<M> {
             let why = "other hosts reach this node without TLS. Set `options.tls`, or `insecure`";
             return Err(StartError::Config(why.into()));
         }
-        let (store, pins) =
-            open_store::<M>(&config, number, (number as u64, false), false).map_err(StartError::Storage)?;
+        let (store, pins) = open_directory::<M>(&config, number, (number as u64, false), false)
+            .map_err(|it| StartError::Storage(it.into()))?;
         let file = given.addresses.iter().map(|rpc| Member { rpc: rpc.clone(), store: String::new() }).collect();
         let identity = NodeIdentity { number: number as u64, file, cluster_id: 0 };
         let store = (Box::new(store) as _, pins);
-        let running =
-            Running::start((&config, number), identity, store, (peers, datagrams), None).map_err(StartError::Launch)?;
+        let running = Running::launch((&config, number), identity, store, (peers, datagrams), None)
+            .map_err(|it| StartError::Launch(it.into()))?;
         let timeout = DefaultTimeout::of(&config);
         let session_lasts = match config.session_timeout_ms {
             0 => Duration::MAX,

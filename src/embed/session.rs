@@ -2,8 +2,8 @@
 
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, SessionId, Uncertainty};
 use paxos_runtime::cluster::maintenance::submit;
-use paxos_runtime::cluster::patience::DefaultTimeout;
 use paxos_runtime::machine::{COMMAND_MAX, Hosted};
+use paxos_runtime::node::deadlines::DefaultTimeout;
 use paxos_runtime::node::{ClientAnswer, NodeHandle};
 use paxos_runtime::{OutcomeOf, RequestOf};
 use std::fmt;
@@ -50,7 +50,7 @@ pub(super) async fn ask<M: Hosted>(
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-        let answer = match node.queue_for(time.waiter(), request.clone(), left_ms.max(1)).inspect(|_| node.ring()) {
+        let answer = match node.queue_for((time.waiter(), true), request.clone(), left_ms.max(1)) {
             Ok(answer) => time.waiter().wait(answer, deadline + GRACE, || node.timeouts()).await.ok_or(()),
             Err(_) if node.has_ended() => {
                 let why = "this node has ended".into();

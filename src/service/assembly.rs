@@ -13,11 +13,12 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::kv::Kv;
 use paxos_model::mvcc::{RequestLimits, Revision};
 use paxos_runtime::cluster::leases::Timers;
-use paxos_runtime::cluster::patience::DefaultTimeout;
-use paxos_runtime::config::Config;
 use paxos_runtime::machine::Hosted;
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::node::deadlines::DefaultTimeout;
 use paxos_runtime::node::{Consistency, NodeHandle};
 use paxos_runtime::node::{Waiter, WriteQueues};
+use paxos_runtime::options::Options;
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
 use std::sync::Arc;
@@ -66,7 +67,7 @@ impl Service {
     /// `is_exposed` says whether other hosts can reach one of the node's ports.
     pub(crate) fn start<M: Hosted>(
         running: &mut Running<M>,
-        (config, is_exposed): (&Config, bool),
+        (config, is_exposed): (&Options, bool),
         about: About,
         metrics: PrometheusHandle,
         stop: watch::Receiver<bool>,
@@ -158,6 +159,10 @@ impl Service {
         if has_own_deadline { Waiter::Punctual } else { self.default_timeout.waiter() }
     }
 
+    pub(crate) fn memory(&self) -> Gauge {
+        self.node.memory()
+    }
+
     /// The writes that wait in front of the node loop.
     pub(crate) fn write_queues(&self) -> &WriteQueues {
         &self.node.vitals().write_queues
@@ -168,9 +173,11 @@ impl Service {
         self.auth.extend_login(caller);
     }
 
-    /// The compacted revision, unless the node loop is late. It must be shown to nobody.
-    pub(crate) async fn compacted(&self) -> Option<Revision> {
-        Some(self.node.applied_state(self.node.deadline_after(OWN_TIMEOUT), 0).await.ok()?.machine.compacted())
+    /// The compacted and the present revision, and the bytes of the history and of the keys. `None`
+    /// if the node loop is late. They must be shown to nobody.
+    pub(crate) async fn extent(&self) -> Option<([Revision; 2], [u64; 2])> {
+        let store = &self.node.applied_state(self.node.deadline_after(OWN_TIMEOUT), 0).await.ok()?.machine;
+        Some(([store.compacted(), store.revision()], [store.history_bytes(), store.present_bytes()]))
     }
 
     /// How many writes keep the cluster busy.

@@ -13,9 +13,9 @@ use paxos_model::replica::message::Act;
 use paxos_runtime::MessageOf;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::leases::Timers;
-use paxos_runtime::cluster::patience::DefaultTimeout;
 use paxos_runtime::machine::users::hash;
 use paxos_runtime::node::Waiter;
+use paxos_runtime::node::deadlines::DefaultTimeout;
 use paxos_runtime::node::{self, NodeHandle, Peers, Settings};
 use paxos_runtime::storage::memory::MemoryStore;
 use stateright::actor::Id;
@@ -237,7 +237,7 @@ fn a_default_deadline_follows_the_cluster_and_a_chosen_one_does_not() {
     let (fast, ms) = (node::Timeouts::default(), Duration::from_millis);
     let slow = node::Timeouts { election: ms(4600), round: ms(1300), ..fast };
     let [default, chosen] = [5000, 400].map(|request_timeout_ms| {
-        DefaultTimeout::of(&paxos_runtime::config::Config { request_timeout_ms, ..Default::default() })
+        DefaultTimeout::of(&paxos_runtime::options::Options { request_timeout_ms, ..Default::default() })
     });
     assert_eq!(default.for_request(fast, 0), ms(5000));
     assert_eq!(default.for_request(slow, 1 << 20), ms(9000) + slow.request(1 << 20));

@@ -1,6 +1,7 @@
 //! Imports point one way: `api` → `service` → `paxos-runtime` → `paxos-model`. Cargo enforces
-//! that between crates; these tests do it within the crate `paxos`. They also keep feature levels 0
-//! and 1 in `src/service/legacy/`, behind one entry, and system-specific code in `platform`.
+//! that between crates; these tests do it within `paxos` and the runtime. They also keep feature
+//! levels 0 and 1 in `src/service/legacy/`, behind one entry, and system-specific code in
+//! `platform`.
 
 use paxos_harness::programs::workspace;
 use std::collections::{BTreeMap, BTreeSet};
@@ -178,6 +179,41 @@ fn the_modules_of_the_service_import_each_other_in_no_cycle() {
         let mut changed = service.clone();
         *changed.get_mut("service/request/error.rs").expect("a source") += &format!("\nuse {import};");
         assert!(import_cycle(&changed, depth).is_some(), "{import} closes a cycle");
+    }
+}
+
+/// The modules of the runtime. Each may import only those before it.
+const RUNTIME_LAYERS: &str = "platform util errors memory machine telemetry storage image_paths typed options advice \
+                              addresses tls node wire identity transport cluster running compat";
+
+/// What `code` in the runtime's `file` imports from a later layer.
+fn imported_from_above(file: &str, code: &str) -> Option<String> {
+    let name = |path: &str| String::from_iter(path.chars().take_while(|it| it.is_alphanumeric() || *it == '_'));
+    let layer = |name: &str| RUNTIME_LAYERS.split(' ').position(|layer| layer == name);
+    let own = layer(&name(file)).unwrap_or_else(|| panic!("{file} is in no layer"));
+    let to_root = "super::".repeat(file.trim_end_matches("/mod.rs").split('/').count());
+    // Released items keep their paths.
+    let code = code.replace("pub use crate::compat::", "").replace(&to_root, "crate::");
+    let paths = code.split("crate::").skip(1).flat_map(|rest| match rest.strip_prefix('{') {
+        Some(group) => group.split(';').next().unwrap().split(',').map(str::trim).collect(),
+        None => vec![rest],
+    });
+    paths.map(name).find(|name| name == "config" || layer(name) > Some(own))
+}
+
+#[test]
+fn imports_point_one_way_in_the_runtime() {
+    for code in
+        ["use crate::transport::tcp;", "use crate::{Msg, cluster};", "super::super::wire", "crate::config::Config"]
+    {
+        assert!(imported_from_above("node/run.rs", code).is_some(), "{code}");
+    }
+    for (file, code) in sources("../crates/runtime/src") {
+        let file = file.trim_start_matches("../crates/runtime/src/");
+        if file != "lib.rs" && !file.contains("tests") {
+            let code = code.split("mod tests {").next().unwrap();
+            assert_eq!(imported_from_above(file, code), None, "{file}");
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 
 #![allow(clippy::disallowed_types, reason = "commands name files")]
 
-use crate::config::{Config, TlsMode};
+use crate::options::{Options, TlsMode};
 use paxos_model::mvcc::LabelKind;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -68,8 +68,8 @@ impl Setup {
     }
 
     /// That of node `node`, whose options are `config.nodes[index]`, and which `file` lists.
-    pub fn of((config, index): (&Config, usize), node: u64, file: Option<&Path>) -> Setup {
-        let (own, serving) = (&config.nodes[index], config.serving());
+    pub fn of((config, index): (&Options, usize), node: u64, file: Option<&Path>) -> Setup {
+        let (own, serving) = (&config.nodes[index], &config.serving);
         let absolute = |path: &Path| {
             std::path::absolute(path).as_deref().unwrap_or(path).components().as_path().display().to_string()
         };

@@ -10,7 +10,9 @@ pub mod addresses;
 #[doc(hidden)]
 pub mod advice;
 pub mod cluster;
-pub mod config;
+mod compat;
+#[doc(hidden)]
+pub mod errors;
 mod identity;
 #[doc(hidden)]
 pub mod image_paths;
@@ -18,6 +20,8 @@ pub mod machine;
 #[doc(hidden)]
 pub mod memory;
 pub mod node;
+#[doc(hidden)]
+pub mod options;
 #[doc(hidden)]
 pub mod platform;
 pub mod running;
@@ -28,7 +32,9 @@ pub mod transport;
 #[doc(hidden)]
 pub mod typed;
 pub mod util;
+mod wire;
 
+pub use compat::config;
 use paxos_model::kv::Kv;
 use paxos_model::machine::StateMachine;
 pub use paxos_model::replica::message::{MessageOf, OutcomeOf};

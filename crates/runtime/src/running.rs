@@ -10,23 +10,23 @@ use crate::cluster::maintenance;
 use crate::cluster::replacement;
 use crate::cluster::scrubbing::Scrubbing;
 use crate::cluster::{Members, promote, register, removal, repair, slow_disk};
-use crate::config::{Config, TlsMode};
+pub use crate::compat::start::{cluster_of, limit_store, open_store};
+use crate::errors::Failure;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
-use crate::memory::{self, headroom};
+use crate::memory::shares;
 use crate::node::health::differing_state;
 use crate::node::vitals::Reading;
 use crate::node::{self, Admission, Ended, NodeHandle, Peers, Settings, Status};
+use crate::options::{Options, TlsMode};
 use crate::storage::disk::DiskStore;
-use crate::storage::process_limits::{SmallerStore, mappable, store_mib_max};
-use crate::storage::{OpenError, Store, refuse_network};
+use crate::storage::{Store, refuse_network};
 use crate::telemetry::trace::Trace;
 use crate::tls::{self, Tls};
 use crate::transport::thread::PeerThread;
-use crate::transport::wire::codec::{Hello, PROTOCOL};
 use crate::transport::{self, AddressBook, Network, Own, Roster, tcp, udp};
+use crate::wire::codec::{Hello, PROTOCOL};
 use paxos_model::identity::Opened;
-use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::registration::{Promotion, Registration};
 use paxos_model::replica::settings::Settings as CommonSettings;
@@ -57,71 +57,50 @@ pub struct NodeIdentity {
     pub cluster_id: u64,
 }
 
-/// Returns the cluster name that a node sends when it connects to a peer, and records in its store.
-/// A custom state machine's name is appended, so that its nodes and stores are never mistaken for
-/// those of the key-value store.
-pub fn cluster_of<M: Hosted>(config: &Config) -> String {
-    if M::NAME == Kv::NAME { config.cluster.clone() } else { format!("{}/{}", config.cluster, M::NAME) }
-}
-
-/// Opens the store of node `number`, and the file in which the node records its peers' store IDs.
-/// The options come from `config.nodes[index]`. `joins` is true for a node that joins an existing
-/// cluster: its membership comes from the log instead of the configuration. Any other store that
-/// this call creates starts a new cluster at [`Config::initial_feature_level`], or at the highest
-/// level of `M` if that is lower.
-pub fn open_store<M: Hosted>(
-    config: &Config,
+/// Opens the store of node `number`, and the files with the disk IDs of its peers. The membership
+/// of a node that `joins` comes from the log.
+#[doc(hidden)]
+pub fn open_directory<M: Hosted>(
+    config: &Options,
     index: usize,
     (number, joins): (u64, bool),
     allow_network_disk: bool,
-) -> Result<(DiskStore<M>, Pins), String> {
+) -> Result<(DiskStore<M>, Pins), Failure> {
     let data = &config.nodes[index].data;
     let open = || {
-        differing_state::refuse(data)?;
+        differing_state::check(data)?;
         refuse_network(data, allow_network_disk)?;
         let bytes_max = config.store_max_mib << 20;
         repair::finish::<M>(config, index, (number, joins))?;
-        let store = DiskStore::with_limits(data, &cluster_of::<M>(config), number, bytes_max, config.storage_limits());
-        let mut store = store.map_err(|error| error.to_string())?;
-        let used = store.is_used().map_err(|error| error.to_string())?;
-        let is_first_start = !joins && level::prepare_store(&mut store, data, config.initial_feature_level())?;
+        let store = DiskStore::with_limits(data, &config.cluster_of::<M>(), number, bytes_max, config.of_storage());
+        let mut store = store?;
+        let used = store.is_used()?;
+        let is_first_start = !joins && level::prepare_store(&mut store, data, config.initial_level())?;
         let nodes = config.nodes.len();
         let (pins, is_edited) = match joins {
-            true => (Pins::open_in_log(data, used)?, false),
-            false => match Pins::open(Some(data), nodes as u64, used && !is_first_start) {
+            true => (Pins::read(Some(data), 0, used, true)?, false),
+            false => match Pins::read(Some(data), nodes as u64, used && !is_first_start, false) {
                 // The file may have been changed since the log names the members.
-                Err(_) if store.names_members().map_err(|error| error.to_string())? => {
-                    (Pins::open_in_log(data, used)?, true)
-                }
+                Err(_) if store.names_members()? => (Pins::read(Some(data), 0, used, true)?, true),
                 pins => (pins?, false),
             },
         };
-        let stored = store.outline().map_err(|error| error.to_string())?;
+        let stored = store.outline()?;
         pins.adopt((number, store.identity().store), Opened::of(&stored, joins))?;
         if is_edited && !pins.has_met_majority_of(nodes) {
             return Err(format!(
                 "the configuration has {nodes} nodes, and this node has never met most of them: the members of a cluster cannot be \
                  changed by editing its configuration. Configure the nodes as they were, and add others with `kv member add`"
-            ));
+            ).into());
         }
         Ok((store, pins))
     };
-    open().map_err(|error: String| format!("{}: {error}", config.field(index, "data")))
+    open().map_err(|failure| of_load(failure, config).context(config.field(index, "data")))
 }
 
-/// Lowers `store_max_mib` if `nodes` stores of that size would exceed the process's resource
-/// limits.
-pub fn limit_store(config: &mut Config, nodes: usize) -> Result<(), String> {
-    let by_limits = store_mib_max(nodes).filter(|smaller| smaller.mib < config.store_max_mib);
-    let Some(SmallerStore { mib, limit }) = by_limits.or_else(|| mappable(config.store_max_mib, nodes)) else {
-        return Ok(());
-    };
-    config.store_max_mib = mib;
-    let too_little =
-        |why| format!("{limit} of this process is limited: allow it more. With the store that fits, {why}");
-    config.check_options().map_err(too_little)?;
-    tracing::warn!(store_max_mib = mib, "store_max_mib is lowered: {limit} of this process is limited");
-    Ok(())
+/// The released errors of a store have no variant for a lack of memory, so the gauge is asked.
+fn of_load(failure: Failure, config: &Options) -> Failure {
+    if config.memory.has_refused_load() { Failure::OutOfMemory(failure.into()) } else { failure }
 }
 
 /// A running node.
@@ -142,9 +121,9 @@ pub struct Running<M: Hosted> {
     /// The settings in the configuration file.
     pub settings: Arc<CommonSettings>,
     /// Receives the result of the node loop when its thread ends.
-    ended: oneshot::Receiver<Ended>,
+    ended: oneshot::Receiver<Result<(), Failure>>,
     /// The result, once it was received.
-    result: Option<Ended>,
+    result: Option<Result<(), Failure>>,
     /// The node's data directory.
     data: PathBuf,
     /// The tasks that receive messages of other nodes, and maintenance.
@@ -155,19 +134,20 @@ pub struct Running<M: Hosted> {
 
 impl<M: Hosted> Running<M> {
     /// Starts a node from the state in `store`, with the options in `config.nodes[index]`.
-    pub fn start(
-        (config, index): (&Config, usize),
+    #[doc(hidden)]
+    pub fn launch(
+        (config, index): (&Options, usize),
         identity: NodeIdentity,
-        (store, mut pins): (Box<dyn Store<M>>, Pins),
+        (mut store, mut pins): (Box<dyn Store<M>>, Pins),
         (listeners, datagrams): (Listeners, Vec<Arc<UdpSocket>>),
         trace: Option<Trace<M>>,
-    ) -> Result<Running<M>, String> {
+    ) -> Result<Running<M>, Failure> {
         let NodeIdentity { number, file, cluster_id } = identity;
         let (store_id, scrub) = (store.identity().store, store.scrub());
         let own = &config.nodes[index];
-        let serving = config.serving();
+        let serving = config.serving.clone();
         if serving.tls.demands_certificate && config.tls.is_none() {
-            return Err("--client-cert-auth needs the option `tls`, with `client_ca`".into());
+            return Err(Failure::Other("--client-cert-auth needs the option `tls`, with `client_ca`".into()));
         }
         let open = |(options, rules)| tls::open(config, (options, rules), number, &own.rpc).map(Arc::new);
         let tls = config.tls.as_ref().map(|options| open((options, serving.tls.clone()))).transpose()?;
@@ -176,7 +156,7 @@ impl<M: Hosted> Running<M> {
         pins.tls = peer_tls.clone().or(tls.clone());
         let hello = Hello {
             protocol: PROTOCOL,
-            cluster: cluster_of::<M>(config),
+            cluster: config.cluster_of::<M>(),
             nodes: file.len() as u64,
             from: number,
             to: number,
@@ -185,7 +165,7 @@ impl<M: Hosted> Running<M> {
         let others = (0..).zip(&file).filter(|(node, _)| *node != number && !serving.outdated_peers.contains(node));
         let told = others.map(|(node, member)| (node, member.rpc.clone()));
         // Its store is an empty stand-in, which no peer must meet.
-        let stays_out = headroom::has_failed_to_load();
+        let stays_out = config.stays_out;
         let addresses = told.chain(config.details(index).peers).filter(|_| !stays_out).collect();
         pins.roster = Roster::new(Own {
             joins: file.is_empty(),
@@ -193,14 +173,14 @@ impl<M: Hosted> Running<M> {
             number,
             address: own.rpc.clone(),
             snapshot_every_max: config.snapshot_every_max(),
-            peer_hosts: config.details(index).peer_hosts,
+            peer_hosts: config.peer_hosts.clone(),
             founders: serving.founders,
             keeps_address: serving.is_like_etcd,
         });
         pins.versions.note_snapshot_every_max(number, config.snapshot_every_max());
         pins.versions.set_supported(M::highest_level(), M::draft());
         // A damaged store must begin no run: its peers judge it by the runs that they know.
-        let store = node::Loaded::of(store)?;
+        let stored = store.load().map_err(|error| of_load(error.into(), config))?;
         pins.begin_run(number, store_id, cluster_id);
         let (book, pins) = (Arc::new(AddressBook { me: hello, addresses }), Arc::new(pins));
         let kind = own.transport.unwrap_or(config.transport);
@@ -209,21 +189,22 @@ impl<M: Hosted> Running<M> {
         let datagrams = datagrams.map_err(|error| format!("cannot listen for datagrams: {error}"))?;
         let of_peers = peer_thread.runtime.clone();
         let entered = of_peers.enter();
-        let queues = [tcp::connect(&book, &pins), udp::connect(&book, &datagrams)];
+        let queues = [tcp::queues(&book, &pins, config.memory), udp::queues(&book, (&datagrams).into(), config.memory)];
         drop(entered);
         let [by_tcp, by_udp] = queues.clone();
         let network = Network::of_machine(kind, by_tcp, by_udp).with_pins(&pins);
         let peers: Arc<dyn Peers<M>> = Arc::new(network);
-        let (configuration, mut options) = (Configuration::of_voters(file.len()), config.options());
+        let (configuration, mut options) = (Configuration::of_voters(file.len()), config.of_replica());
         // The log is in memory, too.
-        options.tail_bytes = memory::shares::LOG_TAIL.up_to(options.tail_bytes);
-        options.kept_bytes = memory::shares::KEPT_LOG.up_to(options.kept_bytes);
-        options.window_bytes_max = memory::shares::PROPOSALS.up_to(options.window_bytes_max).max(options.bytes_max);
+        options.tail_bytes = config.memory.share(shares::LOG_TAIL, options.tail_bytes);
+        options.kept_bytes = config.memory.share(shares::KEPT_LOG, options.kept_bytes);
+        options.window_bytes_max =
+            config.memory.share(shares::PROPOSALS, options.window_bytes_max).max(options.bytes_max);
         let in_file = Arc::new(CommonSettings::of_file(&configuration, &options));
         let id = Id::from(number as usize);
         let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };
         let admission = if stays_out { watch::channel(Admission::too_small()).1 } else { pins.admission.subscribe() };
-        let (node, thread) = node::start_boxed(settings, store, peers, trace, admission, config.names_pipeline())?;
+        let (node, thread) = node::launch(settings, (store, stored), (peers, trace), admission, config)?;
         pins.follow(node.view.clone());
         pins.timeouts.follow(node.vitals());
         let scrubbing = scrub.map(|scrub| Scrubbing::start(scrub, node.vitals(), number)).transpose()?;
@@ -292,26 +273,25 @@ impl<M: Hosted> Running<M> {
     }
 
     /// Waits for the end of the node loop.
-    async fn result(&mut self) -> Ended {
+    async fn result(&mut self) -> Result<(), Failure> {
         if self.result.is_none() {
             let ended = (&mut self.ended).await;
-            self.result = Some(ended.unwrap_or_else(|_| Err("the node's thread was lost".into())));
+            self.result = Some(ended.unwrap_or_else(|_| Err("the node's thread was lost".to_owned().into())));
             self.scrubbing.iter().for_each(Scrubbing::after_close);
         }
         self.result.clone().unwrap_or(Ok(()))
     }
 
     /// Waits until the node stops with a fatal error, and returns the reason.
-    pub async fn failed(&mut self) -> String {
-        let why = self.result().await.err().unwrap_or_else(|| "the node ended".into());
-        match self.node.status().borrow().differs {
-            Some(slot) => {
-                differing_state::remember(&self.data, slot);
-                why
-            }
-            None if OpenError::tells_damage(&why, &self.data) => why,
-            None => format!("{why}. No answered write is lost: fix the cause, and start the node again"),
+    #[doc(hidden)]
+    pub async fn failure(&mut self) -> Failure {
+        let mut failure = self.result().await.err().unwrap_or_else(|| Failure::Other("the node ended".into()));
+        if let Some(slot) = self.node.status().borrow().differs {
+            differing_state::remember(&self.data, slot);
+        } else if let Failure::Other(why) = &mut failure {
+            why.push_str(". No answered write is lost: fix the cause, and start the node again");
         }
+        failure
     }
 
     /// Hands the leadership over before this node stops, so that clients of the other nodes need
@@ -353,17 +333,17 @@ impl<M: Hosted> Running<M> {
         self.end();
         let time = self.node.timeouts().extend(CLOSE_TIMEOUT);
         match timeout(time, self.result()).await {
-            Ok(ended) => ended,
+            Ok(ended) => Ok(ended?),
             Err(_) => Err(format!("the store was not closed within {time:.0?}; it has every write that was answered")),
         }
     }
 }
 
 /// Waits for the end of a thread, without blocking the caller.
-fn end_of(thread: JoinHandle<Ended>) -> oneshot::Receiver<Ended> {
+fn end_of(thread: JoinHandle<Result<(), Failure>>) -> oneshot::Receiver<Result<(), Failure>> {
     let (sender, receiver) = oneshot::channel();
     std::thread::spawn(move || {
-        let ended = thread.join().unwrap_or_else(|_| Err("the node's thread panicked".into()));
+        let ended = thread.join().unwrap_or_else(|_| Err("the node's thread panicked".to_owned().into()));
         let _ = sender.send(ended);
     });
     receiver

@@ -9,7 +9,7 @@ use super::error::Error;
 use super::lease_owners::{Origin, Ownership};
 use super::limits::{KEYS_MAX, TTL_MAX, TTL_MIN};
 use super::record::LeaseId;
-use super::{Bytes, Caller, Mvcc, Required};
+use super::{Bytes, Mvcc};
 use serde::{Deserialize, Serialize};
 
 /// The IDs that the store chooses begin here, away from those that people choose.
@@ -53,13 +53,6 @@ impl Mvcc {
     /// The keys of a lease, in order.
     pub fn keys_of(&self, id: LeaseId) -> Vec<Bytes> {
         self.keyspace.leased(id).into_iter().collect()
-    }
-
-    /// Those of `ids` that `caller` may renew. A command is refused as a whole, so a node that has
-    /// joined separate renewals proposes these again after a refusal.
-    #[doc(hidden)]
-    pub fn renewable(&self, caller: &Caller, ids: &[LeaseId]) -> Vec<LeaseId> {
-        ids.iter().copied().filter(|id| self.authorize(caller, &Required::Lease(*id)).is_ok()).collect()
     }
 
     /// Refuses another key for a lease, whose number of keys is about to change by `added` already.

@@ -8,7 +8,7 @@ use super::status::{Code, MEMBER_NOT_FOUND, Status};
 use crate::service::{Consistency, Desired, How, ListedMember, NewMember, Prepared, Standing};
 use paxos_model::mvcc::LABEL_BYTES_MAX;
 use paxos_model::replica::configuration::Role;
-use paxos_runtime::config::check_address;
+use paxos_runtime::options::check_address;
 use stateright::actor::Id;
 use std::sync::Arc;
 

@@ -8,7 +8,7 @@ use super::messages::{
     LockResponse, ProclaimRequest, UnlockRequest,
 };
 use super::outbox::Outbox;
-use super::status::{Code, OUTCOME_UNKNOWN, Status};
+use super::status::{COMPACTED, Code, OUTCOME_UNKNOWN, Status};
 use super::watch_requests::confirm;
 use crate::api::body::shared;
 use crate::service::{AtRevision, Consistency, Error, Events, Paged, Stored};
@@ -175,16 +175,26 @@ pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<Leader
 
 /// Sends each leader, and each value that it proclaims.
 pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
-    let LeaderRequest { name } = inbox.only().await?;
+    let (LeaderRequest { name }, mut shown) = (inbox.only().await?, None);
+    loop {
+        // After a compaction, a slow observer goes on with the present leader.
+        match Box::pin(show_leaders(call, &name, &mut shown, outbox)).await {
+            Err(error) if error == COMPACTED => {}
+            ended => return ended,
+        }
+    }
+}
+
+async fn show_leaders(call: &Call, name: &[u8], shown: &mut Option<Record>, outbox: &Outbox) -> Result<(), Status> {
     let (mut group, confirmed) = (call.service().watches.group(), confirm(call).await?);
-    let mut revision = group.add(&call.context(), confirmed, (lock::contenders(&name), 0), false).await?.revision;
-    let mut leader = call.despite_faults(|| true, || leader_at(call, &name, revision)).await?.0;
+    let mut revision = group.add(&call.context(), confirmed, (lock::contenders(name), 0), false).await?.revision;
+    let mut leader = call.despite_faults(|| true, || leader_at(call, name, revision)).await?.0;
     call.note_authorized();
     let _lasting = call.lasting()?;
     outbox.open()?;
-    let (mut pages, mut events, mut shown) = (None::<Events>, Vec::new().into_iter(), None);
+    let (mut pages, mut events) = (None::<Events>, Vec::new().into_iter());
     loop {
-        if leader.is_some() && leader != shown {
+        if leader.is_some() && leader != *shown {
             outbox.send(LeaderResponse { header: call.header(revision), kv: leader.clone().map(Into::into) }).await?;
             shown.clone_from(&leader);
         }
@@ -197,7 +207,7 @@ pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> 
         };
         if leader.as_ref().is_none_or(|leader| leader.key == record.key) && record.mod_revision > revision {
             revision = record.mod_revision;
-            leader = call.despite_faults(|| true, || leader_at(call, &name, revision)).await?.0;
+            leader = call.despite_faults(|| true, || leader_at(call, name, revision)).await?.0;
         }
     }
 }

@@ -150,13 +150,17 @@ pub(in crate::api) async fn answer(
         Err(error) => return failure(error, is_stream),
     };
     if !is_stream {
-        let mut response = json_body(200, first.unwrap_or_default());
-        if let Some(large) = response.extensions().get::<Body>().cloned() {
-            add_length(&mut response).await;
+        let body = first.unwrap_or_default();
+        // It is written again, since a client that reads nothing would keep all that was tried.
+        let large = (!body.is_written()).then(|| body.clone());
+        let mut response = json_body(200, body);
+        if let Some(large) = large.filter(|_| response.extensions().get::<Body>().is_some()) {
+            add_length(&mut response, service.memory()).await;
             let length = response.headers().get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
             let large = for_any_reader(large, length.unwrap_or(i32::MAX as usize), &service, &client.share);
             *response.body_mut() = stream(chunks(iter([large]))).into_body();
         }
+        add_length(&mut response, service.memory()).await;
         let length = hyper::body::Body::size_hint(response.body()).exact();
         metrics::counter!("paxos_http_sent_bytes_total").increment(length.unwrap_or(0));
         return response;

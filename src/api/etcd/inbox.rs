@@ -26,6 +26,8 @@ const OVERHEAD_BYTES: usize = 512 << 10;
 pub(super) const PREFIX: usize = 5;
 /// An authorized client is not taken for stalled while its request waits so long for its memory.
 const UPLOAD_WAIT: Duration = Duration::from_secs(10);
+/// An upload may be so many times slower than one of our own API.
+const SLOWNESS: usize = 4;
 /// A unary call waits at most so long for its turn, and as long for the cluster.
 pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(120);
 const LATE: Status = Code::Unavailable.of("the request did not arrive in time, and was not carried out");
@@ -208,7 +210,7 @@ impl Inbox {
         }
         let end = move || async move {
             let _pending = activity.stalls.share.pending(upload.as_ref().map_or(buffer.capacity(), |it| it.bytes));
-            let in_the_way = upload.as_ref().map(|upload| upload.is_in_the_way(buffer.len()));
+            let in_the_way = upload.as_ref().map(|upload| upload.is_in_the_way(SLOWNESS * buffer.len()));
             tokio::select! {
                 () = activity.stalls.until_yields(*due_since.get_or_insert_with(Instant::now)) => {}
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}

@@ -61,7 +61,8 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
         // off, it must get an error in time to ask another.
         let inbox = &*inbox;
         let goes_on = || ended.is_none() && !inbox.has_ended();
-        let (answers, denial) = call.despite_faults(goes_on, || renew(call, &ids, outbox.form())).await?;
+        // The box keeps an idle stream small.
+        let (answers, denial) = Box::pin(call.despite_faults(goes_on, || renew(call, &ids, outbox.form()))).await?;
         refusal = denial.or(refusal);
         if lasting.is_none() {
             lasting = Some(call.lasting()?);

@@ -11,7 +11,6 @@ use super::messages::{
 use super::outbox::Outbox;
 use super::slow_reader::{UNREAD_MAX, until_outdated};
 use super::status::{Code, STOPPED, Status};
-use crate::api::shares::held_bytes;
 use crate::service::{BackupFormat, Consistency, Standing};
 use paxos_model::mvcc::{Alarm, AlarmKind, Revision};
 use sha2::{Digest, Sha256};
@@ -127,7 +126,7 @@ pub(super) async fn defragment(call: &Call, _: Empty) -> Result<Empty, Status> {
 async fn send_blob(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
     call.note_authorized();
     let in_the_way = || async {
-        let _pending = call.share.pending(held_bytes());
+        let _pending = call.share.pending(call.share.pools.held_max);
         tokio::join!(sleep(UNREAD_MAX), until_outdated(call.service(), || call.service().backups.are_at_limit()));
     };
     let sent = within(in_the_way, outbox.send(SnapshotResponse { remaining_bytes, blob: blob.into() })).await;

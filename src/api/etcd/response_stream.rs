@@ -8,11 +8,10 @@ use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
 use hyper::http::{HeaderMap, Response};
-use paxos_runtime::memory;
 use std::future::poll_fn;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use tokio::sync::Semaphore;
 
@@ -21,30 +20,25 @@ const OWN_BYTES: usize = 16 << 10;
 /// How many more it may borrow.
 const BORROWED_BYTES_MAX: usize = 256 << 10;
 
-/// What all connections can borrow. Clients that read nothing keep it, and the others get along
-/// with smaller writes.
-static SHARED: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(memory::shares::UNSENT_ANSWERS.up_to(1 << 30)));
-
 /// Bounds what `h2` keeps for a connection. A client may grant any window, and read nothing.
 pub(super) struct Backlog {
+    shared: &'static Semaphore,
     free: Semaphore,
     taken: AtomicUsize,
     borrowed: AtomicUsize,
 }
 
-impl Default for Backlog {
-    fn default() -> Backlog {
-        Backlog { free: Semaphore::new(OWN_BYTES), taken: AtomicUsize::new(0), borrowed: AtomicUsize::new(0) }
-    }
-}
-
 impl Backlog {
+    pub(super) fn new(shared: &'static Semaphore) -> Backlog {
+        Backlog { shared, free: Semaphore::new(OWN_BYTES), taken: AtomicUsize::new(0), borrowed: AtomicUsize::new(0) }
+    }
+
     /// Takes room for `bytes`, or for fewer, and returns for how many.
     async fn take(&self, bytes: usize) -> usize {
         let (permit, count) = if let Ok(permit) = self.free.try_acquire_many(bytes as u32) {
             (permit, &self.taken)
         } else if self.borrowed.load(Relaxed) + bytes <= BORROWED_BYTES_MAX
-            && let Ok(permit) = SHARED.try_acquire_many(bytes as u32)
+            && let Ok(permit) = self.shared.try_acquire_many(bytes as u32)
         {
             (permit, &self.borrowed)
         } else {
@@ -60,7 +54,7 @@ impl Backlog {
     /// Call this when `h2` has written all that it has.
     pub(super) fn clear(&self) {
         self.free.add_permits(self.taken.swap(0, Relaxed));
-        SHARED.add_permits(self.borrowed.swap(0, Relaxed));
+        self.shared.add_permits(self.borrowed.swap(0, Relaxed));
     }
 }
 

@@ -9,6 +9,7 @@ use crate::api::body::{Body, CHUNK_BYTES, Chunks};
 use crate::api::shares::{Held, Share};
 use crate::service::{Pins, Service};
 use bytes::Bytes;
+use paxos_runtime::memory::Pressure;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -18,6 +19,8 @@ use tokio::time::{Instant, sleep};
 /// The time between two looks at an answer that is being read.
 const PAUSE: Duration = Duration::from_secs(2);
 pub(super) const UNREAD_MAX: Duration = Duration::from_secs(30);
+/// While memory is plentiful, an answer may keep so much that the store has let go.
+const PINNED_BYTES_MAX: u64 = 16 << 20;
 
 struct Answer(Mutex<Unread>);
 
@@ -60,12 +63,16 @@ impl Chunks for Answer {
     }
 }
 
-/// Resolves once the store has compacted since the first poll, or once `is_needed` is true.
+/// Resolves once a compaction may have freed much of the present state, or once `is_needed`.
 pub(super) async fn until_outdated(service: &Service, is_needed: impl Fn() -> bool) {
-    let mut before = service.compacted().await;
+    let mut before = service.extent().await;
     loop {
         sleep(PAUSE).await;
-        if is_needed() || service.compacted().await.is_some_and(|now| now > *before.get_or_insert(now)) {
+        let pinned = service.extent().await.map_or(0, |now @ ([compacted, _], _)| {
+            let (revisions, bytes) = *before.get_or_insert(now);
+            revisions.into_iter().zip(bytes).filter(|(revision, _)| compacted > *revision).map(|(_, bytes)| bytes).sum()
+        });
+        if is_needed() || pinned > if service.memory().pressure() == Pressure::Low { PINNED_BYTES_MAX } else { 0 } {
             return;
         }
     }
@@ -82,13 +89,14 @@ pub(super) fn for_any_reader(mut body: Body, bytes: usize, service: &Arc<Service
         tokio::spawn(unpin(Arc::downgrade(&answer), pins, service.clone(), share.clone()));
         body = Body::external(answer);
     }
+    body.memory = Some(service.memory());
     body.pending = Some(share.pending(bytes).into());
     body
 }
 
 async fn unpin(answer: Weak<Answer>, pins: Pins, service: Arc<Service>, share: Arc<Share>) -> Option<()> {
     let begun = Instant::now();
-    until_outdated(&service, || answer.strong_count() == 0 || pins.is_awaited()).await;
+    until_outdated(&service, || answer.strong_count() == 0 || pins.is_awaited(service.memory())).await;
     loop {
         {
             let answer = answer.upgrade()?;
@@ -100,7 +108,7 @@ async fn unpin(answer: Weak<Answer>, pins: Pins, service: Arc<Service>, share: A
             if unread.held.is_some() {
                 break;
             }
-            if silence >= if pins.is_awaited() { PAUSE } else { UNREAD_MAX } {
+            if silence >= if pins.is_awaited(service.memory()) { PAUSE } else { UNREAD_MAX } {
                 return unread.rest.take().map(drop);
             }
         }

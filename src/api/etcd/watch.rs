@@ -19,7 +19,7 @@ use crate::api::shares::Held;
 use crate::service::{self, Confirmed, Error, Paged, Pins, Polled, WatchGroup};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Event, Revision};
-use paxos_runtime::memory::{self, Pressure};
+use paxos_runtime::memory::Pressure;
 use std::collections::BTreeMap;
 use std::mem::replace;
 use std::pin::pin;
@@ -106,7 +106,7 @@ struct Stream<'a> {
     /// The numbers by ID.
     numbers: BTreeMap<i64, u64>,
     next_id: i64,
-    /// From its first watch on.
+    /// While it has watches.
     lasting: Option<Kept>,
 }
 
@@ -118,11 +118,16 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
     let mut ticks = interval_at(Instant::now() + every, every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut requests, mut has_requests, mut expiring) = (Requests::new(call, inbox), true, None);
-    let mut unused = Some(Box::pin(call.until_yields()));
+    let (mut unused, mut was_used) = (None, false);
     // Watches go on after the last request, and a stream after its last watch. Java's client ends a
     // stream by ending both, and waits for the node to end it, too.
-    while has_requests || !stream.watches.is_empty() || outbox.form() == Form::Json && stream.lasting.is_some() {
-        unused.take_if(|_| stream.lasting.is_some());
+    while has_requests || !stream.watches.is_empty() || outbox.form() == Form::Json && was_used {
+        if stream.watches.is_empty() {
+            stream.lasting = None;
+            unused.get_or_insert_with(|| Box::pin(call.until_yields()));
+        } else {
+            (unused, was_used) = (None, true);
+        }
         let needs_ticks = expiring.is_some();
         tokio::select! {
             request = requests.next(), if has_requests => match request? {
@@ -131,7 +136,7 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
                         ticks.reset();
                         expiring = Some(call.service().watches.expiring());
                     }
-                    stream.create(create, held, confirmed).await?;
+                    Box::pin(stream.create(create, held, confirmed)).await?;
                 }
                 Some(Request::Cancel(id)) => stream.cancel(id).await?,
                 Some(Request::Progress) => stream.report_all().await?,
@@ -295,7 +300,7 @@ impl Stream<'_> {
             Err(error) => return self.end(number, error).await,
         };
         // They are encoded at once, and stay in memory until the client has read them.
-        let joins_many = self.joins_many(number, &events) && memory::pressure() == Pressure::Low;
+        let joins_many = self.joins_many(number, &events) && self.call.service().memory().pressure() == Pressure::Low;
         let most = if joins_many { JOINED_BYTES } else { JOINED_BYTES_FOR_ANY };
         for _ in 0..CATCH_UP_MAX {
             let batch = &mut events.batch;
@@ -337,7 +342,7 @@ impl Stream<'_> {
         let (form, head) = (self.outbox.form(), self.head(id, self.is_in_past(number, &events), &events));
         let mut wanted = Wanted(events, wants);
         let last = if takes_fragments {
-            let events = self.send_fragments(wanted, &head).await?;
+            let events = Box::pin(self.send_fragments(wanted, &head)).await?;
             (!events.is_empty()).then(|| Events::of(form, events).message(form, &head))
         } else if wanted.0.batch.rest.is_some() {
             Events::of_pages(wanted).await.map(|events| events.message(form, &head))

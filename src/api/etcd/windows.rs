@@ -10,16 +10,16 @@
 //!   window is fixed, and bounds what arrives before the client learns of a narrow window. Only so
 //!   many connections are wide that their windows fit in half of what all may hold.
 
-use crate::api::shares::{Share, held_bytes};
+use crate::api::shares::Share;
 use bytes::Bytes;
 use h2::server::Connection;
-use paxos_runtime::memory;
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::memory::shares;
 use std::pin::Pin;
-use std::sync::LazyLock;
 use std::task::Context;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::SemaphorePermit;
 use tokio::time::{Sleep, sleep};
 
 /// How long a connection stays wide after its last large request has begun, if no other could
@@ -27,9 +27,6 @@ use tokio::time::{Sleep, sleep};
 const WIDE_TIME: Duration = Duration::from_secs(10);
 /// The largest window that HTTP/2 allows.
 const WINDOW_MAX: usize = i32::MAX as usize;
-
-/// One permit for each byte of the windows of wide connections.
-static WIDE_BYTES: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(held_bytes() / 2));
 
 pub(super) struct Windows {
     /// The two sizes of a stream window. The wide one is also the least connection window.
@@ -42,9 +39,9 @@ pub(super) struct Windows {
 }
 
 impl Windows {
-    pub(super) fn new() -> Windows {
-        let narrow = memory::shares::NARROW_WINDOW.up_to(256 << 10).max(64 << 10) as u32;
-        let wide = memory::shares::WIDE_WINDOW.up_to(8 << 20).max(1 << 20) as u32;
+    pub(super) fn new(memory: Gauge) -> Windows {
+        let narrow = memory.share(shares::NARROW_WINDOW, 256 << 10).max(64 << 10) as u32;
+        let wide = memory.share(shares::WIDE_WINDOW, 8 << 20).max(1 << 20) as u32;
         Windows { narrow, wide, is_wide: false, of_connection: wide, permit: None }
     }
 
@@ -55,11 +52,11 @@ impl Windows {
     {
         if share.take_largest_upload() >= self.narrow as usize {
             let kept = self.permit.take().map(|(permit, _)| permit);
-            let permit = kept.or_else(|| WIDE_BYTES.try_acquire_many(self.wide).ok());
+            let permit = kept.or_else(|| share.pools.wide_windows.try_acquire_many(self.wide).ok());
             self.permit = permit.map(|permit| (permit, Box::pin(sleep(WIDE_TIME))));
         }
         self.permit.take_if(|(_, end)| {
-            if end.as_mut().poll(cx).is_ready() && WIDE_BYTES.available_permits() >= self.wide as usize {
+            if end.as_mut().poll(cx).is_ready() && share.pools.wide_windows.available_permits() >= self.wide as usize {
                 end.set(sleep(WIDE_TIME));
             }
             end.as_mut().poll(cx).is_ready()

@@ -19,7 +19,7 @@ use hyper::server::conn::http1::{self, Parts};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use paxos_runtime::config::Audience;
+use paxos_runtime::options::Audience;
 use paxos_runtime::tls::Secured;
 use std::future::poll_fn;
 use std::io::{self, Write};

@@ -72,7 +72,15 @@ pub async fn serve(mut service: Service, listeners: impl Into<Listeners>, connec
         service.until_open().await;
         // Such a node closes HTTP/2 to send gRPC elsewhere, but probes and scrapes must reach it.
         let is_excluded = || service.monitor.is_excluded();
-        listener::serve(listeners, connections_max, service.tls(), is_excluded, service.stop().clone(), api).await;
+        listener::serve(
+            listeners,
+            (connections_max, service.memory()),
+            service.tls(),
+            is_excluded,
+            service.stop().clone(),
+            api,
+        )
+        .await;
     };
     tokio::select! {
         () = listen => {}

@@ -7,7 +7,7 @@ use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use crate::api::etcd::gateway::Client;
 use crate::api::listener::ConnectionActivity;
-use crate::api::shares::{SMALL_BYTES, Share, Upload};
+use crate::api::shares::{Pools, SMALL_BYTES, Share, Upload};
 use crate::service::{Caller, Consistency, Context, Credentials, Error, InSession, Key, Service, queue_deadline};
 use crate::typed::{MILLISECONDS, duration};
 use bytes::Buf;
@@ -117,8 +117,10 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
         .then(move |method, path: FullPath, query: String, headers: HeaderMap, body, more| async move {
             let (client, service): (Option<Client>, Arc<Service>) = more;
             let body_max = service.request_limits().map_or(0, |limits| 4 * limits.bytes + 4096).max(BODY_MAX);
-            let (certificate, from, share, connection) =
-                client.map(|it| (it.certificate, Some(it.address), it.share, Some(it.activity))).unwrap_or_default();
+            let (certificate, from, share, connection) = client
+                .map(|it| (it.certificate, Some(it.address), Some(it.share), Some(it.activity)))
+                .unwrap_or_default();
+            let share = share.unwrap_or_else(|| Share::new(Pools::of(service.memory())).into());
             let received = Instant::now();
             let path = path.as_str().to_owned();
             let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY));
@@ -494,7 +496,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_large_body_takes_memory_of_the_uploads_and_a_longer_one_is_refused() {
-        let (share, most) = (Share::default(), 20_000);
+        let (share, most) = (Share::new(Pools::of(Default::default())), 20_000);
         let end = Instant::now() + Duration::from_secs(60);
         let small = read_body(chunks(&[300, 300]), (None, most), &share, end).await.expect("it fits");
         assert!(small.bytes.len() == 600 && small.upload.is_none());

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::{Stream, stream::iter};
 use paxos_model::kv::Entry;
 use paxos_model::mvcc::Revision;
+use paxos_runtime::memory::Gauge;
 use serde::Serialize;
 use warp::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use warp::http::{HeaderName, HeaderValue, Response, StatusCode};
@@ -87,10 +88,10 @@ pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
 }
 
 /// Says how long a [`json_body`] is, since clients of the releases may rely on that.
-pub(in crate::api) async fn add_length(response: &mut HttpResponse) {
-    if let Some(body) = response.extensions_mut().remove::<Body>()
-        && let Some(length) = Box::pin(body.measure(MEASURED_BYTES_MAX)).await
-    {
+pub(in crate::api) async fn add_length(response: &mut HttpResponse, memory: Gauge) {
+    let Some(body) = response.extensions_mut().remove::<Body>().map(|body| body.within(memory)) else { return };
+    *response.body_mut() = stream(body::chunks(iter([body.clone()]))).into_body();
+    if let Some(length) = Box::pin(body.measure(MEASURED_BYTES_MAX)).await {
         response.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
 }

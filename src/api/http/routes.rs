@@ -18,7 +18,7 @@ use super::{
 use crate::api::etcd;
 use crate::service::Service;
 use hyper::body::Body;
-use paxos_runtime::config::Audience;
+use paxos_runtime::options::Audience;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -255,7 +255,7 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
             request.note_user();
             let is_denied = denial(&answer).is_some();
             let mut response = answer.unwrap_or_else(HttpError::into_response);
-            super::response::add_length(&mut response).await;
+            super::response::add_length(&mut response, service.memory()).await;
             let outcome = if is_denied { "denied" } else { outcome(response.status().as_u16()) };
             let time = request.received.elapsed();
             if is_traffic(kind, &request) {

@@ -78,6 +78,8 @@ pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> 
     begun.value.set_wants_previous(wants_previous);
     let first = stream::iter([progress(begun.value.next_revision())]);
     let lines = first.chain(stream::unfold(Some(begun.value), move |watcher| next_line(encoding, watcher)));
+    let memory = service.memory();
+    let lines = StreamExt::map(lines, move |line| line.within(memory));
     let mut response = response::with_revision(response::endless(body::chunks(lines)), begun.revision);
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     Ok(response::with_cluster_id(response, service.monitor.cluster_id()))

@@ -2,7 +2,8 @@
 //! client stops reading its response.
 
 use super::eviction::ConnectionActivity;
-use paxos_runtime::memory;
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::memory::shares;
 use rustix::net::sockopt;
 use std::io;
 use std::pin::{Pin, pin};
@@ -22,7 +23,7 @@ const QUESTION_INTERVAL: Duration = Duration::from_secs(10);
 const QUESTIONS_MAX: u32 = 3;
 
 /// Sets the options of a client's socket. A system that lacks one of them still serves the client.
-fn set_options(socket: &TcpStream) {
+fn set_options(socket: &TcpStream, memory: Gauge) {
     let _ = socket.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(socket, true);
     let _ = sockopt::set_tcp_keepidle(socket, SILENCE_MAX);
@@ -31,7 +32,7 @@ fn set_options(socket: &TcpStream) {
     // The system would keep megabytes for each client that reads nothing, and a cgroup counts them.
     let _ = paxos_runtime::platform::limit_unsent_bytes(
         socket,
-        memory::shares::SOCKET_BUFFER.up_to(256 << 10).max(16 << 10) as u32,
+        memory.share(shares::SOCKET_BUFFER, 256 << 10).max(16 << 10) as u32,
     );
 }
 
@@ -45,7 +46,7 @@ pub(in crate::api) struct ClientSocket {
 
 impl ClientSocket {
     pub(super) fn new(socket: TcpStream, activity: Arc<ConnectionActivity>) -> ClientSocket {
-        set_options(&socket);
+        set_options(&socket, activity.stalls.share.pools.memory);
         ClientSocket { socket, activity, writing: false }
     }
 

@@ -11,6 +11,7 @@
 
 use super::load::{ClientName, Closed, Load, Totals};
 use super::stalls::{Rank, Stalls};
+use crate::api::shares::{Pools, Share};
 use paxos_runtime::telemetry::log_throttle;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -160,6 +161,7 @@ impl ConnectionActivity {
 /// All open connections.
 #[derive(Debug)]
 pub(super) struct OpenConnections {
+    pub(super) pools: &'static Pools,
     start: Instant,
     table: Mutex<Table>,
 }
@@ -227,8 +229,8 @@ impl Drop for Registered {
 
 impl OpenConnections {
     /// No connection is open yet. Times are counted from `start`.
-    pub(super) fn new(start: Instant) -> Arc<OpenConnections> {
-        Arc::new(OpenConnections { start, table: Mutex::default() })
+    pub(super) fn new(pools: &'static Pools, start: Instant) -> Arc<OpenConnections> {
+        Arc::new(OpenConnections { pools, start, table: Mutex::default() })
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -246,7 +248,7 @@ impl OpenConnections {
             asked: AtomicBool::new(false),
             leave: Notify::new(),
             evicted: Notify::new(),
-            stalls: Stalls::default(),
+            stalls: Stalls::new(Share::new(self.pools)),
             load: Load::new(host),
             all: Arc::downgrade(self),
         });
@@ -262,7 +264,9 @@ impl OpenConnections {
     pub(super) fn free_memory(&self, all: bool) {
         let table = self.table();
         let mut ranked = table.ranked();
-        ranked.retain(|(rank, number)| *rank > Rank::Stalled(0) && table.open[number].stalls.is_of_etcd());
+        // Many that are each within their share can be too much together.
+        let least = Rank::Stalled(usize::from(!all && !self.pools.are_nearly_used()));
+        ranked.retain(|(rank, number)| *rank >= least && table.open[number].stalls.is_of_etcd());
         let count_below = |rank| ranked.partition_point(|(other, _)| *other < rank);
         let (authorized, stalled) = (count_below(Rank::Unauthorized), count_below(Rank::Unused(0)));
         let spared = match () {
@@ -307,7 +311,10 @@ mod tests {
 
     #[test]
     fn the_connection_that_was_unused_for_the_longest_time_gives_way() {
-        let connections = OpenConnections::new(Instant::now().checked_sub(MINUTE).expect("the clock began earlier"));
+        let connections = OpenConnections::new(
+            Pools::of(Default::default()),
+            Instant::now().checked_sub(MINUTE).expect("the clock began earlier"),
+        );
         let search_again = || connections.table().searched = None;
         let [idle, later, polls, writes, busy] = [(); 5].map(|()| connections.register([127, 0, 0, 1].into()));
         polls.activity.begin_answer(true);
@@ -339,7 +346,10 @@ mod tests {
 
     #[test]
     fn a_connection_that_has_ended_is_not_asked_for_its_permit() {
-        let connections = OpenConnections::new(Instant::now().checked_sub(MINUTE).expect("the clock began earlier"));
+        let connections = OpenConnections::new(
+            Pools::of(Default::default()),
+            Instant::now().checked_sub(MINUTE).expect("the clock began earlier"),
+        );
         let [first, ended, sending] = [(); 3].map(|()| connections.register([127, 0, 0, 1].into()));
         for (registered, seconds) in [(&first, 9), (&ended, 8)] {
             registered.activity.silent();

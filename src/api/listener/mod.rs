@@ -15,12 +15,13 @@ pub(super) use load::Totals;
 pub(super) use rewound::Rewound;
 pub(super) use stalls::Lasting;
 
-use crate::api::shares;
+use crate::api::shares::Pools;
 use client_socket::{ClientSocket, WriteTimeout};
 use eviction::{OpenConnections, Registered};
 use paxos_runtime::addresses::Listeners;
-use paxos_runtime::config::Audience;
-use paxos_runtime::memory::{self, Pressure};
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::memory::Pressure;
+use paxos_runtime::options::Audience;
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::tls::{ClientCertificate, Secured, Tls, Welcomed, of_io};
 use std::collections::VecDeque;
@@ -76,7 +77,7 @@ pub(super) struct Connection {
 /// all open ones have ended.
 pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     listeners: Listeners,
-    connections_max: usize,
+    (connections_max, memory): (usize, Gauge),
     tls: Option<Arc<Tls>>,
     prefers_http1: impl Fn() -> bool,
     mut stop: watch::Receiver<bool>,
@@ -84,7 +85,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
 ) {
     let free = Arc::new(Semaphore::new(connections_max));
     let free_beyond = Arc::new(Semaphore::new(BEYOND_MAX));
-    let open = OpenConnections::new(Instant::now());
+    let open = OpenConnections::new(Pools::of(memory), Instant::now());
     let mut background = JoinSet::new();
     background.spawn(relieve_shortages(open.clone()));
     let mut beyond_tasks = VecDeque::<(Arc<ConnectionActivity>, JoinHandle<()>)>::new();
@@ -153,8 +154,8 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
 async fn relieve_shortages(open: Arc<OpenConnections>) {
     loop {
         sleep(SHORTAGE_PAUSE).await;
-        let pressure = memory::pressure();
-        if pressure >= Pressure::Short || shares::are_nearly_used() {
+        let pressure = open.pools.memory.pressure();
+        if pressure >= Pressure::Short || open.pools.are_nearly_used() {
             open.free_memory(pressure == Pressure::Exhausted);
         }
     }
@@ -166,8 +167,9 @@ pub(super) async fn until_given_up(activity: &ConnectionActivity, is_of_etcd: bo
     if is_of_etcd {
         return activity.stalls.until_yields(since).await;
     }
-    stalls::until_stalled(since).await;
-    let _ = timeout_at(since + WRITE_TIMEOUT, memory::until(|pressure| pressure >= Pressure::Short)).await;
+    let memory = activity.stalls.share.pools.memory;
+    stalls::until_stalled(memory, since).await;
+    let _ = timeout_at(since + WRITE_TIMEOUT, memory.until(|pressure| pressure >= Pressure::Short)).await;
 }
 
 /// Resolves when the node is to stop.

@@ -4,7 +4,8 @@
 //! an answer. Without a shortage it may stay so for any time, as in etcd.
 
 use crate::api::shares::Share;
-use paxos_runtime::memory::{self, Pressure};
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::memory::Pressure;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -28,7 +29,7 @@ pub(super) enum Rank {
 }
 
 /// What the calls of etcd's API on one connection are doing.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(in crate::api) struct Stalls {
     pub(in crate::api) share: Arc<Share>,
     is_of_etcd: AtomicBool,
@@ -43,12 +44,17 @@ pub(in crate::api) struct Stalls {
 pub(in crate::api) struct Lasting(#[allow(dead_code, reason = "it is only counted")] Arc<()>);
 
 /// Resolves when a client counts as stalled for which the node has waited `since` then.
-pub(super) async fn until_stalled(since: Instant) {
+pub(super) async fn until_stalled(memory: Gauge, since: Instant) {
     sleep_until(since + EXHAUSTED_STALL_TIME).await;
-    let _ = timeout_at(since + STALL_TIME, memory::until(|pressure| pressure == Pressure::Exhausted)).await;
+    let _ = timeout_at(since + STALL_TIME, memory.until(|pressure| pressure == Pressure::Exhausted)).await;
 }
 
 impl Stalls {
+    pub(super) fn new(share: Share) -> Stalls {
+        let (is_of_etcd, is_authorized, stalled, lasting) = Default::default();
+        Stalls { share: share.into(), is_of_etcd, is_authorized, stalled, lasting }
+    }
+
     /// Whether the connection follows the rules here, and not the timeouts of our own API.
     pub(in crate::api) fn is_of_etcd(&self) -> bool {
         self.is_of_etcd.load(Relaxed)
@@ -76,7 +82,7 @@ impl Stalls {
 
     /// Resolves when a call must end that has waited for its client `since` then.
     pub(in crate::api) async fn until_yields(&self, since: Instant) {
-        until_stalled(since).await;
+        until_stalled(self.share.pools.memory, since).await;
         let _ = self.stalled.subscribe().changed().await;
     }
 
@@ -102,7 +108,7 @@ mod tests {
 
     #[test]
     fn only_a_stalled_connection_yields_and_a_lasting_call_only_beyond_its_share() {
-        let stalls = Stalls::default();
+        let stalls = Stalls::new(Share::new(crate::api::shares::Pools::of(Default::default())));
         assert_eq!(stalls.rank(), None);
         let _stall = stalls.stalled.subscribe();
         assert_eq!(stalls.rank(), Some(Rank::Unauthorized));

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::output;
+use super::refusals::Refusal;
 use paxos::backup::Parts;
 use paxos::backup::format2::{Line, Reader, Users};
 use paxos_client::answer::Failure;
@@ -38,7 +39,7 @@ impl Source<'_> {
         match self {
             Source::Cluster(client) => match begin(client, "") {
                 Ok(stream) => Ok(Box::new(stream)),
-                Err(Failure::Refused(why)) if !why.contains("--resume") => Err(Failure::Refused(format!(
+                Err(Failure::Refused(why)) if !Refusal::RestoreUnfinished.is(&why) => Err(Failure::Refused(format!(
                     "{why}. Without a quorum, `kv backup --local` takes what one node has, and `kv backup --data DIR` what a \
                      stopped one has"
                 ))),
@@ -46,7 +47,7 @@ impl Source<'_> {
             },
             Source::Node(client) => {
                 let stream = begin(client, "consistency=local").map_err(|failure| match failure {
-                    Failure::Refused(why) if !why.contains("--resume") => {
+                    Failure::Refused(why) if !Refusal::RestoreUnfinished.is(&why) => {
                         Failure::Refused(format!("{why}. `kv backup --data DIR` reads the disk of any node"))
                     }
                     other => other,
@@ -91,7 +92,7 @@ pub(super) fn begin(client: &Client, parameter: &str) -> Result<impl Read + use<
     match client.stream(&path("/backup?format=2")) {
         // These are the words of all releases. Any other refusal may be over by the next request,
         // which would then get a backup without users and leases.
-        Err(Failure::Usage(why)) if why.contains("needs feature level") || why.contains("there is no parameter") => {
+        Err(Failure::Usage(why)) if Refusal::LevelTooLow.is(&why) || Refusal::UnknownParameter.is(&why) => {
             client.stream(&path("/backup"))
         }
         begun => begun,

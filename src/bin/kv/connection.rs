@@ -1,6 +1,7 @@
 //! Which nodes `kv` asks, and as whom: the options and variables that all commands have.
 
 use super::output;
+use super::refusals::Refusal;
 use clap::{ArgAction, Args};
 use paxos::typed::{self, MILLISECONDS, duration};
 use paxos::{TIMEOUT_MS_MAX, text_file, tls};
@@ -122,7 +123,7 @@ fn bare_token(text: &str) -> String {
 /// Says how to give a token, if a node has missed one.
 pub(crate) fn with_token_hint(why: String) -> String {
     match std::env::var(TOKEN) {
-        _ if !why.contains("needs a token") => why,
+        _ if !Refusal::NoToken.is(&why) => why,
         Ok(token) if token.trim().is_empty() => format!("{why}. {TOKEN} is set, but empty"),
         _ => format!("{why}. Put it into {TOKEN}, or name its file with --token-file; `node token` makes one"),
     }

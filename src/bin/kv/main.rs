@@ -19,6 +19,7 @@ mod needs;
 mod output;
 mod process;
 mod records;
+mod refusals;
 mod restore;
 mod resume;
 mod saved;

@@ -3,6 +3,7 @@
 //! Keys and values may contain control characters. These are escaped on a terminal, where they
 //! could move the cursor or overwrite text. Output to a pipe or a file is unchanged.
 
+use super::refusals::Refusal;
 use paxos::join_command::as_installed;
 use paxos_client::answer::Failure;
 use paxos_client::{Error, HistoryError};
@@ -77,7 +78,7 @@ impl From<Failure> for Exit {
         match failure {
             Failure::Refused(why) | Failure::Declined(why) => Exit::new(1, why),
             // The node's advice is for clients of HTTP.
-            Failure::Usage(why) if why.contains("?encoding=base64") => Exit::new(2, NOT_TEXT),
+            Failure::Usage(why) if Refusal::NotText.is(&why) => Exit::new(2, NOT_TEXT),
             Failure::Usage(why) => Exit::new(2, why),
             Failure::Conflict(entry) => {
                 let _ = line(&entry.to_string());

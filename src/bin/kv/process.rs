@@ -56,7 +56,7 @@ pub(crate) struct Process {
     has_own_group: bool,
     /// The last signal that has asked the command to end.
     ending: Option<c_int>,
-    /// Without a group of its own: the processes that the command has left, and that still run.
+    /// The processes that the command has left outside its own group, and that still run.
     orphans: Vec<pid_t>,
 }
 
@@ -77,7 +77,7 @@ impl Process {
 
     /// Sends a signal to the command, or to its group.
     pub(crate) fn signal(&mut self, signal: c_int) {
-        self.ending = matches!(signal, SIGINT | SIGQUIT | SIGTERM | SIGKILL).then_some(signal).or(self.ending);
+        self.ending = matches!(signal, SIGHUP | SIGINT | SIGQUIT | SIGTERM | SIGKILL).then_some(signal).or(self.ending);
         let own = if self.has_own_group { Some(-self.id) } else { self.status.is_none().then_some(self.id) };
         own.iter().chain(&self.orphans).for_each(|id| _ = send(*id, signal));
     }
@@ -111,14 +111,12 @@ impl Process {
         let Some(signal) = self.status.and_then(|status| self.ending.or(status.signal())) else {
             return Ok(self.status);
         };
-        if self.has_own_group {
-            return Ok(self.status.filter(|_| !send(-self.id, 0)));
-        }
-        let known = mem::replace(&mut self.orphans, platform::children());
-        if matches!(signal, SIGHUP | SIGTERM | SIGKILL) {
+        let has_group = self.has_own_group && send(-self.id, 0);
+        let known = mem::replace(&mut self.orphans, platform::children(if self.has_own_group { self.id } else { -1 }));
+        if matches!(signal, SIGHUP | SIGTERM | SIGKILL) || self.has_own_group && self.ending.is_some() {
             self.orphans.iter().filter(|id| !known.contains(id)).for_each(|id| _ = send(*id, signal));
         }
-        Ok(self.status.filter(|_| self.orphans.is_empty()))
+        Ok(self.status.filter(|_| !has_group && self.orphans.is_empty()))
     }
 
     /// Whether the command itself has ended.

@@ -1,6 +1,7 @@
 //! `kv list`, `kv txn` and `kv compact`, and how records are printed.
 
 use super::output::{self, Exit};
+use super::refusals::Refusal;
 use super::value;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, to_base64};
@@ -86,8 +87,8 @@ pub(crate) fn txn(client: &Client, file: &Path, base64: bool) -> Result<(), Exit
 
 pub(crate) fn compact(store: &Store, revision: i64) -> Result<(), Exit> {
     match store.compact(revision) {
-        // An earlier compaction has done what is asked for. The client keeps no code of an error.
-        Err(Error::Wrong(why)) if why.starts_with("the revision is compacted") => {}
+        // An earlier compaction has done what is asked for.
+        Err(Error::Wrong(why)) if Refusal::Compacted.is(&why) => {}
         done => done?,
     }
     output::print_written(&json!({"compacted": revision}));

@@ -1,6 +1,7 @@
 //! `kv restore`: writes a backup to an empty cluster.
 
 use super::needs::Needs;
+use super::refusals::Refusal;
 use super::resume::{self, Earlier, Origin};
 use super::saved::Saved;
 use super::{backup, output, process};
@@ -346,7 +347,7 @@ impl Restore<'_> {
         let is_done = |body: &Value| answer::is_restored(body) || body["leases"].is_u64();
         let answer = match self.send_part(body, is_done) {
             // The old cluster took larger requests. Its setting comes back after the keys.
-            Err(Failure::Usage(why)) if body.len() > REQUEST_BYTES_MAX && why.contains("max_request_bytes") => {
+            Err(Failure::Usage(why)) if body.len() > REQUEST_BYTES_MAX && Refusal::TooLarge.is(&why) => {
                 let most = RequestLimits::CEILING.bytes;
                 output::note(&format!("max_request_bytes is raised to {most} for a large value"));
                 self.write_settings(&[("max_request_bytes".to_owned(), most as u64)].into())?;

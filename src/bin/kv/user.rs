@@ -2,6 +2,7 @@
 
 use super::cli::UserTask;
 use super::output;
+use super::refusals::Refusal;
 use paxos::model::mvcc::Permission;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, encode};
@@ -67,7 +68,7 @@ fn replace_token(client: &Client, name: &str) -> Result<Value, Failure> {
     let user = users["users"].as_array().into_iter().flatten().find(|user| user["user"] == name);
     let user = user.ok_or_else(|| Failure::Usage(format!("there is no user {name:?}")))?;
     match set(client, name, &json!({"token": "new"})) {
-        Err(Failure::Usage(why)) if why.contains("missing field `rights`") => {
+        Err(Failure::Usage(why)) if Refusal::RightsMissing.is(&why) => {
             set(client, name, &json!({"rights": user["rights"], "token": "new"}))
         }
         done => done,

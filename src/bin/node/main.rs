@@ -7,7 +7,6 @@ use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use paxos::arguments;
 use paxos::checked_build;
-use paxos::config::{Config, Listen, NodeConfig, WATCH_PROGRESS};
 use paxos::daemon::commands::{certs, init, recover, recovered_members, replace, token};
 use paxos::daemon::serve::{self, Allowed, Seat, TraceFlags};
 use paxos::daemon::{config_file, log, output};
@@ -16,8 +15,9 @@ use paxos::model::mvcc::RevisionJump;
 use paxos::model::mvcc::{NEWEST_LEVEL, RequestLimits};
 use paxos::storage::process_limits;
 use paxos::typed::{MILLISECONDS, duration};
-use paxos_runtime::config::{OwnLimits, Serving, TlsRules};
 use paxos_runtime::memory;
+use paxos_runtime::options::{Listen, NodeConfig, Options, WATCH_PROGRESS};
+use paxos_runtime::options::{OwnLimits, Serving, TlsRules};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -304,20 +304,20 @@ fn run(cli: Cli) -> Result<(), String> {
     } else {
         tracing::warn!("{}", checked_build::TOLD);
     }
-    let progress = Duration::from_millis(cli.watch_progress_ms);
-    cli.limits.memory_max_mib.into_iter().for_each(|mib| memory::set_quota(mib << 20));
-    let limits = OwnLimits { operations: cli.limits.max_txn_ops, bytes: cli.limits.max_request_bytes };
+    let watch_progress = Duration::from_millis(cli.watch_progress_ms.max(1));
+    let memory = memory::Gauge::new(cli.limits.memory_max_mib.map(|mib| mib << 20));
+    let own_limits = OwnLimits { operations: cli.limits.max_txn_ops, bytes: cli.limits.max_request_bytes };
     let revision_jump = RevisionJump { is_short: cli.etcd_revisions, floor: cli.revision_floor.unwrap_or(0) };
-    let with_flags = |config: Config| {
+    let with_flags = |config: Options| {
         let tls = TlsRules { demands_certificate: cli.client_cert_auth, ..TlsRules::default() };
-        let config = config.with_serving(Serving {
+        let serving = Serving {
             tls,
             is_auth_open: cli.etcd_auth,
             has_etcd_snapshots: cli.etcd_snapshots,
             revision_jump,
             ..Serving::default()
-        });
-        config.with_watch_progress(progress).with_small_journal(cli.small_journal).with_own_limits(limits)
+        };
+        Options { serving, watch_progress, has_small_journal: cli.small_journal, own_limits, memory, ..config }
     };
     let start = |requires_init| serve::Start { requires_init, may_repair: !cli.no_repair };
     match cli.command {
@@ -343,7 +343,7 @@ fn run(cli: Cli) -> Result<(), String> {
             peer_host,
             config: file,
         }) => {
-            let options = file.as_deref().map_or_else(|| Ok(Config::default()), config_file::read_options);
+            let options = file.as_deref().map_or_else(|| Ok(Options::default()), config_file::read_options);
             let listen = Listen { rpc: listen_rpc.or(listen.clone()), http: listen_http.or(listen) };
             let has_nodes = options.as_ref().is_ok_and(|options| !options.nodes.is_empty());
             let certs = certs_command(file.as_deref().filter(|_| has_nodes), node, &[&rpc, &http]);
@@ -352,18 +352,19 @@ fn run(cli: Cli) -> Result<(), String> {
                 options.of_joining(cluster, own, listen)?.with_peers(peer)?.with_peer_hosts(peer_host)
             });
             let config = (with_flags(config.map_err(|error| error.to_string())?), file.as_deref());
-            serve::block_on(serve::one_node(
-                config,
-                Seat::Joins(node, cluster_id),
-                start(false),
-                &cli.trace,
-                cli.allowed,
-            ))
-            .map_err(|why| certs::with_remedy(why, &certs))
+            serve::block_on(
+                memory,
+                serve::one_node(config.clone(), Seat::Joins(node, cluster_id), start(false), &cli.trace, cli.allowed),
+            )
+            .map_err(|why| certs::with_remedy(why, (&config.0, Seat::Joins(node, cluster_id)), &certs))
         }
         Some(Task::Dev { nodes, data, tls, initial_feature_level }) => {
-            let options = |config: Config| with_flags(config.with_initial_feature_level(initial_feature_level));
-            serve::block_on(serve::dev_cluster(nodes, data, tls, cli.log.log_json, options, &cli.trace, cli.allowed))
+            let options =
+                |config: Options| with_flags(Options { initial_feature_level: Some(initial_feature_level), ..config });
+            serve::block_on(
+                memory,
+                serve::dev_cluster(nodes, data, tls, cli.log.log_json, options, &cli.trace, cli.allowed),
+            )
         }
         Some(Task::Certs(certs)) => certs.run(),
         Some(Task::Token { from, index, user, prepare }) => token::token(&from, index, &user, prepare),
@@ -371,14 +372,23 @@ fn run(cli: Cli) -> Result<(), String> {
             (Some(file), Some(index)) => {
                 let config = config_file::read(&file).and_then(|config| config.with_peer_hosts(cli.peer_host));
                 let config = (with_flags(config.map_err(|error| error.to_string())?), Some(&*file));
-                serve::block_on(serve::one_node(
-                    config,
-                    Seat::InFile(index),
-                    start(cli.require_init),
-                    &cli.trace,
-                    cli.allowed,
-                ))
-                .map_err(|why| certs::with_remedy(why, &certs_command(Some(&file), index as u64, &[])))
+                serve::block_on(
+                    memory,
+                    serve::one_node(
+                        config.clone(),
+                        Seat::InFile(index),
+                        start(cli.require_init),
+                        &cli.trace,
+                        cli.allowed,
+                    ),
+                )
+                .map_err(|why| {
+                    certs::with_remedy(
+                        why,
+                        (&config.0, Seat::InFile(index)),
+                        &certs_command(Some(&file), index as u64, &[]),
+                    )
+                })
             }
             _ => unreachable!("the command line requires both"),
         },

@@ -3,8 +3,8 @@
 
 use super::flags::Flags;
 use super::urls::{self, Url};
-use paxos::config::Config;
 use paxos::model::identity::lineage;
+use paxos_runtime::options::Options;
 use paxos_runtime::transport::joining::{Place, find_place};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -59,10 +59,10 @@ pub(crate) fn name_of_token(flags: &Flags) -> String {
 
 impl Bootstrap {
     /// Decides by the flags. `config` has the certificates for peers.
-    pub(crate) async fn of_flags(flags: &Flags, config: &Config) -> Result<Bootstrap, String> {
+    pub(crate) async fn of_flags(flags: &Flags, config: &Options) -> Result<Bootstrap, String> {
         let (own, members) = (own_urls(flags)?, urls::initial_cluster(flags)?);
         let (peer_urls, name) = (urls::joined(&own), flags.text("name"));
-        if members.values().flatten().any(|url| url.is_https != config.serving().peer_tls.is_some()) {
+        if members.values().flatten().any(|url| url.is_https != config.serving.peer_tls.is_some()) {
             return Err(
                 "--initial-cluster and --listen-peer-urls must have all URLs with http, or all with https".into()
             );

@@ -7,7 +7,6 @@ use paxos::daemon::directory::EtcdData;
 use paxos::etcd_snapshot::{Measure, Snapshot};
 use paxos::model::identity::lineage;
 use paxos::model::mvcc::RequestLimits;
-use paxos_runtime::memory;
 use std::fs::File;
 
 pub(crate) struct Founder {
@@ -24,7 +23,7 @@ pub(crate) fn of(
     data: &EtcdData,
     is_alone: bool,
     flags: &Flags,
-    (limits, store_mib): (RequestLimits, usize),
+    (limits, store_mib, quota): (RequestLimits, usize, u64),
 ) -> Result<Founder, String> {
     let unusable = |why: String| format!("{} {why}. The directory is untouched", data.db.display());
     let file = File::open(&data.db).and_then(|file| Ok((file.metadata()?.len(), file)));
@@ -37,7 +36,7 @@ pub(crate) fn of(
     let Measure { digest, stored_bytes, disk_bytes, footprint } = snapshot.measure(limits).map_err(unusable)?;
     for (flag, needed, most) in [
         ("quota-backend-bytes", stored_bytes, ((store_mib as u64) << 20) / 10 * 9),
-        ("memory-max-mib", footprint.quota_needed(), memory::quota()),
+        ("memory-max-mib", footprint.quota_needed(), quota),
     ] {
         if needed >= most {
             let (needed, most) = (needed.div_ceil(1 << 20), most >> 20);

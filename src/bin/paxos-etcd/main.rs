@@ -91,15 +91,15 @@ fn run(flags: &Flags) -> Result<(), String> {
     tracing::info!("{}", checked_build::TOLD);
     flags.notes.iter().for_each(|note| tracing::warn!("{note}"));
     flags.refuse_unsupported()?;
-    match flags.number("memory-max-mib")? {
-        0 => {}
-        mib @ 64..=0x4000_0000 => memory::set_quota(mib << 20),
+    let memory = memory::Gauge::new(match flags.number("memory-max-mib")? {
+        0 => None,
+        mib @ 64..=0x4000_0000 => Some(mib << 20),
         _ => return Err("--memory-max-mib must be at least 64, and at most 1073741824".into()),
-    }
+    });
     let allowed = Allowed { insecure: true, allow_network_disk: flags.is_set("allow-network-disk") };
-    serve::block_on(async {
+    serve::block_on(memory, async {
         let signals = Signals::listen()?;
-        let (config, seat) = start::prepare(flags, allowed).await?;
+        let (config, seat) = start::prepare(flags, memory, allowed).await?;
         let start = Start { requires_init: false, may_repair: true };
         serve::one_node_until(signals, (config, None), seat, start, &TraceFlags::default(), allowed).await
     })

@@ -4,11 +4,12 @@ use super::bootstrap::Bootstrap;
 use super::flags::Flags;
 use super::security;
 use super::urls::{self, Url};
-use paxos::config::{Config, Listen, NodeConfig, OwnLimits, PasswordLogin, Serving};
 use paxos::daemon::directory::EtcdDirectory;
 use paxos::daemon::serve::Seat;
 use paxos::model::mvcc::{Kept, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, RequestLimits, RevisionJump};
 use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::options::{Listen, NodeConfig, Options, OwnLimits, PasswordLogin, Serving};
 use paxos_runtime::storage::BELOW_ETCD;
 use std::path::Path;
 use std::time::Duration;
@@ -40,7 +41,7 @@ fn kept(flags: &Flags) -> Result<Option<Kept>, String> {
 }
 
 /// Sets the options that are the same for all nodes. Returns the quota, if one was given.
-fn tune(flags: &Flags, config: &mut Config) -> Result<Option<u64>, String> {
+fn tune(flags: &Flags, config: &mut Options) -> Result<Option<u64>, String> {
     let (heartbeat, election) =
         (flags.time("heartbeat-interval", MILLISECONDS)?, flags.time("election-timeout", MILLISECONDS)?);
     if heartbeat == 0 || election > 50_000 || election / 5 < heartbeat {
@@ -129,7 +130,7 @@ fn founders(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig) -> Result<Ve
     let founder = |(node, (name, urls)): (u64, &(String, String))| {
         let rpc = present.get(name).map_or_else(|| first_address(urls), |urls| Ok(urls[0].address.clone()))?;
         // Where clients reach another founder is known once it has started.
-        let store = format!("{}:0", paxos::config::split(&rpc).map_or("", |(host, _)| host));
+        let store = format!("{}:0", paxos_runtime::options::split(&rpc).map_or("", |(host, _)| host));
         let other = NodeConfig { data: format!("the data of node {node}").into(), rpc, store, transport: None };
         Ok(if node == bootstrap.node { own.clone() } else { other })
     };
@@ -137,31 +138,28 @@ fn founders(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig) -> Result<Ve
 }
 
 /// What the flags say, whichever member this is.
-pub(crate) struct Options<'a> {
+pub(crate) struct Translation<'a> {
     flags: &'a Flags,
-    config: Config,
-    serving: Serving,
-    limits: OwnLimits,
-    progress: Duration,
+    config: Options,
     client_urls: Vec<Url>,
     peer_urls: Vec<Url>,
 }
 
-impl<'a> Options<'a> {
+impl<'a> Translation<'a> {
     /// Reads all flags but those of TLS.
-    pub(crate) fn read(flags: &'a Flags) -> Result<Options<'a>, String> {
-        let (name, mut config) = (flags.text("name"), Config::default());
+    pub(crate) fn read(flags: &'a Flags, memory: Gauge) -> Result<Translation<'a>, String> {
+        let (name, mut config) = (flags.text("name"), Options { memory, ..Options::default() });
         if name.len() > LABEL_BYTES_MAX {
             return Err(flags.wrong("name", &format!("at most {LABEL_BYTES_MAX} bytes long")));
         }
         let advertises = flags.given("advertise-client-urls").is_some();
         let client_urls = urls::of(flags, if advertises { "advertise-client-urls" } else { "listen-client-urls" })?;
         let (quota_bytes, kept, ports) = (tune(flags, &mut config)?, kept(flags)?, urls::ports(flags)?);
-        let limits = OwnLimits {
+        config.own_limits = OwnLimits {
             operations: limit(flags, "max-txn-ops", RequestLimits::CEILING.operations)?,
             bytes: limit(flags, "max-request-bytes", RequestLimits::CEILING.bytes)?,
         };
-        let progress = watch_progress(flags)?.unwrap_or(ETCD_WATCH_PROGRESS);
+        config.watch_progress = watch_progress(flags)?.unwrap_or(ETCD_WATCH_PROGRESS).max(Duration::from_millis(1));
         let peer_urls = urls::of(flags, "initial-advertise-peer-urls")?;
         let mut serving = Serving { is_like_etcd: true, ports, kept, quota_bytes, ..Serving::default() };
         (serving.is_auth_open, serving.has_etcd_snapshots, serving.logins) = (true, true, logins(flags)?);
@@ -170,12 +168,13 @@ impl<'a> Options<'a> {
             Some(flags.number("bcrypt-cost")?).filter(|cost| (4..=31).contains(cost)).map(|it| it as u32);
         serving.password_login = password_login(flags);
         serving.revision_jump = revision_jump(flags)?;
-        Ok(Options { flags, config, serving, limits, progress, client_urls, peer_urls })
+        Ok(Translation { flags, config: Options { serving, ..config }, client_urls, peer_urls })
     }
 
     /// Reads the flags of TLS. Self-signed certificates are made below `folder`.
     pub(crate) fn secure(&mut self, folder: &Path) -> Result<(), String> {
-        let Options { flags, config, serving, client_urls, peer_urls, .. } = self;
+        let Translation { flags, config, client_urls, peer_urls } = self;
+        let serving = &mut config.serving;
         let hosts =
             |urls: &[Url]| Vec::from_iter(urls.iter().map(|url| url.host().trim_matches(['[', ']']).to_owned()));
         serving.peer_tls =
@@ -191,13 +190,13 @@ impl<'a> Options<'a> {
     }
 
     /// A configuration without nodes.
-    pub(crate) fn config(&self) -> Config {
-        self.config.clone().with_serving(self.serving.clone())
+    pub(crate) fn config(&self) -> Options {
+        self.config.clone()
     }
 
-    /// The limits of requests, and that of the store in MiB.
-    pub(crate) fn limits(&self) -> (RequestLimits, usize) {
-        (self.limits.over(RequestLimits::default()), self.config.store_max_mib)
+    /// The limits of requests, that of the store in MiB, and the memory quota.
+    pub(crate) fn limits(&self) -> (RequestLimits, usize, u64) {
+        (self.config.own_limits.over(RequestLimits::default()), self.config.store_max_mib, self.config.memory.quota())
     }
 
     /// The configuration of the member that `bootstrap` describes, and which node it is.
@@ -206,9 +205,9 @@ impl<'a> Options<'a> {
         bootstrap: &Bootstrap,
         directory: &EtcdDirectory,
         has_store: bool,
-    ) -> Result<(Config, Seat), String> {
-        let Options { flags, limits, progress, ref client_urls, ref peer_urls, .. } = *self;
-        let (config, mut serving) = (self.config.clone(), self.serving.clone());
+    ) -> Result<(Options, Seat), String> {
+        let Translation { flags, ref client_urls, ref peer_urls, .. } = *self;
+        let (config, mut serving) = (self.config.clone(), self.config.serving.clone());
         let (name, data) = (flags.text("name"), directory.path.join(BELOW_ETCD));
         // Only a first start knows that it has peers, which will check its certificate.
         if let Some((_, rules)) = &mut serving.peer_tls {
@@ -242,9 +241,9 @@ impl<'a> Options<'a> {
             (config.map_err(|error| error.to_string())?, Seat::Joins(bootstrap.node, bootstrap.cluster_id))
         } else {
             let (cluster, nodes) = (bootstrap.cluster.clone(), founders(flags, bootstrap, &own)?);
-            (Config { cluster, nodes, ..config }, Seat::InFile(bootstrap.node as usize))
+            (Options { cluster, nodes, ..config }, Seat::InFile(bootstrap.node as usize))
         };
-        let config = config.with_serving(serving).with_own_limits(limits).with_watch_progress(progress);
+        let config = Options { serving, ..config };
         config.validate().map_err(|error| error.to_string())?;
         Ok((config, seat))
     }

@@ -1,10 +1,10 @@
 //! Makes the options for TLS of etcd's flags. A flag that would have no effect is refused.
 
 use super::flags::Flags;
-use paxos::config::{Audience, CertificateLogin, Port, TlsMode, TlsOptions, TlsRules};
 use paxos::daemon::directory::EtcdDirectory;
 use paxos::daemon::files;
 use paxos::tls::authority::{Authority, Wanted};
+use paxos_runtime::options::{Audience, CertificateLogin, Port, TlsMode, TlsOptions, TlsRules};
 use std::fs;
 use std::path::{Path, PathBuf};
 

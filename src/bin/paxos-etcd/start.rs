@@ -3,17 +3,18 @@
 use super::bootstrap::{Bootstrap, own_urls};
 use super::directory::{self, remembered};
 use super::flags::Flags;
-use super::options::Options;
+use super::options::Translation;
 use super::{founder, security, urls};
-use paxos::config::Config;
 use paxos::daemon::directory::{Inputs, NewCluster, Paths, Settings, apply, has_store, inspect, may_succeed, succeed};
 use paxos::daemon::serve::{Allowed, Seat, check_start};
 use paxos::daemon::spare_bootstrap;
 use paxos::model::storage::planner::{Outcome, Request, Step};
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::options::Options;
 
 /// The configuration of the node, and which node it is. A new member first asks its cluster.
-pub(crate) async fn prepare(flags: &Flags, allowed: Allowed) -> Result<(Config, Seat), String> {
-    let (directory, mut options) = (directory::open(flags)?, Options::read(flags)?);
+pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> Result<(Options, Seat), String> {
+    let (directory, mut options) = (directory::open(flags)?, Translation::read(flags, memory)?);
     let (paths, forces) = (Paths::from(directory.clone()), flags.is_set("force-new-cluster"));
     spare_bootstrap::restore(&paths.store);
     let (has_store, known) = (has_store(&paths.store), remembered(&paths.store, flags)?);
@@ -25,7 +26,7 @@ pub(crate) async fn prepare(flags: &Flags, allowed: Allowed) -> Result<(Config, 
     }
     let old = known.clone().unwrap_or_default();
     let (config, founders, uses_seed) = (options.config(), old.founders.len(), old.snapshot.is_some());
-    let settings = Settings { jump: config.serving().revision_jump, config, founders, uses_seed };
+    let settings = Settings { jump: config.serving.revision_jump, config, founders, uses_seed };
     let mut found = inspect(Request::Start { forces }, paths, &settings)?;
     let plan = found.plan()?;
 

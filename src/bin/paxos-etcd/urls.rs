@@ -1,8 +1,8 @@
 //! The URLs in etcd's flags.
 
 use super::flags::Flags;
-use paxos::config::{Audience, Port, check_address, split};
 use paxos::model::mvcc::LABEL_BYTES_MAX;
+use paxos_runtime::options::{Audience, Port, check_address, split};
 use std::collections::BTreeMap;
 
 /// `http://host:port` or `https://host:port`.

@@ -1,11 +1,13 @@
 //! `node certs`: makes an authority and certificates, for those who have none.
 
-use crate::config::split;
 use crate::daemon::output::print_line;
+use crate::daemon::serve::Seat;
 use crate::text_file;
 use crate::tls::authority::{Authority, Wanted};
 use crate::typed::{DAYS, duration};
 use clap::Args;
+use paxos_runtime::options::Options;
+use paxos_runtime::options::split;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -55,9 +57,10 @@ fn host(address: &str) -> String {
     split(address).filter(|_| !is_bare).map_or(address, |(host, _)| host).to_owned()
 }
 
-/// Adds the `command` that makes a node's certificate, if that is `why` the node did not start.
-pub fn with_remedy(why: String, command: &str) -> String {
-    if !["tls.certificate: ", "tls.key: "].iter().any(|option| why.contains(option)) {
+/// Adds the `command` that makes a node's certificate, if the node cannot use its files for TLS.
+pub fn with_remedy(why: String, (config, seat): (&Options, Seat), command: &str) -> String {
+    let own = config.nodes.get(seat.index());
+    if own.is_none_or(|own| crate::tls::check_files(config, seat.number(), &own.rpc).is_ok()) {
         return why;
     }
     format!(

@@ -6,7 +6,6 @@
 use crate::daemon::output::print_line;
 use crate::daemon::serve::Allowed;
 use crate::daemon::serve::{Seat, open_store};
-use crate::server::limit_store;
 use paxos_runtime::storage::{STORE_FILE, data_directory, identity_in};
 use paxos_runtime::transport::pins::unfence_in;
 use std::path::Path;
@@ -19,7 +18,7 @@ pub fn init(file: &Path, index: usize, force: bool, allowed: Allowed) -> Result<
     }
     let mut config = crate::daemon::config_file::read(file).map_err(|error| error.to_string())?;
     config.node(index).map_err(|error| error.to_string())?;
-    limit_store(&mut config, 1)?;
+    config.limit_store(1)?;
     let (_store, pins) = open_store(&config, Seat::InFile(index), allowed.allow_network_disk)?;
     if pins.init(force)? {
         print_line(format_args!("node {index} of cluster {:?} is ready to start", config.cluster));

@@ -6,7 +6,6 @@
 mod commands;
 
 use super::recovered_members::{self, Addresses};
-use crate::config::{Config, split};
 use crate::daemon::directory::{Found, Inputs, OldStore, Paths, Settings, apply, inspect};
 use crate::daemon::output::print_line;
 use crate::daemon::started_with::{StartedWith, absolute};
@@ -16,6 +15,7 @@ use commands::Commands;
 use futures_util::FutureExt;
 use paxos_model::mvcc::RevisionJump;
 use paxos_model::storage::planner::{Outcome, Refusal, Request, plan};
+use paxos_runtime::options::{Options, split};
 use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE, data_directory};
 use stateright::actor::Id;
 use std::path::{Path, PathBuf};
@@ -49,7 +49,7 @@ struct Target {
 
 impl Recovery {
     /// The configuration, the data directory of the node, and where its options are.
-    fn find(&self) -> Result<(Config, PathBuf, StartedWith), String> {
+    fn find(&self) -> Result<(Options, PathBuf, StartedWith), String> {
         match self.index {
             None if self.from.is_dir() => {
                 let data = data_directory(&self.from);
@@ -191,7 +191,7 @@ struct Known {
     lost: Vec<Addresses>,
 }
 
-fn addresses(old: &OldStore, data: &Path, config: &Config) -> Known {
+fn addresses(old: &OldStore, data: &Path, config: &Options) -> Known {
     let id = Id::from(old.identity.node as usize);
     let in_log = |node: Id| {
         let known = old.voted.settings.as_ref()?.registration(node).filter(|known| !known.rpc.is_empty())?;

@@ -1,11 +1,11 @@
 //! The members that `node recover --add` gives the new cluster: their addresses, their
 //! certificates, and the commands that start them.
 
-use crate::config::{Config, check_advertised, split};
 use crate::daemon::output::print_line;
 use crate::join_command::{as_installed, option, usual_http, word};
 use crate::tls::authority::{Authority, Wanted};
 use paxos_model::replica::registration::TEXT_MAX;
+use paxos_runtime::options::{Options, check_advertised, split};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ pub fn host(address: &str) -> &str {
 
 /// Makes certificates for the `added` nodes of `cluster`, if the key of the CA is beside its
 /// certificate. Otherwise prints the command that does it. `file` has the options `config`.
-pub fn certify(added: &[(u64, Addresses)], cluster: &str, config: &Config, file: &str) -> Result<(), String> {
+pub fn certify(added: &[(u64, Addresses)], cluster: &str, config: &Options, file: &str) -> Result<(), String> {
     let Some(tls) = config.tls.as_ref().filter(|_| !added.is_empty()) else { return Ok(()) };
     let directory = tls.certificate.parent().unwrap_or(Path::new("."));
     if !tls.certificate.ends_with("node{node}.pem") {

@@ -5,7 +5,6 @@
 //! nodes to check that no acknowledged write would be lost. The node does a check of its own when
 //! the peer connects with the new store; see [`crate::replacement`].
 
-use crate::config::{Config, Listen, NodeConfig};
 use crate::daemon::output::print_line;
 use crate::daemon::serve::{Seat, open_store};
 use crate::daemon::started_with::StartedWith;
@@ -13,11 +12,12 @@ use crate::join_command::word;
 use crate::replacement::StoppedNode;
 use crate::storage::{Store, identity_in};
 use crate::transport::pins::has_joined_in;
+use paxos_runtime::options::{Listen, NodeConfig, Options};
 use std::path::Path;
 
 /// The configuration of node `index`, whose data directory is `data`. `options` is the file that
 /// its `node join` command names, if that has moved.
-fn of_joined(data: &Path, index: usize, options: Option<&Path>) -> Result<Config, String> {
+fn of_joined(data: &Path, index: usize, options: Option<&Path>) -> Result<Options, String> {
     let path = data.display();
     let identity = identity_in(data).map_err(|error| format!("{path}: {error}"))?;
     if identity.node != index as u64 {

@@ -5,9 +5,7 @@ use super::inspect::{BEFORE_RECOVERY, FORCED, Found, Paths};
 use super::origin::{ORIGIN_FILE, Origin, RETIRED_FILE};
 use super::survivor::NewCluster;
 use crate::addresses::NodeSockets;
-use crate::config::Config;
 use crate::daemon::{files, placeholders};
-use crate::server::limit_store;
 use crate::service::revision_jump;
 use crate::storage::Store;
 use crate::storage::disk::DiskStore;
@@ -15,6 +13,7 @@ use crate::transport::pins::Pins;
 use futures_util::future::LocalBoxFuture;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::storage::planner::{Need, Plan, Step};
+use paxos_runtime::options::Options;
 use paxos_runtime::storage::{BOOTSTRAP_FILE, STORE_FILE, free_bytes, space_for};
 use paxos_runtime::transport::joining::find_founder;
 use paxos_runtime::transport::predecessors::PredecessorFile;
@@ -40,7 +39,7 @@ pub struct Inputs<'a> {
     /// The space that the keys of the seed may take in a store.
     pub seed_bytes: u64,
     /// The configuration of a lone founder, and the peer addresses of those that it leaves out.
-    pub founders: Option<(&'a Config, Vec<String>)>,
+    pub founders: Option<(&'a Options, Vec<String>)>,
 }
 
 struct Operation<'a> {
@@ -227,7 +226,7 @@ impl Operation<'_> {
 
     fn begin_new(&mut self) -> Result<(), Box<dyn Error>> {
         let (data, new) = (&self.found.paths.new, self.inputs.new.as_mut().expect("the plan is a recovery"));
-        limit_store(&mut new.config, 1)?;
+        new.config.limit_store(1)?;
         let store = DiskStore::of_machine(data, &new.name, new.node, new.config.store_max_mib << 20)?;
         self.building.insert(store).load()?;
         new.origin.record(data)?;

@@ -6,10 +6,10 @@
 //! etcd's files have only got second names, so etcd can run on, and a later start begins again.
 //! After it, etcd fails, and a later start goes on from `member/restore`.
 
-use crate::config::Seed;
 use crate::daemon::{files, placeholders};
 use crate::etcd_snapshot::{RestoredCluster, wal_files};
 use paxos_model::storage::planner::EtcdFiles;
+use paxos_runtime::options::Seed;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 use std::fs::{self, File, TryLockError};

@@ -17,10 +17,10 @@ pub use etcd_files::{EtcdData, EtcdDirectory};
 pub use inspect::{Found, Paths, has_store, inspect};
 pub use survivor::{NewCluster, OldStore, Settings};
 
-use crate::config::Config;
 use origin::Origin;
 use paxos_model::identity::succession::retires_survivor;
 use paxos_model::storage::planner::{Refusal, Request, plan};
+use paxos_runtime::options::Options;
 use paxos_runtime::transport::pins::has_run_in;
 
 /// Whether the store in `data` was recovered, and has not taken its survivor's place yet.
@@ -30,7 +30,7 @@ pub fn may_succeed(data: &std::path::Path) -> bool {
 
 /// Retires the directory from which node `number` was recovered, if that node, which has `index` in
 /// `config`, starts at the survivor's address. A drill at another address retires nothing.
-pub async fn succeed(config: &Config, (index, number): (usize, u64), start: StartCheck<'_>) -> Result<(), String> {
+pub async fn succeed(config: &Options, (index, number): (usize, u64), start: StartCheck<'_>) -> Result<(), String> {
     let node = &config.nodes[index];
     let Some(origin) = Origin::read(&node.data) else { return Ok(()) };
     let takes_address = retires_survivor(&node.rpc, &origin.addresses);

@@ -2,7 +2,6 @@
 
 use super::origin::{Origin, retired_for};
 use crate::StoredOf;
-use crate::config::Config;
 use crate::daemon::started_with::{StartedWith, absolute};
 use crate::service::revision_jump;
 use crate::storage::disk::peek_locked;
@@ -17,6 +16,7 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
 use paxos_model::storage::planner::{Source, Survivor};
 use paxos_runtime::machine::users::{USERS_KEY, random_text};
+use paxos_runtime::options::Options;
 use paxos_runtime::storage::{Lock, lock_for_reading};
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ use std::sync::Arc;
 /// What the command line, or `bootstrap.json`, says about a store.
 #[derive(Default)]
 pub struct Settings {
-    pub config: Config,
+    pub config: Options,
     /// The number of nodes with which its cluster began; 0 if the node has joined.
     pub founders: usize,
     /// Whether it was made for a snapshot of etcd.
@@ -58,7 +58,7 @@ pub struct NewCluster {
     pub(crate) started: StartedWith,
     pub(super) predecessors: Predecessors,
     pub(super) jump: RevisionJump,
-    pub(super) config: Config,
+    pub(super) config: Options,
 }
 
 impl OldStore {
@@ -67,7 +67,7 @@ impl OldStore {
         let _lock = lock_for_reading(data);
         let (identity, stored) = peek_locked::<Mvcc>(data, _lock.as_ref()).map_err(|error| error.to_string())?;
         let (id, stored) = (Id::from(identity.node as usize), stored.unwrap_or_default());
-        let replica = Replica::<Mvcc>::new(Configuration::of_voters(settings.founders), settings.config.options());
+        let replica = Replica::<Mvcc>::new(Configuration::of_voters(settings.founders), settings.config.of_replica());
         let decided = replica.on_start(id, &Some(stored.clone()), &mut Out::new());
         let voted = replica.with_votes(id, stored.clone());
         let facts = Survivor {

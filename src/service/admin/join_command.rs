@@ -2,7 +2,7 @@
 
 #[doc(hidden)]
 pub use paxos_runtime::advice::word;
-use paxos_runtime::config::split;
+use paxos_runtime::options::split;
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::path::Path;

@@ -6,7 +6,7 @@
 use super::cluster::Cluster;
 use super::join_command::{is_loopback, join_command, usual_http, word};
 use super::members::{ListedMember, Standing, id, standing};
-use super::unfinished::Unfinished;
+use super::unfinished::{Unfinished, new_voters};
 use crate::service::auth::Audited;
 use crate::service::level::require_settings;
 use crate::service::node::{State, of_replica};
@@ -19,8 +19,8 @@ use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::desired::{Desired, Step};
-use paxos_runtime::config::{check_advertised, split};
 use paxos_runtime::node::{Common, Consistency, Waiter};
+use paxos_runtime::options::{check_advertised, split};
 use paxos_runtime::transport;
 use stateright::actor::Id;
 use std::fmt::Debug;
@@ -80,13 +80,6 @@ pub(crate) struct Prepared {
 
 /// Voters that were asked, whether most of them answered, and when.
 type Asked = (Vec<(Id, Role)>, bool, Instant);
-
-/// The voters after `act`, if they are others than in `settings`.
-pub(super) fn new_voters<C: paxos_model::machine::Value>(settings: &Settings, act: &Act<C>) -> Option<Vec<(Id, Role)>> {
-    let Act::ChangeMembers { members, .. } = act else { return None };
-    let voters = Vec::from_iter(members.iter().copied().filter(|(_, role)| *role == Role::Voter));
-    (!settings.latest().voters().eq(voters.iter().map(|(node, _)| *node))).then_some(voters)
-}
 
 /// The port of a valid `address`. An error names the `field`.
 fn port_of(field: &str, address: &str) -> Result<u16, Error> {
@@ -303,8 +296,9 @@ impl Cluster {
         }
     }
 
-    /// A removal completes by itself, but that of a leader takes an election, and etcd's tools allow
-    /// little time. Just before their deadline, returns the node if it may be switched off already.
+    /// A removal completes by itself, but that of a leader takes an election, and etcd's tools
+    /// allow little time. Just before their deadline, returns the node if it may be switched off
+    /// already.
     async fn as_good_as_gone(
         &self,
         context: &Context<'_>,

@@ -7,9 +7,9 @@ use crate::service::node::OWN_TIMEOUT;
 use crate::service::request::{AtRevision, Context, Error};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Caller, PasswordHash, ROOT, Request, Required, Revision, RoleChange, Users};
-use paxos_runtime::config::PasswordLogin;
 use paxos_runtime::machine::users::{hash, random_text};
 use paxos_runtime::node::Consistency;
+use paxos_runtime::options::PasswordLogin;
 
 /// What becomes of a login.
 pub(crate) enum Login {

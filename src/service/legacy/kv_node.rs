@@ -13,8 +13,8 @@ use paxos_model::replica::executor::{Executor, Session};
 use paxos_model::replica::message::{Act, Done, Outcome, Request};
 use paxos_runtime::RequestOf;
 use paxos_runtime::cluster::leases::Timers;
-use paxos_runtime::config::Config;
 use paxos_runtime::node::{ClientAnswer, NodeHandle, Overloaded, Waiter};
+use paxos_runtime::options::Options;
 use std::sync::{Arc, Mutex, PoisonError};
 
 struct KvNode {
@@ -37,7 +37,7 @@ impl From<NodeHandle<Kv>> for Link {
 
 impl MachineHandle for KvNode {
     /// Refuses a request of level 2.
-    fn queue(&self, waiter: Waiter, request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded> {
+    fn queue(&self, waiter: (Waiter, bool), request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded> {
         let answer = self.handle.queue_for(waiter, request_for_kv(request).ok_or(Overloaded)?, timeout_ms)?;
         Ok(Either::Right(answer.map(|answer| answer.map(converted_answer)).boxed()))
     }
@@ -51,7 +51,7 @@ impl MachineHandle for KvNode {
     }
 
     /// `Kv` has neither leases nor a history.
-    fn maintenance(&self, _: Timers, _: &Config, _: u64) -> BoxFuture<'static, ()> {
+    fn maintenance(&self, _: Timers, _: &Options, _: u64) -> BoxFuture<'static, ()> {
         async {}.boxed()
     }
 }

@@ -7,10 +7,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-/// The pause between two reads of the status. A busy node changes it thousands of times a second.
-const READ_PAUSE: Duration = Duration::from_millis(50);
+/// How soon the end of the node loop is noticed.
+const READ_PAUSE: Duration = Duration::from_secs(1);
 
 /// What this node knows of leaders.
 pub(crate) struct LeaderTracker {
@@ -58,14 +58,12 @@ impl LeaderTracker {
 
     /// Keeps `is_led` up to date, so that no stream wakes at each step of the node. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
-        let mut status = self.status.clone();
-        status.mark_changed();
-        while status.changed().await.is_ok() {
-            let led = Some(status.borrow_and_update()).filter(|it| it.leader.is_some()).map(|it| it.ballot.round);
+        while self.status.has_changed().is_ok() {
+            let led = Some(self.status.borrow()).filter(|it| it.leader.is_some()).map(|it| it.ballot.round);
             self.term.fetch_max(led.map_or(0, |round| round.max(1)), Relaxed);
             let is_led = led.is_some();
             self.is_led.send_if_modified(|known| std::mem::replace(known, is_led) != is_led);
-            sleep(READ_PAUSE).await;
+            let _ = tokio::time::timeout(READ_PAUSE, self.vitals.leader_changed.notified()).await;
         }
         self.is_led.send_replace(false);
         std::future::pending().await

@@ -4,7 +4,7 @@ use super::diagnosis::status::{Expiry, Replacement, Traffic, Vitals};
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
 use paxos_model::replica::registration::Promotion;
-use paxos_runtime::config::CertificateLogin;
+use paxos_runtime::options::CertificateLogin;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

@@ -237,9 +237,9 @@ impl Monitor {
                 memory: Memory {
                     full: self.node.lacks_memory(),
                     outgrown: revisions.is_some_and(|it| it.is_outgrown),
-                    stays_out: self.node.fenced().is_some_and(|why| *why == *memory::headroom::TOO_SMALL),
+                    stays_out: self.node.stays_out(),
                     used_bytes: memory::used(),
-                    quota_bytes: memory::limit(),
+                    quota_bytes: self.node.memory().limit(),
                     data_bytes: revisions.map(|it| it.data_bytes),
                     data_limit_bytes: revisions.and_then(|it| it.data_limit_bytes),
                     quota_needed_bytes: revisions.map(|it| it.quota_needed_bytes),
@@ -278,7 +278,7 @@ impl Monitor {
         set("paxos_store_damaged", f64::from(u8::from(self.node.vitals().read().damage.is_some())));
         set("paxos_memory_full", f64::from(u8::from(self.node.lacks_memory())));
         set("paxos_memory_used_bytes", memory::used().map_or(f64::NAN, |bytes| bytes as f64));
-        set("paxos_memory_quota_bytes", memory::limit() as f64);
+        set("paxos_memory_quota_bytes", self.node.memory().limit() as f64);
         set("paxos_election_timeout_seconds", self.node.timeouts().election.as_secs_f64());
         set("paxos_watches", self.watches.count() as f64);
         if let Some(revisions) = revisions {

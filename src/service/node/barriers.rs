@@ -88,6 +88,12 @@ impl Node {
         consistency: Consistency,
     ) -> Result<State, Error> {
         if context.limit() > context.deadline {
+            // A task for the barrier would wake another thread.
+            if let Some(_lone) = self.if_alone(consistency) {
+                self.check_serving()?;
+                let state = Box::pin(self.state_after_barrier(context.limit(), consistency));
+                return self.while_advancing(context, state).await.ok_or(Refusal::Deadline)?;
+            }
             let result = self.while_advancing(context, self.join_barrier(context.limit(), consistency)?).await;
             return result.ok_or(Refusal::Deadline)?.unwrap_or_else(|_| Err(Error::overloaded()));
         }
@@ -111,6 +117,14 @@ impl Node {
         let has_quorum = passes(half.min(self.deadline_after(QUORUM_WAIT))).await || has_leader() && passes(half).await;
         // A removed or fenced node is to refuse the request, as its barrier does.
         if has_quorum || self.check_serving().is_err() { Consistency::Linearizable } else { Consistency::Local }
+    }
+
+    /// The right to a barrier of its own, for a read with which no other would share one.
+    fn if_alone(&self, consistency: Consistency) -> Option<Arc<()>> {
+        let reads = self.reads(consistency);
+        let is_idle = reads.next == 0 && reads.under_way.borrow().is_empty() && Arc::strong_count(&reads.lone) == 1;
+        // The replica keeps the barrier of a reader that has given up.
+        (is_idle && !reads.are_shared && self.status().borrow().requests == 0).then(|| reads.lone.clone())
     }
 
     /// Lets a read wait for the next barrier.

@@ -14,14 +14,16 @@ use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, OperationId};
 use paxos_runtime::RequestOf;
+use paxos_runtime::cluster::history;
 use paxos_runtime::cluster::labels;
 use paxos_runtime::cluster::leases::{self, Timers};
 use paxos_runtime::cluster::removal::is_credible;
 use paxos_runtime::cluster::{Member, Members, quotas};
-use paxos_runtime::config::{Config, Serving};
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
+use paxos_runtime::memory::Gauge;
 use paxos_runtime::node::vitals::Vitals;
 use paxos_runtime::node::{BarrierError, ClientAnswer, Common, Consistency, NodeHandle, Overloaded, Status, Waiter};
+use paxos_runtime::options::Options;
 use paxos_runtime::transport::PeerVersions;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -40,11 +42,11 @@ type Barrier = BoxFuture<'static, Result<Slot, BarrierError>>;
 
 /// The methods of [`NodeHandle`] that name types of the state machine.
 pub(crate) trait MachineHandle: Send + Sync {
-    fn queue(&self, waiter: Waiter, request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded>;
+    fn queue(&self, waiter: (Waiter, bool), request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded>;
     /// The present state, and then the latest one after each change. It ends with the loop.
     fn states(&self) -> BoxStream<'static, State>;
     /// The task that expires leases and frees history at the node with this `number`.
-    fn maintenance(&self, timers: Timers, config: &Config, number: u64) -> BoxFuture<'static, ()>;
+    fn maintenance(&self, timers: Timers, config: &Options, number: u64) -> BoxFuture<'static, ()>;
 
     /// A machine without leases delegates nothing.
     fn delegate(&self, _leader: Id, _: Option<(OperationId, u64)>, _: Command) -> Option<BoxFuture<'_, Option<Reply>>> {
@@ -60,6 +62,8 @@ pub(super) trait LoopHandle: Send + Sync {
     fn members(&self, file: &[Member]) -> Members;
     fn is_behind_leader(&self) -> bool;
     fn is_removed(&self) -> bool;
+    fn stays_out(&self) -> bool;
+    fn memory(&self) -> Gauge;
     fn believes_removal(&self, versions: &PeerVersions) -> bool;
     fn fenced(&self) -> Option<Arc<str>>;
     fn hand_over(&self, to: Option<Id>);
@@ -103,7 +107,7 @@ pub(crate) fn states_of<M: Hosted>(handle: &NodeHandle<M>) -> BoxStream<'static,
 }
 
 impl MachineHandle for NodeHandle<Mvcc> {
-    fn queue(&self, waiter: Waiter, request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded> {
+    fn queue(&self, waiter: (Waiter, bool), request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded> {
         self.queue_for(waiter, request, timeout_ms).map(Either::Left)
     }
 
@@ -111,11 +115,14 @@ impl MachineHandle for NodeHandle<Mvcc> {
         states_of(self)
     }
 
-    fn maintenance(&self, timers: Timers, config: &Config, number: u64) -> BoxFuture<'static, ()> {
-        let leases = leases::run(self.clone(), timers, config.limits(), (config.store_max_mib as u64) << 20);
-        let Serving { labels, kept, .. } = config.serving();
-        let quotas = quotas::run(self.clone(), number, config.own_limits(), kept);
-        join(leases, join(quotas, labels::run(self.clone(), number, labels))).map(drop).boxed()
+    fn maintenance(&self, timers: Timers, config: &Options, number: u64) -> BoxFuture<'static, ()> {
+        let (node, limits, own, labels) =
+            (self.clone(), config.limits(), config.own_limits, config.serving.labels.clone());
+        let policy = history::Policy::new(Some(number), config.serving.kept, (config.store_max_mib as u64) << 20);
+        Box::pin(async move {
+            let declarations = join(quotas::run(&node, number, own), labels::run(node.clone(), number, labels));
+            tokio::join!(leases::expire(&node, &timers), history::run(&node, policy, limits), declarations);
+        })
     }
 
     fn delegate(
@@ -147,6 +154,14 @@ impl<M: Hosted> LoopHandle for NodeHandle<M> {
 
     fn is_behind_leader(&self) -> bool {
         NodeHandle::is_behind_leader(self)
+    }
+
+    fn stays_out(&self) -> bool {
+        NodeHandle::stays_out(self)
+    }
+
+    fn memory(&self) -> Gauge {
+        self.memory
     }
 
     fn is_removed(&self) -> bool {

@@ -4,15 +4,15 @@ use super::link::Link;
 use super::reads::Reads;
 use super::turns::Turns;
 use paxos_model::mvcc::RequestLimits;
-use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::{Member, Members};
-use paxos_runtime::config::{CertificateLogin, Config, OwnLimits, Port, Serving, TlsMode, WATCH_PROGRESS};
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
-use paxos_runtime::memory::{self, Pressure};
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::memory::Pressure;
 use paxos_runtime::node::vitals::Vitals;
 use paxos_runtime::node::{Common, Status, Timeouts};
+use paxos_runtime::options::{CertificateLogin, Options, OwnLimits, Port, Serving, TlsMode, WATCH_PROGRESS};
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
 use paxos_runtime::transport::pins::Pins;
@@ -89,7 +89,7 @@ impl Default for Deployment {
             demands_certificates: false,
             has_open_metrics: false,
             serving: Serving::default(),
-            file: Arc::new(Settings::of_file(&Configuration::of_voters(1), &Options::default())),
+            file: Arc::new(Settings::of_file(&Configuration::of_voters(1), &Default::default())),
             authorizes: false,
             takes_certificates: false,
             is_exposed: false,
@@ -101,8 +101,8 @@ impl Default for Deployment {
 
 impl Deployment {
     /// The deployment of a node that was started with `config`.
-    pub(crate) fn of<M: Hosted>(running: &Running<M>, config: &Config, is_exposed: bool) -> Deployment {
-        let (tls, serving) = (config.tls.as_ref(), config.serving());
+    pub(crate) fn of<M: Hosted>(running: &Running<M>, config: &Options, is_exposed: bool) -> Deployment {
+        let (tls, serving) = (config.tls.as_ref(), config.serving.clone());
         let takes_certificates = serving.tls.login != CertificateLogin::Off
             && tls.is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some());
         Deployment {
@@ -119,8 +119,8 @@ impl Deployment {
             authorizes: true,
             takes_certificates,
             is_exposed,
-            progress_interval: config.watch_progress(),
-            own_limits: config.own_limits(),
+            progress_interval: config.watch_progress,
+            own_limits: config.own_limits,
         }
     }
 }
@@ -147,9 +147,18 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    pub(crate) fn memory(&self) -> Gauge {
+        self.link.handle.memory()
+    }
+
+    /// Whether the node is fenced for lack of memory.
+    pub(crate) fn stays_out(&self) -> bool {
+        self.link.handle.stays_out()
+    }
+
     pub(crate) fn new(link: Link, about: About, deployment: Deployment, stop: watch::Receiver<bool>) -> Node {
         let members = link.handle.members(&about.members);
-        let (queued, submitted, was_alone, turns, reads) = Default::default();
+        let (turns, (queued, submitted, was_alone, reads)) = (Turns::new(link.handle.memory()), Default::default());
         let awaits_seed = deployment.serving.seed.is_some().into();
         Node {
             link,
@@ -199,7 +208,7 @@ impl Node {
 
     /// Whether this node refuses values for want of memory.
     pub(crate) fn lacks_memory(&self) -> bool {
-        self.vitals().intake().lacks_memory || memory::pressure() == Pressure::Exhausted
+        self.vitals().intake().lacks_memory || self.memory().pressure() == Pressure::Exhausted
     }
 
     /// The highest feature level that this node supports.

@@ -17,6 +17,8 @@ pub(super) struct Reads {
     pub(super) has_task: bool,
     /// Whether the last barrier had several reads, or others waited behind it.
     pub(super) are_shared: bool,
+    /// Has a second owner while a lone read passes a barrier of its own.
+    pub(super) lone: std::sync::Arc<()>,
     pub(super) last_begun: Option<Instant>,
     /// The deadline of each barrier that is under way, and the number of its reads.
     pub(super) under_way: watch::Sender<BTreeMap<u64, (Instant, usize)>>,

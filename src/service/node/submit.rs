@@ -13,7 +13,7 @@ use paxos_model::mvcc::delegation::is_delegable;
 use paxos_model::mvcc::{Answer, Command, Mvcc, Query, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request, Uncertainty};
-use paxos_runtime::memory::{self, Pressure};
+use paxos_runtime::memory::Pressure;
 use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency, Waiter};
 use paxos_runtime::{OutcomeOf, RequestOf};
 use std::pin::pin;
@@ -97,12 +97,10 @@ impl Node {
             Request::Read(_) | Request::LocalRead(_) => Error::read_failed,
         };
         let in_session = matches!(operation, Request::Write { session: Some(_), .. });
-        let answer =
-            self.link.machine.queue(waiter, operation, remaining_ms(deadline)).map_err(|_| Error::overloaded())?;
-        // A lone client has nobody with whom to share the wake-up of the loop.
-        if self.submitted.fetch_add(1, Relaxed) == 0 && self.was_alone.load(Relaxed) {
-            self.link.handle.ring();
-        } else {
+        let is_alone = self.submitted.fetch_add(1, Relaxed) == 0 && self.was_alone.load(Relaxed);
+        let answer = self.link.machine.queue((waiter, is_alone), operation, remaining_ms(deadline));
+        let answer = answer.map_err(|_| Error::overloaded())?;
+        if !is_alone {
             self.queued.notify_one();
         }
         let answer = waiter.wait(answer, deadline + GRACE, || self.timeouts()).await;
@@ -145,15 +143,15 @@ impl Node {
         };
         let mut end = None;
         loop {
-            if memory::pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
-                let relieved = memory::until(|pressure| pressure < Pressure::Exhausted);
+            if self.memory().pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
+                let relieved = self.memory().until(|pressure| pressure < Pressure::Exhausted);
                 let end = *end.get_or_insert_with(|| context.limit().min(Instant::now() + MEMORY_WAIT));
                 Box::pin(timeout_at(end, relieved)).await.map_err(|_| no_memory())?;
             }
             let done = self.propose(&context, command.clone()).await;
             // The memory may have run out while the value waited for the node loop.
             let is_refused = matches!(done, Err(Error::Unavailable(Unavailable::StoreFull, _)));
-            if !(is_refused && memory::pressure() == Pressure::Exhausted && Mvcc::adds_data(&command)) {
+            if !(is_refused && self.memory().pressure() == Pressure::Exhausted && Mvcc::adds_data(&command)) {
                 return done;
             }
         }
@@ -271,9 +269,7 @@ impl Node {
     /// must see. Returns the first slot that was not yet applied then.
     pub(crate) async fn barrier(&self, deadline: Instant, consistency: Consistency) -> Result<Slot, Error> {
         self.check_serving()?;
-        let passed = self.queue_barrier(deadline, consistency)?;
-        self.queued.notify_one();
-        passed.await
+        self.queue_barrier(deadline, consistency)?.await
     }
 
     fn queue_barrier(
@@ -296,7 +292,6 @@ impl Node {
     pub(crate) fn start_barrier(&self, deadline: Instant) {
         // If the queue is full, other reads do the same.
         drop(self.link.handle.queue_barrier(Consistency::Linearizable, remaining_ms(deadline)));
-        self.link.handle.ring();
     }
 
     /// The present applied state, and then the latest one after each change. It ends with the loop.
@@ -320,7 +315,6 @@ impl Node {
         let states = self.states();
         let at_a_stop = |error| if *self.stop.borrow() { Error::read_failed(INTERRUPTED) } else { error };
         let passed = self.queue_barrier(deadline, consistency).map_err(at_a_stop)?;
-        self.link.handle.ring();
         state_from(states, deadline, passed.await?).await
     }
 

@@ -5,7 +5,8 @@
 //! with a sliding deadline waits for all of it, and the loop cuts the queue if it keeps growing.
 
 use crate::service::request::Error;
-use paxos_runtime::memory;
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::memory::shares;
 use paxos_runtime::node::Timeouts;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
@@ -31,9 +32,9 @@ pub(crate) struct Turns {
 /// The turn of one request, until it is dropped.
 pub(crate) type Turn<'a> = (SemaphorePermit<'a>, Option<SemaphorePermit<'a>>);
 
-impl Default for Turns {
-    fn default() -> Turns {
-        let bytes_max = memory::shares::QUEUED_WRITES.up_to(BYTES_MAX);
+impl Turns {
+    pub(super) fn new(memory: Gauge) -> Turns {
+        let bytes_max = memory.share(shares::QUEUED_WRITES, BYTES_MAX);
         Turns {
             requests: Semaphore::new(ALL_TURNS),
             reads: Semaphore::new(READS_MAX),
@@ -98,7 +99,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_loop_takes_a_read_and_lets_a_write_wait_for_a_third_of_its_time() {
-        let (turns, start, seconds) = (Turns::default(), Instant::now(), Duration::from_secs);
+        let (turns, start, seconds) = (Turns::new(Gauge::default()), Instant::now(), Duration::from_secs);
         let all = turns.requests.try_acquire_many(ALL_TURNS as u32).unwrap();
         assert!(turns.for_read(Timeouts::default(), start + seconds(900)).await.is_ok());
         let mut write = turns.for_write(Timeouts::default(), 1).boxed();

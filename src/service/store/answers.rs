@@ -4,9 +4,10 @@ use super::calls::Store;
 use crate::service::level::result_of_read;
 use crate::service::request::{AtRevision, Context, Error, Rejection};
 use paxos_model::mvcc::{self, Listing, Read, Record, Response, Returned, Txn, TxnResponse};
-use paxos_runtime::memory;
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::memory::shares;
 use paxos_runtime::node::Consistency;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout_at;
 
@@ -15,17 +16,22 @@ pub(super) const FEW_VISITS: usize = 1024;
 /// How many keys or records a page visits, which takes some microseconds.
 pub(crate) const PAGE_VISITS: usize = 128;
 
-/// The memory for records that are sorted, in KiB.
-static SORTED_KIB: LazyLock<(Semaphore, usize)> = LazyLock::new(|| {
-    let kib = memory::shares::SORTING.up_to(1 << 30) >> 10;
-    (Semaphore::new(kib), kib)
-});
-/// Has a receiver for each request that waits for that memory.
-static WAITING_TO_SORT: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
+/// The memory for records that are sorted.
+struct Sorting {
+    kib: usize,
+    free_kib: Semaphore,
+    /// Has a receiver for each request that waits for it.
+    waiting: watch::Sender<()>,
+}
+
+fn sorting(memory: Gauge) -> &'static Sorting {
+    let kib = (sorted_bytes_max(memory) >> 11) as usize;
+    memory.pool(|| Sorting { kib, free_kib: Semaphore::new(kib), waiting: watch::Sender::default() })
+}
 
 /// The most memory for sorting the records of one answer.
-pub(super) fn sorted_bytes_max() -> u64 {
-    (SORTED_KIB.1 as u64) << 11
+pub(super) fn sorted_bytes_max(memory: Gauge) -> u64 {
+    (memory.share(shares::SORTING, 1 << 30) as u64) >> 10 << 11
 }
 
 /// Something that is read page by page. A clone goes on from the same place.
@@ -52,8 +58,8 @@ pub(crate) enum Pins {
 
 impl Pins {
     /// Whether another request waits for it.
-    pub(crate) fn is_awaited(self) -> bool {
-        self == Pins::SortingMemory && WAITING_TO_SORT.receiver_count() > 0
+    pub(crate) fn is_awaited(self, memory: Gauge) -> bool {
+        self == Pins::SortingMemory && sorting(memory).waiting.receiver_count() > 0
     }
 }
 
@@ -170,12 +176,16 @@ impl Store {
         drop(state);
         let (returned, listings) =
             self.scan(context, slot, move |store, caller| store.read_lazily(caller, &read)).await?;
-        Ok((result_of_read(Arc::new(returned))?, self.sorted(context, listings, sorted_bytes_max()).await?))
+        Ok((
+            result_of_read(Arc::new(returned))?,
+            self.sorted(context, listings, sorted_bytes_max(self.node.memory())).await?,
+        ))
     }
 
     /// Sorts those of `listings` that are not in the order of their keys, once there is memory.
     async fn sorted(&self, context: &Context<'_>, mut listings: Vec<Listing>, bytes_max: u64) -> Result<Stored, Error> {
-        let ((free, all), bytes) = (&*SORTED_KIB, listings.iter().map(Listing::sort_bytes).sum::<usize>());
+        let Sorting { kib: all, free_kib: free, waiting } = sorting(self.node.memory());
+        let bytes = listings.iter().map(Listing::sort_bytes).sum::<usize>();
         if bytes == 0 {
             return Ok(Stored::of(listings, None));
         }
@@ -188,7 +198,7 @@ impl Store {
         let memory = match kib {
             0 => None,
             _ => {
-                let _waits = WAITING_TO_SORT.subscribe();
+                let _waits = waiting.subscribe();
                 timeout_at(context.limit(), free.acquire_many(kib as u32)).await.map_err(late)?.ok()
             }
         };
@@ -218,7 +228,7 @@ impl Store {
         let expanded = async {
             let (response, listings) = self.scan(context, 0, expand).await??;
             // Keys may have been added since they were counted, and it is too late to refuse.
-            Ok((response, self.sorted(context, listings, 2 * sorted_bytes_max()).await?))
+            Ok((response, self.sorted(context, listings, 2 * sorted_bytes_max(self.node.memory())).await?))
         };
         match expanded.await {
             Ok(value) => Ok(AtRevision { revision, repeated, value }),

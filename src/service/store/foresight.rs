@@ -43,9 +43,10 @@ impl Store {
     pub(super) async fn bearable(&self, context: &Context<'_>, request: Request) -> Result<Request, Error> {
         let at_most = |keys: &KeyRange| if keys.is_one() { 1 } else { u64::MAX };
         let lacks_headroom = self.node.vitals().intake().lacks_headroom;
+        let sorted_max = sorted_bytes_max(self.node.memory());
         let is_large = move |request: &Request, count: Count<'_>, as_short_keys: Count<'_>| {
             let deleted = if lacks_headroom { deleted_keys(request, as_short_keys) } else { 0 };
-            (sort_bytes(request, count) > sorted_bytes_max(), Some(deleted).filter(|keys| *keys > FEW_VISITS as u64))
+            (sort_bytes(request, count) > sorted_max, Some(deleted).filter(|keys| *keys > FEW_VISITS as u64))
         };
         if is_large(&request, &at_most, &at_most) == (false, None) {
             return Ok(request);
@@ -56,9 +57,9 @@ impl Store {
         };
         let ((sorts_too_much, deleted), request) = Box::pin(self.scan(context, 0, count)).await?;
         if sorts_too_much {
-            return Err(mvcc::Error::ReplyTooLarge(sorted_bytes_max()).into());
+            return Err(mvcc::Error::ReplyTooLarge(sorted_max).into());
         }
-        let most = deleted.map_or(0, |_| memory::left() / DELETION_BYTES);
+        let most = deleted.map_or(0, |_| self.node.memory().left() / DELETION_BYTES);
         let Some(keys) = deleted.filter(|keys| *keys > most) else { return Ok(request) };
         let most = (most / 2).max(FEW_VISITS as u64);
         let why = format!("this node has no memory to delete {keys} keys at once: delete up to {most} at a time");

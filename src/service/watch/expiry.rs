@@ -7,8 +7,8 @@
 use crate::service::node::{Node, OWN_TIMEOUT, State};
 use paxos_model::mvcc::limits::HISTORY_BYTES;
 use paxos_model::mvcc::{BY_AGE, Kept, Mvcc, Revision};
-use paxos_runtime::config::WATCH_PROGRESS;
-use paxos_runtime::memory::{self, Pressure};
+use paxos_runtime::memory::Pressure;
+use paxos_runtime::options::WATCH_PROGRESS;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -28,10 +28,11 @@ fn estimate(node: &Node, state: &State, aging: Revision) -> Revision {
     let (bytes, present, (usage, room)) = (store.history_bytes(), store.revision(), node.vitals().space());
     let is_by_default = kept.is_none() && store.history_bytes_max() == BY_AGE;
     let lacks_space = room.is_some_and(|room| room.is_tight) || is_by_default && bytes > usage.limit / 6;
-    if bytes > 0 && (lacks_space || memory::pressure() >= Pressure::Short) {
+    if bytes > 0 && (lacks_space || node.memory().pressure() >= Pressure::Short) {
         return present;
     }
-    let share = store.footprint().history_max(Mvcc::memory_quota(state).unwrap_or(memory::quota()), kept.is_some());
+    let share =
+        store.footprint().history_max(Mvcc::memory_quota(state).unwrap_or(node.memory().quota()), kept.is_some());
     let limit = share.min(store.history_bytes_max()).min(usage.limit.saturating_sub(store.present_bytes()) / 2);
     let by_size = if bytes > limit / 2 { store.revision_that_frees(bytes - limit / 2, present) } else { 0 };
     let by_age = match kept {

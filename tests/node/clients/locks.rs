@@ -253,8 +253,9 @@ fn the_python_example_does_what_the_page_says() {
 fn a_stopped_lock_is_held_until_the_service_of_its_script_has_ended() {
     let cluster = started(1);
     let store = store_at(&cluster.stores);
-    let service = r#"trap "echo stopping; read line; exit" TERM; echo runs; while :; do sleep 0.1; done"#;
-    let mut holder = kv_lock(&cluster, &["--ttl=600"], &format!("sh -c '{service}'; true"));
+    let service =
+        r#"trap "trap \"\" TERM; echo stopping; read line; exit" TERM; echo runs; while :; do sleep 0.1; done"#;
+    let mut holder = kv_lock(&cluster, &["--ttl=600"], &format!("timeout 600 sh -c '{service}'; true"));
     assert_eq!(holder.line(), "runs");
     send_signal(&holder.child, "TERM");
     assert_eq!(holder.line(), "stopping");

@@ -133,7 +133,7 @@ fn silent_and_unread_calls_outlast_the_timeouts_of_our_own_api_and_a_compaction(
     client.grant(1);
     let (mut unused, mut renewals, mut upload) = (client.open(WATCH), client.open(KEEP_ALIVE), client.open(PUT));
     upload.send_bytes(b"\0\0\0\0\x03".into(), false);
-    (0..3000).for_each(|number| _ = client.put(&format!("k{number}"), vec![0; 1000]));
+    (0..3000).for_each(|number| _ = client.put(&format!("k{number}"), vec![0; 8000]));
     let all = || message().with(1, "k").with(2, "l");
     let mut unread = client.begin(RANGE, all());
     std::thread::sleep(Duration::from_secs(5));

@@ -4,7 +4,7 @@ use super::listeners::Listeners;
 use super::names::{all_addresses, is_ip_address};
 use super::own_host::{self, Peers};
 use super::sockets::Sockets;
-use crate::config::{Audience, Config, Port, split};
+use crate::options::{Audience, Options, Port, split};
 use futures_util::future::BoxFuture;
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
@@ -62,7 +62,8 @@ impl NodeSockets {
 
     /// Binds the sockets of node `index`. Waits for names that do not resolve yet, as happens when
     /// a whole site boots. An error names the faulty option.
-    pub fn bind(config: &Config, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
+    #[doc(hidden)]
+    pub fn of_node(config: &Options, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
         let store = config.nodes.get(index).and_then(|node| split(&node.store));
         if config.nodes.len() > 1 && store.is_some_and(|(_, port)| port == 0) {
             tracing::warn!(
@@ -76,7 +77,7 @@ impl NodeSockets {
 
     /// The same for a node that need not be found by clients.
     #[doc(hidden)]
-    pub fn bind_without_warning(config: &Config, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
+    pub fn bind_without_warning(config: &Options, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
         Box::pin(async move {
             let begun = Instant::now();
             let mut pause = PAUSE.0;
@@ -111,7 +112,7 @@ struct ListenAddress {
 }
 
 impl ListenAddress {
-    async fn look_up(config: &Config, index: usize, name: &str) -> Result<ListenAddress, Fault> {
+    async fn look_up(config: &Options, index: usize, name: &str) -> Result<ListenAddress, Fault> {
         let node = config.node(index).map_err(|error| Fault::Final(error.to_string()))?;
         let told = if name == "rpc" { &node.rpc } else { &node.store };
         let (is_told, (field, text)) = match config.listen(index, name) {
@@ -173,8 +174,8 @@ async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, Fault> {
     Ok(sockets)
 }
 
-async fn try_bind(config: &Config, index: usize) -> Result<NodeSockets, Fault> {
-    let ports = config.serving().ports;
+async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, Fault> {
+    let ports = config.serving.ports.clone();
     if !ports.is_empty() {
         return try_bind_ports(&ports).await;
     }
@@ -287,15 +288,15 @@ mod tests {
     use super::*;
     use tokio::net::TcpStream;
 
-    fn config(node: &str) -> Config {
-        Config::parse(&format!(r#"[{{"data": "d", {node}}}]"#)).unwrap()
+    fn config(node: &str) -> Options {
+        Options::parse(&format!(r#"[{{"data": "d", {node}}}]"#)).unwrap()
     }
 
     #[tokio::test]
     async fn a_node_listens_at_each_address_of_its_names() {
         let told = r#""rpc": "localhost:1", "http": "localhost:2""#;
         let config = config(&format!(r#"{told}, "listen": {{"rpc": "localhost:0", "http": "localhost:0"}}"#));
-        let sockets = NodeSockets::bind(&config, 0).await.unwrap();
+        let sockets = NodeSockets::of_node(&config, 0).await.unwrap();
         let port = sockets.clients.local_addr().unwrap().port();
         let addresses = all_addresses(format!("localhost:{port}")).await.unwrap();
         let mut reached = 0;
@@ -317,7 +318,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_wrong_address_is_named_as_the_file_calls_it() {
-        let bind = async |node: &str| NodeSockets::bind(&config(node), 0).await.unwrap_err();
+        let bind = async |node: &str| NodeSockets::of_node(&config(node), 0).await.unwrap_err();
         let why = bind(r#""rpc": "127.0.0.1:0", "http": "256.0.0.1:1""#).await;
         assert!(why.starts_with("nodes[0].http: cannot listen on 256.0.0.1:1"), "{why}");
         let held = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -1,6 +1,6 @@
 //! Accepts connections on several addresses as if they were one.
 
-use crate::config::Port;
+use crate::options::Port;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! Looks up the addresses of a peer.
 
-use crate::config::split;
+use crate::options::split;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;

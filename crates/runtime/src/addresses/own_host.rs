@@ -7,7 +7,7 @@
 //! by resolving the peers' names.
 
 use super::names::{all_addresses, is_ip_address};
-use crate::config::{Config, split};
+use crate::options::{Options, split};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -43,7 +43,7 @@ pub(super) fn has_host_name(address: &str) -> bool {
 }
 
 /// Looks up where the peers of node `index` are.
-pub(super) async fn peers(config: &Config, index: usize) -> Peers {
+pub(super) async fn peers(config: &Options, index: usize) -> Peers {
     let host = |node: usize| split(&config.nodes[node].rpc).map(|(host, _)| host);
     let others = (0..config.nodes.len()).filter(|node| *node != index);
     let look_ups = others.map(|node| async move {
@@ -69,7 +69,7 @@ pub(super) async fn peers(config: &Config, index: usize) -> Peers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::NodeConfig;
+    use crate::options::NodeConfig;
 
     #[tokio::test]
     async fn a_cluster_on_one_host_is_told_from_one_on_several() {
@@ -83,7 +83,7 @@ mod tests {
             (&["box:1", "box:2", "10.0.0.3:3"], Peers::Elsewhere),
             (&["box:1", "[2001:db8::1]:2"], Peers::Elsewhere),
         ] {
-            let config = Config::of_nodes(addresses.iter().map(node).collect());
+            let config = Options::of_nodes(addresses.iter().map(node).collect());
             assert_eq!(peers(&config, 0).await, found, "{addresses:?}");
         }
     }

@@ -1,7 +1,7 @@
 //! Gives [`LeaseTimers`] a clock, and proposes the expiries and the reports that they find due.
 
-use super::history;
-use super::maintenance::{Limits, submit};
+use super::maintenance::{submit, until_level};
+pub use crate::compat::start::maintain as run;
 use crate::node::{Consistency, NodeHandle, Status, Timeouts};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -139,17 +139,10 @@ impl Ticker {
     }
 }
 
-/// Does what the store needs a clock for, from feature level 2 on, until the task is aborted:
-/// expires leases, frees history, and forgets idempotency keys.
-pub async fn run(node: NodeHandle<Mvcc>, timers: Timers, limits: Limits, store_bytes_max: u64) {
-    let mut common = node.common();
-    let is_raised = common.wait_for(|common| common.settings.as_ref().is_some_and(|it| it.level >= LEVEL));
-    if is_raised.await.is_ok() {
-        tokio::join!(tick(&node, &timers), history::run(&node, limits, store_bytes_max));
-    }
-}
-
-async fn tick(node: &NodeHandle<Mvcc>, timers: &Timers) {
+/// Runs until the task is aborted.
+#[doc(hidden)]
+pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
+    until_level(node, LEVEL).await?;
     let mut proposal: Option<BoxFuture<'_, bool>> = None;
     let (mut barrier, mut report, mut applied) = (None, None, 0);
     let mut ticker = Ticker::new(timers.clone(), Instant::now().into_std());
@@ -186,11 +179,10 @@ async fn tick(node: &NodeHandle<Mvcc>, timers: &Timers) {
 }
 
 async fn barrier_passes(node: &NodeHandle<Mvcc>) -> bool {
-    if let Ok(barrier) = node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(BARRIER_TIMEOUT_MS)) {
-        node.ring();
-        if barrier.await.is_ok() {
-            return true;
-        }
+    if let Ok(barrier) = node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(BARRIER_TIMEOUT_MS))
+        && barrier.await.is_ok()
+    {
+        return true;
     }
     sleep(BARRIER_PAUSE).await;
     false

@@ -9,9 +9,9 @@
 //! all nodes apply it at the same slot. Only the decision that a session is too old needs a clock;
 //! it is made here, because the replica has none.
 
-pub use crate::config::Limits;
 use crate::machine::Hosted;
 use crate::node::{ClientAnswer, NodeHandle};
+pub use crate::options::Limits;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use paxos_model::replica::ballot::Slot;
@@ -229,6 +229,10 @@ async fn submit_in<M: Hosted>(
     }
 }
 
+/// Waits until the cluster has this feature `level`. Returns `None` if the node ends before.
+pub(super) async fn until_level<M: Hosted>(node: &NodeHandle<M>, level: u32) -> Option<()> {
+    node.common().wait_for(|it| it.settings.as_ref().is_some_and(|it| it.level >= level)).await.ok().map(drop)
+}
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
 mod tests {

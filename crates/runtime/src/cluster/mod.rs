@@ -5,15 +5,14 @@
 //! in [`paxos_model::replica::members`].
 
 pub mod desired;
-mod history;
+#[doc(hidden)]
+pub mod history;
 #[doc(hidden)]
 pub mod labels;
 pub mod leases;
 pub mod level;
 pub mod maintenance;
 mod members;
-#[doc(hidden)]
-pub mod patience;
 pub mod promote;
 #[doc(hidden)]
 pub mod questions;

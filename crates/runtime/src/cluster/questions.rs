@@ -1,6 +1,6 @@
 //! Asks other nodes at their addresses for clients. Every call blocks.
 
-use crate::config::TlsMode;
+use crate::options::TlsMode;
 use crate::tls::Tls;
 use paxos_client::no_answer;
 use serde_json::Value;

@@ -2,13 +2,14 @@
 //! `paxos_model::identity::repair` has the rules; this file supplies their facts, and moves the
 //! files.
 
+use crate::advice::Setup;
 use crate::cluster::maintenance::submit_apart;
-use crate::config::Config;
+use crate::errors::{Failure, LOST_VOTES};
 use crate::identity::pin_files::{self, Content, Files, version};
 use crate::identity::pins::{self, Pins};
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
-use crate::running::cluster_of;
+use crate::options::Options;
 use crate::storage::directory::{Lock, lock};
 use crate::storage::disk::DiskStore;
 use crate::storage::identity::{Identity as StoreIdentity, StoreId};
@@ -30,21 +31,31 @@ pub struct Repair {
 }
 
 impl Repair {
-    /// Node `number` has ended or not started, because of `error`. If its store is damaged and may
-    /// be repaired, returns the empty store and the pins with which the node asks its peers.
+    /// Node `number` has ended or not started, because of `failure`. If its store is damaged and
+    /// may be repaired, returns the empty store and the pins with which the node asks its peers.
     /// Otherwise returns the error, with the reason why there is no repair.
     pub fn begin<M: Hosted>(
-        (config, index): (&Config, usize),
+        (config, index): (&Options, usize),
         number: u64,
         is_enabled: bool,
-        error: String,
+        (mut failure, setup): (Failure, &Setup),
     ) -> Result<(Repair, MemoryStore<M>, Pins), String> {
         let data = &config.nodes[index].data;
-        let names_pins = error.contains(&data.join(pins::FILE).display().to_string());
-        let in_pins = names_pins.then(|| pin_files::damage(|name| std::fs::read(data.join(name)))).flatten();
-        let content =
-            (in_pins.is_some() || OpenError::tells_damage(&error, data)).then(|| Files::new(data).read_record());
-        let Some(Ok(Some(content))) = content else { return Err(error) };
+        let (cause, steps) = (failure.cause().clone(), setup.without_its_disk(true));
+        let error = match failure {
+            Failure::Damaged(_) if setup.is_etcd() => {
+                format!("{cause}. It is left as it is. Replace the node: {LOST_VOTES}")
+            }
+            _ => failure.to_string(),
+        };
+        let replace = |note: &str| format!("{error}{note}. {steps}. If no other node has the data, restore a backup");
+        let in_pins = match failure {
+            Failure::Damaged(_) => None,
+            Failure::DamagedPins(_) => pin_files::damage(|name| std::fs::read(data.join(name))),
+            Failure::Lost(_) => return Err(replace("")),
+            Failure::OutOfMemory(_) | Failure::Other(_) => return Err(error),
+        };
+        let Ok(Some(content)) = Files::new(data).read_record() else { return Err(replace("")) };
         let damage = Damage {
             may_repair: is_enabled,
             has_files_aside: data.join(set_aside::DIRECTORY).try_exists().unwrap_or(true),
@@ -53,17 +64,17 @@ impl Repair {
         };
         let identity =
             Identity::start_damaged(Id::from(number as usize), content.record.clone(), damage, rand::random());
-        // Only a second look at the files, with a typed result, is evidence.
-        let cluster = cluster_of::<M>(config);
-        let loaded =
-            DiskStore::<M>::of_machine(data, &cluster, number, config.store_max_mib << 20).and_then(|mut it| it.load());
+        // Only a second look at the files is evidence.
+        let cluster = config.cluster_of::<M>();
+        let opened =
+            DiskStore::<M>::with_limits(data, &cluster, number, config.store_max_mib << 20, config.of_storage());
+        let loaded = opened.and_then(|mut store| store.load());
         let loaded = loaded.and_then(|_| in_pins.map_or(Ok(()), |why| Err(OpenError::Damaged(data.clone(), why))));
         if loaded.is_ok() {
-            let finding = error.split(". It is left as it is").next().unwrap_or_default();
-            return Err(format!("{finding}. But a second look finds the store sound: start the node again"));
+            return Err(format!("{cause}. But a second look finds the store sound: start the node again"));
         }
-        let identity = identity.map_err(|why| format!("{error}. {}", explain(why)))?;
-        let (Err(OpenError::Damaged(_, why)), Ok(lock)) = (loaded, lock(data)) else { return Err(error) };
+        let identity = identity.map_err(|why| replace(&format!(". {}", explain(why))))?;
+        let (Err(OpenError::Damaged(_, why)), Ok(lock)) = (loaded, lock(data)) else { return Err(replace("")) };
         tracing::error!(path = %data.display(), why, "the store is damaged, so this node asks its peers for a repair");
         let store = StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&cluster, number) };
         let pins = Pins::of_damaged(number, identity, content.clone())?;
@@ -95,7 +106,7 @@ impl Repair {
 }
 
 /// If a repair was accepted, sets the damaged files aside and creates the new store.
-pub(crate) fn finish<M: Hosted>(config: &Config, index: usize, (number, joins): (u64, bool)) -> Result<(), String> {
+pub(crate) fn finish<M: Hosted>(config: &Options, index: usize, (number, joins): (u64, bool)) -> Result<(), String> {
     let data = &config.nodes[index].data;
     let accepted = || Files::new(data).read_record().ok().flatten().filter(|content| content.awaits_store);
     let Some(_lock) = accepted().map(|_| lock(data)).transpose().map_err(|error| error.to_string())? else {
@@ -104,7 +115,7 @@ pub(crate) fn finish<M: Hosted>(config: &Config, index: usize, (number, joins): 
     // Another process may have finished it before this one had the lock.
     let Some(content) = accepted() else { return Ok(()) };
     let store =
-        StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&cluster_of::<M>(config), number) };
+        StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&config.cluster_of::<M>(), number) };
     set_aside::finish(data, &store, config.store_max_mib << 20).map_err(|error| error.to_string())?;
     let nodes = if joins { 0 } else { config.nodes.len() as u64 };
     let saved = Files::new(data).begin_again(nodes, &Content { awaits_store: false, ..content });

@@ -4,16 +4,17 @@
 //! *newcomer*, calls that peer, this file takes the steps that [`paxos_model::identity`] demands
 //! before it may vote. It also has the checks with which the command refuses a hopeless attempt.
 
+use crate::StoredOf;
 use crate::cluster::maintenance::{submit, submit_apart};
 use crate::cluster::questions::{Asker, allowance_in, ask, get, why_refused};
-use crate::config::{Config, NodeConfig};
+pub use crate::compat::start::check;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::{Consistency, NodeHandle};
+use crate::options::{NodeConfig, Options};
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
 use crate::tls;
-use crate::{Stored, StoredOf};
 use paxos_model::identity::{self, Step, succession};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Slot;
@@ -108,22 +109,10 @@ fn is_up_to_date(address: &str, asker: &Asker) -> Result<(), String> {
     }
 }
 
-/// Checks that it is safe to tell the stopped node `index` that `peer` has a new store: see
-/// [`StoppedNode::check`]. `stored` is the node's durable state.
-pub fn check(
-    config: &Config,
-    index: usize,
-    peer: usize,
-    known: StoreId,
-    stored: Option<&Stored>,
-) -> Result<(), String> {
-    StoppedNode::new(config, (index, false), stored).check(peer, known)
-}
-
 /// What a stopped node knows of its cluster, from a replay of its stored log.
 #[doc(hidden)]
 pub struct StoppedNode<'a, M: Hosted = Kv> {
-    config: &'a Config,
+    config: &'a Options,
     /// The members of the configuration file; none if the node has joined.
     file: &'a [NodeConfig],
     number: usize,
@@ -136,9 +125,9 @@ pub struct StoppedNode<'a, M: Hosted = Kv> {
 impl<'a, M: Hosted> StoppedNode<'a, M> {
     /// Replays `stored`, the durable state of node `number`. For a node that `has_joined`, the
     /// nodes of `config` do not count.
-    pub fn new(config: &'a Config, (number, has_joined): (usize, bool), stored: Option<&StoredOf<M>>) -> Self {
+    pub fn new(config: &'a Options, (number, has_joined): (usize, bool), stored: Option<&StoredOf<M>>) -> Self {
         let file = if has_joined { &[] } else { &config.nodes[..] };
-        let replica = Replica::new(Configuration::of_voters(file.len()), config.options());
+        let replica = Replica::new(Configuration::of_voters(file.len()), config.of_replica());
         let state = replica.on_start(Id::from(number), &stored.cloned(), &mut Out::new());
         StoppedNode { config, file, number, decided: stored.map_or(0, |stored| stored.decided), replica, state }
     }
@@ -188,7 +177,8 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
 
     fn asker(&self) -> Result<Asker, String> {
         let (address, _) = self.addresses(self.number).next().unwrap_or_default();
-        let open = |options| tls::open(self.config, (options, self.config.serving().tls), self.number as u64, &address);
+        let open =
+            |options| tls::open(self.config, (options, self.config.serving.tls.clone()), self.number as u64, &address);
         let tls = self.config.tls.as_ref().map(open).transpose()?.map(Arc::new);
         Ok(Asker { tls, token: self.state.executor.machine.token_of_nodes(), ..Asker::default() })
     }

@@ -3,11 +3,14 @@
 //! The rules are in [`paxos_model::identity`]. This module stores the evidence, asks those rules at
 //! each handshake, and explains their verdicts.
 
+pub(crate) mod address_book;
+pub(crate) mod arrivals;
 pub(crate) mod explanation;
-pub(crate) mod introduction;
+pub(crate) mod handshake;
 pub(crate) mod other_clusters;
 pub(crate) mod pin_files;
 pub mod pins;
 pub mod predecessors;
-pub(crate) mod probe;
 pub(crate) mod refused_stores;
+pub(crate) mod roster;
+pub(crate) mod verification;

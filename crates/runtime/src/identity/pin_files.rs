@@ -9,6 +9,7 @@
 //! `peers.json` is an error unless the store has never been used.
 
 use super::pins::{FILE, RECORD_FILE, id};
+use crate::errors::Failure;
 use crate::storage::identity::StoreId;
 use crate::util::private_files::NewFile;
 use crate::util::strict_json::{Object, present};
@@ -149,28 +150,31 @@ impl Files {
 
     /// Reads both files, and creates `peers.json` for a store that was not `used`. Unless the
     /// members are `in_log`, that file must be one of `nodes` nodes.
-    pub(crate) fn open(&mut self, nodes: u64, used: bool, in_log: bool) -> Result<Content, String> {
+    pub(crate) fn open(&mut self, nodes: u64, used: bool, in_log: bool) -> Result<Content, Failure> {
         let file = self.directory.join(FILE);
         let path = file.display();
         match fs::read(&file) {
             Ok(bytes) => {
-                self.peers = Peers::read(&bytes).map_err(|why| format!("{path} is damaged: {why}. {REMEDY}"))?
+                self.peers = Peers::read(&bytes)
+                    .map_err(|why| Failure::DamagedPins(format!("{path} is damaged: {why}. {REMEDY}")))?
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound && used => {
-                return Err(format!("{path} is missing, although the store beside it was used. {REMEDY}"));
+                return Err(Failure::DamagedPins(format!(
+                    "{path} is missing, although the store beside it was used. {REMEDY}"
+                )));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let peers = Peers::new(nodes, BTreeMap::new());
                 self.write_peers(peers).map_err(|error| format!("{FILE} cannot be written: {error}"))?;
             }
-            Err(error) => return Err(format!("{path} cannot be read: {error}")),
+            Err(error) => return Err(Failure::unreadable(path, &error, Failure::DamagedPins)),
         }
         if self.peers.nodes != nodes && !in_log {
             return Err(format!(
                 "it was used in a cluster of {} nodes, and the configuration has {nodes}: the members of a cluster cannot be changed by \
                  editing its configuration. Configure all nodes as they were, or name another directory",
                 self.peers.nodes
-            ));
+            ).into());
         }
         if let Err(error) = self.write_peers(Peers::new(self.peers.nodes, self.peers.stores.clone())) {
             tracing::warn!(%error, "{FILE} has no checksum, and adding one failed");
@@ -199,18 +203,18 @@ impl Files {
     }
 
     /// `None` for a store that only earlier releases have used.
-    pub(crate) fn read_record(&self) -> Result<Option<Content>, String> {
+    pub(crate) fn read_record(&self) -> Result<Option<Content>, Failure> {
         let file = self.directory.join(RECORD_FILE);
         let path = file.display();
         let bytes = match fs::read(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(|error| format!("{path} cannot be read: {error}"))?,
+            read => read.map_err(|error| Failure::unreadable(&path, &error, Failure::Lost))?,
         };
         RecordFile::read(&bytes).map(Some).map_err(|why| {
-            format!(
+            Failure::Lost(format!(
                 "{path} is damaged: {why}. It says whether this store may vote. Bring it back as it was, or replace this node as one that \
                  lost its disk"
-            )
+            ))
         })
     }
 

@@ -1,20 +1,21 @@
 //! Keeps a node's [`Identity`]: what it knows of its own store, and of those of its peers.
 //!
 //! The rules are in [`paxos_model::identity`]. This file feeds them the replica's state, and saves
-//! what they change (`pin_files.rs`). `introduction.rs` applies them to handshakes.
+//! what they change (`pin_files.rs`). `verification.rs` applies them to handshakes.
 
 use super::explanation;
 use super::pin_files::{Content, Files, version};
 use super::predecessors::PredecessorFile;
 use super::refused_stores::RefusedStores;
-use crate::cluster::patience::TimeoutSource;
+use crate::errors::Failure;
+use crate::identity::arrivals::Arrivals;
+use crate::identity::roster::Roster;
 use crate::node::Admission;
+use crate::node::deadlines::TimeoutSource;
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
 use crate::tls::Tls;
-use crate::transport::peers::arrivals::Arrivals;
-use crate::transport::peers::roster::Roster;
-use crate::transport::wire::versions::PeerVersions;
+use crate::wire::versions::PeerVersions;
 use paxos_model::identity::repair::Request;
 use paxos_model::identity::succession::Predecessors;
 use paxos_model::identity::{Contact, Fence, Greeting, History, Holder, Identity, Opened, Pin, Record, Refusal, View};
@@ -166,21 +167,6 @@ pub fn has_joined_in(directory: &Path) -> Result<bool, String> {
 }
 
 impl Pins {
-    /// Reads the pins from `directory`. Without a directory, pins last as long as the process.
-    ///
-    /// Fails if the file belongs to a cluster with another number of nodes, if it is damaged, or if
-    /// it is missing although `used` says that this node's store already holds data.
-    pub fn open(directory: Option<&Path>, nodes: u64, used: bool) -> Result<Pins, String> {
-        Pins::read(directory, nodes, used, false)
-    }
-
-    /// Like [`Pins::open`], for a node that takes the cluster's members from the replicated log
-    /// instead of its configuration file. Does not check the number of nodes recorded in the pins
-    /// file.
-    pub fn open_in_log(directory: &Path, used: bool) -> Result<Pins, String> {
-        Pins::read(Some(directory), 0, used, true)
-    }
-
     /// The pins of a node that asks for a repair. They are never saved.
     pub(crate) fn of_damaged(node: u64, identity: Identity, saved: Content) -> Result<Pins, String> {
         let pins = Pins::read(None, 0, false, true)?;
@@ -188,7 +174,9 @@ impl Pins {
         Ok(pins)
     }
 
-    fn read(directory: Option<&Path>, nodes: u64, used: bool, in_log: bool) -> Result<Pins, String> {
+    /// `used` says that the store beside the files has data, and `in_log` that the log has the
+    /// members.
+    pub(crate) fn read(directory: Option<&Path>, nodes: u64, used: bool, in_log: bool) -> Result<Pins, Failure> {
         let mut files = directory.map(Files::new);
         let saved = files.as_mut().map_or_else(|| Ok(Content::default()), |files| files.open(nodes, used, in_log))?;
         let identity = Identity::start(id(0), saved.record.clone(), None);
@@ -337,6 +325,7 @@ impl Pins {
             has_changed |= std::mem::replace(verdict, again) != again;
         }
         let admission = Admission {
+            is_too_small: false,
             participation: identity.participation(view),
             fenced: explanation::of_exclusion(identity, view, self.refused.setup_of(*node)).map(Arc::from),
             is_removed: identity.record().fence == Some(Fence::Removed),

@@ -36,6 +36,7 @@ mod kv;
 mod laws;
 pub(crate) mod mvcc;
 mod serials;
+pub(crate) mod sizes;
 #[doc(hidden)]
 pub mod users;
 
@@ -142,6 +143,16 @@ pub trait Hosted: StateMachine {
     /// Whether `command` keeps the cluster alive, and so goes before the writes that wait.
     #[doc(hidden)]
     fn is_urgent(_command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Whether the queries that reach the node loop take only microseconds.
+    #[doc(hidden)]
+    const HAS_QUICK_QUERIES: bool = false;
+
+    /// The same for `command`, in any state. Then any thread may apply it.
+    #[doc(hidden)]
+    fn is_quick(_command: &Self::Command) -> bool {
         false
     }
 

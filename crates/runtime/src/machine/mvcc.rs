@@ -60,6 +60,28 @@ impl Hosted for Mvcc {
         }
     }
 
+    const HAS_QUICK_QUERIES: bool = true;
+
+    fn is_quick(command: &Command) -> bool {
+        use paxos_model::mvcc::{
+            Operation::{Delete, Put, Range},
+            Request,
+        };
+        let Command::Call(call) = command else { return false };
+        let has_one_key = |it: &_| {
+            matches!(it, Put(_))
+                || matches!(it, Range(it) if it.keys.is_one())
+                || matches!(it, Delete(it) if it.keys.is_one())
+        };
+        let has_few_keys = match &call.request {
+            Request::Txn(it) => {
+                it.compares.iter().all(|it| it.keys.is_one()) && it.success.iter().chain(&it.failure).all(has_one_key)
+            }
+            other => matches!(other, Request::Write(_) | Request::Renew(_)),
+        };
+        has_few_keys && Mvcc::size(command) <= 16 << 10
+    }
+
     fn is_delegable(command: &Command) -> bool {
         paxos_model::mvcc::delegation::is_delegable(command)
     }

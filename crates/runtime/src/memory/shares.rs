@@ -11,10 +11,10 @@ pub struct Share {
     divisor: u64,
 }
 
-impl Share {
-    /// Its size in bytes, up to the `most` that its user has a use for.
-    pub fn up_to(self, most: usize) -> usize {
-        usize::try_from(super::quota() / self.divisor).map_or(most, |bytes| bytes.min(most))
+impl super::Gauge {
+    /// The size of `share` in bytes, up to the `most` that its user has a use for.
+    pub fn share(self, share: Share, most: usize) -> usize {
+        usize::try_from(self.quota() / share.divisor).map_or(most, |bytes| bytes.min(most))
     }
 }
 

@@ -1,16 +1,22 @@
 //! A stand-in for the node loop, for tests of the layers above it.
 
-use super::doorbell::Doorbell;
-use super::handle::Delivered;
+use super::channels::Delivered;
 use super::requests::applied_state::StatePublisher;
-use super::requests::delegation::Delegator;
-use super::{ClientAnswer, Common, NodeHandle, NumberedRequest, Status};
+use super::{ClientAnswer, NodeHandle, NumberedRequest};
+use super::{OutputRouter, Peers};
 use crate::machine::PermissionsRecord;
-use crossbeam_channel::{Receiver, bounded};
+use crossbeam_channel::Receiver;
 use paxos_model::kv::Kv;
 use paxos_model::replica::executor::Executor;
+use std::sync::Arc;
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::watch;
+
+pub(super) struct NoPeers;
+
+impl<M: crate::machine::Hosted> Peers<M> for NoPeers {
+    fn send(&self, _: stateright::actor::Id, _: crate::MessageOf<M>) {}
+}
 
 /// A handle whose queues end in a test: the test plays the loop.
 pub struct FakeLoop {
@@ -22,38 +28,11 @@ pub struct FakeLoop {
 
 impl Default for FakeLoop {
     fn default() -> FakeLoop {
-        let (peers, inbox) = bounded(10);
-        let (requests, asked) = bounded(10);
-        let wake = Doorbell::default();
-        let publisher = StatePublisher::new(wake.clone());
-        let (stop, _) = bounded(1);
-        let (hand_overs, _) = bounded(1);
-        let (_, status) = watch::channel(Status::default());
-        let (_, common) = watch::channel(Common::default());
-        let (_, permissions) = watch::channel(Some(PermissionsRecord::default()));
-        let ((_, view), (_, admission)) = (watch::channel(Default::default()), watch::channel(Default::default()));
-        let (inbox_bytes, clients, vitals) = Default::default();
-        let handle = NodeHandle {
-            peers,
-            inbox_bytes,
-            urgent: requests.clone(),
-            requests,
-            wake,
-            states: publisher.channel.clone(),
-            hand_overs,
-            stop,
-            clients,
-            status,
-            common,
-            permissions,
-            view,
-            admission,
-            stays_out: Default::default(),
-            vitals,
-            links: Default::default(),
-            delegator: Delegator::new(None).into(),
-        };
-        FakeLoop { handle, inbox, asked, publisher: Mutex::new(publisher) }
+        let router = OutputRouter::new(0.into(), Arc::new(NoPeers), None);
+        let (mut handle, inbox, publish) = NodeHandle::new(&router, 10, watch::channel(Default::default()).1);
+        publish.permissions.send_replace(Some(PermissionsRecord::default()));
+        handle.urgent = handle.requests.clone();
+        FakeLoop { handle, inbox: inbox.peers, asked: inbox.requests, publisher: Mutex::new(publish.state) }
     }
 }
 

@@ -3,153 +3,118 @@
 //! Each way is a bounded queue, and no call here blocks. If a queue is full, a message is dropped
 //! and a request is refused.
 
-use super::doorbell::Doorbell;
+use super::channels::{Admission, Common, Delivered, Inbox, Input, NumberedRequest, Publishers, Status};
+use super::driver::output_router::OutputRouter;
+use super::driver::quick::{is_quick_message, is_quick_request};
 use super::driver::timers::now;
 use super::health::vitals::Vitals;
-use super::requests::applied_state::{AppliedStates, StateChannel};
+use super::requests::applied_state::{AppliedStates, StateChannel, StatePublisher};
 use super::requests::delegation::Delegator;
 use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, is_urgent};
-use super::requests::sizes;
 use super::requests::waiter::Waiter;
+use super::shared_loop::SharedLoop;
+use crate::machine::sizes;
 use crate::machine::{Hosted, PermissionsRecord};
-use crate::memory::headroom::TOO_SMALL;
-use crate::{MessageOf, RequestOf, memory};
-use crossbeam_channel::Sender;
-use paxos_model::identity::{Participation, View};
+use crate::memory::Gauge;
+use crate::memory::TOO_SMALL;
+use crate::memory::shares;
+use crate::{MessageOf, RequestOf};
+use crossbeam_channel::{Sender, bounded};
+use paxos_model::identity::View;
 use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::settings::Settings;
 use stateright::actor::Id;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use tokio::sync::{oneshot, watch};
 
 /// The byte limit for queued peer messages. A single message may exceed it.
 const INBOX_BYTES: usize = 256 << 20;
 
-/// What a node reports about itself, as of its latest step.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Status {
-    /// The node's role: `leader`, `candidate` or `follower`.
-    pub role: &'static str,
-    /// The leader that this node follows, which may be itself.
-    pub leader: Option<Id>,
-    /// The highest ballot that this node has promised.
-    pub ballot: Ballot,
-    /// This node knows the decision of every slot below this one.
-    pub decided: Slot,
-    /// This node has applied every slot below this one.
-    pub applied: Slot,
-    /// The feature level of the cluster, as this node has applied it.
-    pub level: u32,
-    /// The latest snapshot holds the effect of every slot below this one.
-    pub snapshot: Slot,
-    /// The first decided slot whose entry is still in the log. Equals `decided` if there is none.
-    pub first: Slot,
-    /// The number of slots in the log.
-    pub log_slots: usize,
-    /// The number of open sessions.
-    pub sessions: usize,
-    /// The number of deleted keys whose version is remembered.
-    pub tombstones: usize,
-    /// The number of clients' requests that the replica has not answered yet.
-    pub requests: usize,
-    /// The slot at which this node's state was found to differ from that of a majority. If this is
-    /// set, the node stops with an error.
-    pub differs: Option<Slot>,
-    /// Whether this node was removed from the cluster, and the others need it no more.
-    pub removed: bool,
-    /// Whether the store is full or nearly full. The node then refuses client writes that add data.
-    pub full: bool,
-}
-
-/// What all nodes have in common, as this node has applied it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Common {
-    /// The settings in the log; `None` at feature level 0.
-    pub settings: Option<Arc<Settings>>,
-    /// Whether the latest change of the members is complete.
-    pub is_complete: bool,
-}
-
-impl Common {
-    /// As `executor` has it.
-    #[doc(hidden)]
-    pub fn of<M: Hosted>(executor: &Executor<M>) -> Common {
-        let settings = executor.settings.clone();
-        let is_complete = settings.as_ref().is_none_or(|settings| settings.complete_at() <= executor.applied);
-        Common { settings, is_complete }
-    }
-}
-
-/// How far the rules of identity let a node take part.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Admission {
-    pub(crate) participation: Participation,
-    /// Why it neither votes nor serves, with the remedy.
-    pub(crate) fenced: Option<Arc<str>>,
-    /// Whether the reason is that it was removed from the cluster.
-    pub(crate) is_removed: bool,
-}
-
-impl Admission {
-    /// That of a node which could not load its data.
-    pub(crate) fn too_small() -> Admission {
-        Admission { participation: Participation::Excluded, fenced: Some(TOO_SMALL.into()), is_removed: false }
-    }
-}
-
-/// A message from a peer, and an estimate of its size in bytes.
-pub(super) type Delivered<M = Kv> = (Id, super::Envelope<M>, usize);
-/// A client's request, and the number under which the client waits for the answer.
-pub type NumberedRequest<M = Kv> = (u64, RequestOf<M>);
-
 /// A handle to a running node. Its clones belong to the same node.
 #[derive(Clone)]
 pub struct NodeHandle<M: Hosted = Kv> {
-    pub(super) peers: Sender<Delivered<M>>,
-    pub(super) inbox_bytes: Arc<AtomicUsize>,
+    peers: Sender<Delivered<M>>,
     pub(super) requests: Sender<NumberedRequest<M>>,
-    /// Reads and what keeps the cluster alive do not wait behind writes: see [`is_urgent`].
     pub(super) urgent: Sender<NumberedRequest<M>>,
-    /// Wakes the loop for `requests` and `urgent`. The queue holds a single signal, which is
-    /// enough for any number of requests.
-    pub(super) wake: Doorbell,
-    pub(super) states: StateChannel<M>,
-    /// Holds a single wish to hand over: a further one that comes meanwhile is the same.
-    pub(super) hand_overs: Sender<Option<Id>>,
-    pub(super) stop: Sender<()>,
+    /// Holds a single request to hand over: a further one that comes meanwhile is the same.
+    hand_overs: Sender<Option<Id>>,
+    stop: Sender<()>,
+    pub(super) shared: Arc<SharedLoop<M>>,
+    states: StateChannel<M>,
     pub(super) clients: Arc<PendingRequests<M>>,
     pub(super) status: watch::Receiver<Status>,
-    pub(super) common: watch::Receiver<Common>,
-    pub(super) permissions: watch::Receiver<Option<PermissionsRecord>>,
+    common: watch::Receiver<Common>,
+    permissions: watch::Receiver<Option<PermissionsRecord>>,
+    /// The memory of the node's process.
+    #[doc(hidden)]
+    pub memory: Gauge,
     /// What the rules of identity read of the replica.
     pub(crate) view: watch::Receiver<View>,
     pub(super) admission: watch::Receiver<Admission>,
-    /// See [`super::memory_guard::MemoryGuard`].
-    pub(super) stays_out: Arc<AtomicBool>,
     pub(super) vitals: Arc<Vitals>,
     pub(crate) links: Arc<super::Links>,
     pub(super) delegator: Arc<Delegator<M>>,
 }
 
 impl<M: Hosted> NodeHandle<M> {
+    /// Also returns the loop's ends of the channels. Each queue holds `capacity` inputs.
+    pub(super) fn new(
+        router: &OutputRouter<M>,
+        capacity: usize,
+        admission: watch::Receiver<Admission>,
+    ) -> (Self, Inbox<M>, Publishers<M>) {
+        let (peers, requests, urgent) = (bounded(capacity), bounded(capacity), bounded(capacity));
+        let (hand_overs, stop, shared) = (bounded(1), bounded(1), Arc::<SharedLoop<M>>::default());
+        let (status, common, permissions, view) = Default::default();
+        let publish =
+            Publishers { status, common, permissions, view, state: StatePublisher::new(shared.signals.actor.clone()) };
+        let handle = NodeHandle {
+            peers: peers.0,
+            requests: requests.0,
+            urgent: urgent.0,
+            hand_overs: hand_overs.0,
+            stop: stop.0,
+            shared,
+            states: publish.state.channel.clone(),
+            clients: router.clients().clone(),
+            status: publish.status.subscribe(),
+            common: publish.common.subscribe(),
+            permissions: publish.permissions.subscribe(),
+            memory: router.memory,
+            view: publish.view.subscribe(),
+            admission: admission.clone(),
+            vitals: router.vitals.clone(),
+            links: router.peers.links().unwrap_or_default(),
+            delegator: Arc::new(Delegator::new(Arc::downgrade(&router.peers))),
+        };
+        let (peers, requests, urgent) = (peers.1, requests.1, urgent.1);
+        (handle, Inbox { peers, requests, urgent, hand_overs: hand_overs.1, stop: stop.1, admission }, publish)
+    }
+
     /// Queues a message from node `src`. Returns true if it was queued, and false if it was
     /// dropped, as happens when the queue is full. `message` must be of a kind that nodes exchange.
     pub fn deliver(&self, src: Id, message: MessageOf<M>) -> bool {
-        self.deliver_envelope(src, (message, None))
+        self.deliver_envelope(src, (message, None), false)
     }
 
-    /// The same for a message that may have come with its sender's report.
-    pub(crate) fn deliver_envelope(&self, src: Id, envelope: super::Envelope<M>) -> bool {
+    /// The same for a message that may have come with its sender's report. If the caller
+    /// `may_step`, it may handle the message itself: see `shared_loop.rs`.
+    pub(crate) fn deliver_envelope(&self, src: Id, envelope: super::Envelope<M>, may_step: bool) -> bool {
         let bytes = sizes::of_message::<M>(&envelope.0);
-        memory::note_arrival(bytes);
-        let before = self.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let fits = before == 0 || before + bytes <= memory::shares::INBOX.up_to(INBOX_BYTES);
+        self.memory.note_arrival(bytes);
+        let before = self.shared.signals.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if may_step
+            && is_quick_message::<M>(&envelope.0)
+            && let Some(quiet) = self.shared.if_quiet()
+        {
+            quiet.run(Input::Message((src, envelope, bytes)));
+            return true;
+        }
+        let fits = before == 0 || before + bytes <= self.memory.share(shares::INBOX, INBOX_BYTES);
         let taken = fits && self.peers.try_send((src, envelope, bytes)).is_ok();
         if !taken {
-            self.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.shared.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
         self.ring();
         taken
@@ -174,22 +139,33 @@ impl<M: Hosted> NodeHandle<M> {
         request: RequestOf<M>,
         timeout_ms: u32,
     ) -> Result<oneshot::Receiver<ClientAnswer<M>>, Overloaded> {
-        self.queue_for(Waiter::Detached, request, timeout_ms)
+        self.queue_for((Waiter::Detached, false), request, timeout_ms)
     }
 
-    /// The same for any kind of `waiter`.
+    /// The same for any kind of `waiter`. A request that `is_alone` has no other with which to
+    /// share a wake-up: the caller handles it itself if that is quick, or else wakes the loop.
     #[doc(hidden)]
     pub fn queue_for(
         &self,
-        waiter: Waiter,
+        (waiter, is_alone): (Waiter, bool),
         request: RequestOf<M>,
         timeout_ms: u32,
     ) -> Result<oneshot::Receiver<ClientAnswer<M>>, Overloaded> {
         let (number, answer) = self.clients.begin_for(waiter, &request, timeout_ms, now())?;
+        if is_alone
+            && is_quick_request::<M>(&request)
+            && let Some(quiet) = self.shared.if_quiet()
+        {
+            quiet.run(Input::Request((number, request)));
+            return Ok(answer);
+        }
         let requests = if is_urgent::<M>(&request) { &self.urgent } else { &self.requests };
         if requests.try_send((number, request)).is_err() {
             self.clients.forget(number);
             return Err(Overloaded);
+        }
+        if is_alone {
+            self.ring();
         }
         Ok(answer)
     }
@@ -197,7 +173,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// Wakes the loop for the requests that are queued.
     pub fn ring(&self) {
         // If a signal is pending already, the loop will wake anyway.
-        self.wake.ring();
+        self.shared.signals.actor.ring();
     }
 
     /// Returns a clone of this node's applied state. It reflects a prefix of the decided log, and
@@ -249,11 +225,14 @@ impl<M: Hosted> NodeHandle<M> {
 
     /// Why this node neither votes nor serves, with the remedy: see [`paxos_model::identity`].
     pub fn fenced(&self) -> Option<Arc<str>> {
-        self.admission
-            .borrow()
-            .fenced
-            .clone()
-            .or_else(|| self.stays_out.load(Ordering::Relaxed).then(|| TOO_SMALL.into()))
+        let fenced = self.admission.borrow().fenced.clone();
+        fenced.or_else(|| self.stays_out().then(|| TOO_SMALL.into()))
+    }
+
+    /// Whether it is fenced for lack of memory.
+    #[doc(hidden)]
+    pub fn stays_out(&self) -> bool {
+        self.shared.signals.stays_out.load(Ordering::Relaxed) || self.admission.borrow().is_too_small
     }
 
     /// Tells the clients whose requests the replica has that their outcome is unknown.
@@ -295,8 +274,8 @@ impl<M: Hosted> NodeHandle<M> {
 mod tests {
     use super::*;
     use crate::Request;
+    use crate::machine::sizes::tests::large;
     use crate::node::fake::FakeLoop;
-    use crate::node::requests::sizes::tests::large;
     use paxos_model::kv::Query;
     use paxos_model::replica::message::Message;
 
@@ -305,9 +284,12 @@ mod tests {
         let FakeLoop { handle, asked, .. } = FakeLoop::default();
         let read = || Request::Read(Query::Get("k".into()));
         let quiet = handle.queue(read(), 1000).expect("there is room");
-        assert!(!handle.wake.take());
+        assert!(!handle.shared.signals.actor.take());
         let others = [handle.request(read(), 1000), handle.request(read(), 1000)];
-        assert_eq!((asked.len(), handle.wake.take(), handle.wake.take()), (3, true, false));
+        assert_eq!(
+            (asked.len(), handle.shared.signals.actor.take(), handle.shared.signals.actor.take()),
+            (3, true, false)
+        );
         drop((quiet, others));
     }
 
@@ -323,9 +305,9 @@ mod tests {
         assert!(!handle.deliver(from, fetch(0)));
         let (_, _, bytes) = inbox.recv().unwrap();
         assert!(bytes > 300 << 20);
-        handle.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        handle.shared.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         assert!((0..10).all(|slot| handle.deliver(from, fetch(slot))));
         assert!(!handle.deliver(from, fetch(10)), "the queue holds ten messages");
-        assert!(handle.inbox_bytes.load(Ordering::Relaxed) < 10_000);
+        assert!(handle.shared.signals.inbox_bytes.load(Ordering::Relaxed) < 10_000);
     }
 }

@@ -9,10 +9,10 @@
 //! # The way of a request
 //!
 //! 1. `requests/pending_requests.rs` numbers the request and keeps its client waiting; `handle.rs`
-//!    queues the request for the actor thread.
-//! 2. `run.rs`: the actor thread takes the request from the queue.
+//!    queues it for the actor thread, unless the caller runs the loop itself (`shared_loop.rs`).
+//! 2. `event_loop.rs` takes the request.
 //! 3. `driver/mod.rs` hands it to the replica, as it does with messages and timers, and puts the
-//!    outputs of each step into the present batch. `flow/` decides what is sent again, and when.
+//!    outputs of each step into the present batch. `flow/outbound.rs` decides what peers get.
 //! 4. `driver/batch.rs` holds each message back until the saves before it are synced.
 //! 5. `driver/disk.rs`: the disk thread commits the batch's save, and then releases the messages
 //!    after it.
@@ -32,27 +32,35 @@
 //! Neither the driver nor the code that carries out its orders to the disk depends on threads or a
 //! clock. So tests run the same loop with a simulated time, network and disk.
 
-mod doorbell;
-mod driver;
+mod channels;
+#[doc(hidden)]
+pub mod deadlines;
+pub(crate) mod driver;
+mod event_loop;
 #[doc(hidden)]
 pub mod fake;
 mod flow;
 mod handle;
 pub(crate) mod health;
 mod memory_guard;
+mod notifier;
 pub(crate) mod requests;
 mod run;
+mod shared_loop;
 mod stale_snapshot;
 
-pub use driver::disk::{Order, Report};
+pub use crate::compat::driver::{Ended, Order, Report, start};
+pub(crate) use channels::Admission;
+pub use channels::{Common, NumberedRequest, Status};
+#[doc(hidden)]
+pub use driver::disk::{Completion, Job, Outcome};
 #[doc(hidden)]
 pub use driver::output_router::Envelope;
 pub use driver::output_router::{OutputRouter, Peers};
 pub use driver::{ReplicaDriver, Settings};
 #[doc(hidden)]
-pub use flow::Links;
-pub(crate) use handle::Admission;
-pub use handle::{Common, NodeHandle, NumberedRequest, Status};
+pub use flow::{Addressed, Links};
+pub use handle::NodeHandle;
 #[doc(hidden)]
 pub use health::cluster_settings;
 #[doc(hidden)]
@@ -72,20 +80,10 @@ pub use requests::pending_requests::is_urgent;
 pub use requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 #[doc(hidden)]
 pub use requests::waiter::{QueuedWrite, SlidingDeadline, Waiter, WriteQueues};
-pub use run::{Ended, start};
-pub(crate) use run::{Loaded, no_thread, start_boxed};
+pub(crate) use run::{launch, no_thread};
 
 // The names that these types have in the first release.
 pub use {
     ClientAnswer as Answered, NumberedRequest as Ask, OutputRouter as Outlet, PendingRequests as Clients,
     ReplicaDriver as Core,
 };
-
-impl ReplicaDriver {
-    /// Now [`ReplicaDriver::take_request`].
-    #[deprecated(note = "now `take_request`")]
-    #[inline]
-    pub fn take_ask(&mut self, ask: Ask, now: std::time::Instant) {
-        self.take_request(ask, now);
-    }
-}

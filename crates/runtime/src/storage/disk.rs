@@ -7,6 +7,7 @@
 //! The crate `paxos-storage` decides all of that, and is model checked. `files.rs` carries its
 //! decisions out.
 
+use super::SaveError;
 use super::identity::Identity;
 use super::journal::files::Files;
 use super::lmdb::LmdbStore;
@@ -15,6 +16,7 @@ use super::scrub::Scrub;
 use super::space::reserve::with_reserve;
 use super::{CommitError, OpenError, Store, Usage, journal};
 use crate::machine::Hosted;
+use crate::memory::Gauge;
 use crate::{Stored, StoredOf};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configurations;
@@ -46,7 +48,7 @@ impl DiskStore {
 impl<M: Hosted> DiskStore<M> {
     /// The same for a machine of one's own.
     pub fn of_machine(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
-        DiskStore::with_limits(path, cluster, node, bytes_max, Limits::SHIPPED)
+        DiskStore::with_limits(path, cluster, node, bytes_max, (Limits::SHIPPED, Gauge::default()))
     }
 
     /// The same with other thresholds, for tests.
@@ -56,9 +58,9 @@ impl<M: Hosted> DiskStore<M> {
         cluster: &str,
         node: u64,
         bytes_max: usize,
-        limits: Limits,
+        (limits, memory): (Limits, Gauge),
     ) -> Result<Self, OpenError> {
-        let mut files = Files::open(path, LmdbStore::open(path, cluster, node, bytes_max)?)?;
+        let mut files = Files::open(path, LmdbStore::open(path, cluster, node, bytes_max)?, memory)?;
         let store = files.lmdb.identity().store.0;
         let open = || Storage::open(&mut files, store, limits).map_err(|fault| OpenError::of_fault(path, fault));
         let storage = with_reserve(path, open)?;
@@ -111,6 +113,10 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError> {
+        Ok(self.commit_typed(value)?)
+    }
+
+    fn commit_typed(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
         // A learner saves on each resend tick, also if it has learned nothing. So does a node that
         // is short of space, and each of its commits compacts a part of the log.
         if self.last_given.as_ref().is_some_and(|last| Arc::ptr_eq(last, value)) && !self.storage.may_free(&self.files)
@@ -120,7 +126,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         self.files.lmdb.free_buffers();
         let committed = self.storage.commit(&mut self.files, value);
         self.last_given = committed.is_ok().then(|| value.clone());
-        committed.map_err(|fault| CommitError::of_fault(&self.files.path, fault))
+        committed.map_err(|fault| SaveError::of_fault(&self.files.path, fault))
     }
 
     fn usage(&self) -> Usage {
@@ -175,12 +181,16 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         self.files.lmdb.free_buffers();
         if let Err(fault) = self.storage.while_idle(&mut self.files) {
             self.last_given = None;
-            tracing::error!(error = %CommitError::of_fault(&self.files.path, fault), "a checkpoint has failed");
+            tracing::error!(error = %SaveError::of_fault(&self.files.path, fault), "a checkpoint has failed");
         }
     }
 
     fn scrub(&self) -> Option<Scrub> {
-        Some(Scrub { path: self.files.path.clone(), writer: self.files.lmdb.writer.clone() })
+        Some(Scrub {
+            path: self.files.path.clone(),
+            writer: self.files.lmdb.writer.clone(),
+            memory: self.files.lmdb.memory,
+        })
     }
 }
 

@@ -4,11 +4,12 @@
 //! caller can decide what to do next.
 
 use super::identity;
+use super::lmdb::file_names::FILE;
 use super::space::full_disk::is_disk_full;
+use crate::errors::Failure;
 use crate::util::private_files::file_of_another_owner;
 use heed::MdbError;
 use paxos_model::storage::Fault;
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -17,13 +18,18 @@ const MAP_TOO_LARGE: &str =
     "LMDB's map does not fit into the address space: allow this process more (`ulimit -v`), or lower store_max_mib";
 
 /// Why a store cannot be opened or read. The store was not changed.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// The directory does not exist, cannot be created, or cannot be written.
+    #[error(
+        "cannot use the data directory {0}: {1}. Make it a directory that this node can write, or name another one"
+    )]
     Directory(PathBuf, String),
     /// Another process has the store open.
+    #[error("the data directory {0} is in use by another process: stop that first, or name another directory")]
     InUse(PathBuf),
     /// A later version of this program wrote the store.
+    #[error("{path} is in {}", newer_format(*found))]
     Newer {
         /// The directory of the store.
         path: PathBuf,
@@ -31,6 +37,7 @@ pub enum OpenError {
         found: u32,
     },
     /// The store belongs to another node or cluster.
+    #[error("{path} is another node's store: {why}. Start the node that it belongs to, or name another directory")]
     Foreign {
         /// The directory of the store.
         path: PathBuf,
@@ -38,8 +45,10 @@ pub enum OpenError {
         why: String,
     },
     /// The disk lacks room for the bytes that opening a store writes.
+    #[error("there is no space for a store in {0}: {1}. Nothing was changed")]
     NoRoom(PathBuf, String),
     /// The content of the store cannot be trusted.
+    #[error("{}", damaged(_0, _1))]
     Damaged(PathBuf, String),
 }
 
@@ -61,12 +70,6 @@ impl OpenError {
             OpenError::Directory(_, why) => Fault::Failed(why),
             OpenError::Newer { .. } | OpenError::Foreign { .. } => Fault::Failed(self.to_string()),
         }
-    }
-
-    /// Whether `message` has the text of [`OpenError::Damaged`] for the store in `path`. The
-    /// released functions that start and run a node return only text.
-    pub(crate) fn tells_damage(message: &str, path: &Path) -> bool {
-        message.contains(&format!("{} is damaged: ", path.display()))
     }
 
     /// The meaning of an `error` of the operating system.
@@ -109,105 +112,61 @@ impl OpenError {
     }
 }
 
-impl fmt::Display for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            OpenError::Directory(path, why) => write!(
-                f,
-                "cannot use the data directory {}: {why}. Make it a directory that this node can write, or name another one",
-                path.display()
-            ),
-            OpenError::InUse(path) => write!(
-                f,
-                "the data directory {} is in use by another process: stop that first, or name another directory",
-                path.display()
-            ),
-            OpenError::Newer { path, found } if identity::is_known(*found) => write!(
-                f,
-                "{} is in format {found}, of a feature level that this program's state machine lacks: run the program that wrote it",
-                path.display()
-            ),
-            OpenError::Newer { path, found } if *found > identity::DRAFT_FACTOR => write!(
-                f,
-                "{} is in draft {} of format {}, which no release reads: run the version that wrote it, \
-                 and move its data by a backup",
-                path.display(),
-                found % identity::DRAFT_FACTOR,
-                found / identity::DRAFT_FACTOR
-            ),
-            OpenError::Newer { path, found } => write!(
-                f,
-                "{} is in format {found}, and this binary reads up to {}: run the version that wrote it, or a later one",
-                path.display(),
-                identity::FORMAT
-            ),
-            OpenError::Foreign { path, why } => write!(
-                f,
-                "{} is another node's store: {why}. Start the node that it belongs to, or name another directory",
-                path.display()
-            ),
-            OpenError::NoRoom(path, why) => {
-                write!(f, "there is no space for a store in {}: {why}. Nothing was changed", path.display())
-            }
-            OpenError::Damaged(path, why) => write!(
-                f,
-                "{} is damaged: {why}. It is left as it is. Replace the node (`node replace`): a node that lost votes must \
-                 not take part under its old number, and a copy of its data from before those votes lacks them too",
-                path.display()
-            ),
-        }
+fn newer_format(found: u32) -> String {
+    let (draft, of, own) = (found % identity::DRAFT_FACTOR, found / identity::DRAFT_FACTOR, identity::FORMAT);
+    if identity::is_known(found) {
+        format!(
+            "format {found}, of a feature level that this program's state machine lacks: run the program that wrote it"
+        )
+    } else if found > identity::DRAFT_FACTOR {
+        format!(
+            "draft {draft} of format {of}, which no release reads: run the version that wrote it, and move its data by a backup"
+        )
+    } else {
+        format!("format {found}, and this binary reads up to {own}: run the version that wrote it, or a later one")
     }
 }
 
-impl std::error::Error for OpenError {}
+fn damaged(path: &Path, why: &str) -> Failure {
+    Failure::Damaged(format!("{} is damaged: {why}", path.display()))
+}
+
+impl From<OpenError> for Failure {
+    fn from(error: OpenError) -> Failure {
+        if let OpenError::Damaged(path, why) = &error { damaged(path, why) } else { Failure::Other(error.to_string()) }
+    }
+}
 
 /// Why a commit failed.
-#[derive(Debug, PartialEq, Eq)]
-pub enum CommitError {
-    /// There is no room. The store normally still holds the previously committed state, but after a
-    /// failed sync it may hold the new one. [`Store::load`](super::Store::load) tells which.
+#[derive(Debug, thiserror::Error)]
+pub enum SaveError {
+    /// The store holds the previous state, or after a failed sync perhaps the new one.
+    #[error("no space in the store: {0}")]
     Full(String),
-    /// Any other failure. It is unknown whether the disk holds the new state or the previous one,
-    /// so nothing more may be committed.
-    Failed(String),
+    /// It is unknown what the disk holds, so nothing more may be committed.
+    #[error(transparent)]
+    Fatal(Failure),
 }
 
-impl CommitError {
-    pub(super) fn of_fault(path: &Path, fault: Fault) -> CommitError {
+impl SaveError {
+    pub(super) fn of_fault(path: &Path, fault: Fault) -> SaveError {
         match fault {
-            Fault::Full(why) | Fault::Unsettled(why) => CommitError::Full(why),
-            Fault::Damaged(why) => CommitError::damaged(path, why),
-            Fault::Failed(why) => CommitError::Failed(why),
-        }
-    }
-
-    pub(super) fn damaged(path: &Path, why: String) -> CommitError {
-        CommitError::Failed(OpenError::Damaged(path.into(), why).to_string())
-    }
-
-    /// The meaning of an `error` that LMDB returned for a commit of `bytes` bytes to the store in
-    /// `path`.
-    pub(super) fn from_lmdb(path: &Path, error: heed::Error, bytes: u64) -> CommitError {
-        match &error {
-            heed::Error::Mdb(MdbError::MapFull) => {
-                CommitError::Full("LMDB's map has no space for the changed pages".into())
-            }
-            heed::Error::Io(io) if is_disk_full(path, io, bytes) => CommitError::Full("the disk is full".into()),
-            heed::Error::Mdb(
-                MdbError::Corrupted | MdbError::PageNotFound | MdbError::CursorFull | MdbError::PageFull,
-            ) => CommitError::damaged(path, format!("{}: {error}", super::lmdb::file_names::FILE)),
-            _ => CommitError::Failed(error.to_string()),
+            Fault::Full(why) | Fault::Unsettled(why) => SaveError::Full(why),
+            Fault::Damaged(why) => SaveError::Fatal(damaged(path, &why)),
+            Fault::Failed(why) => SaveError::Fatal(why.into()),
         }
     }
 }
 
-impl fmt::Display for CommitError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CommitError::Full(why) => write!(f, "no space in the store: {why}"),
-            CommitError::Failed(why) => write!(f, "a commit failed: {why}"),
+/// The meaning of an `error` that LMDB returned for a commit of `bytes` to the store in `path`.
+pub(super) fn fault_of_commit(path: &Path, error: heed::Error, bytes: u64) -> Fault {
+    use MdbError::{Corrupted, CursorFull, MapFull, PageFull, PageNotFound};
+    match &error {
+        heed::Error::Mdb(MapFull) => Fault::Full("LMDB's map has no space for the changed pages".into()),
+        heed::Error::Io(io) if is_disk_full(path, io, bytes) => Fault::Full("the disk is full".into()),
+        heed::Error::Mdb(Corrupted | PageNotFound | CursorFull | PageFull) => {
+            Fault::Damaged(format!("{FILE}: {error}"))
         }
+        _ => Fault::Failed(error.to_string()),
     }
 }
-
-impl std::error::Error for CommitError {}

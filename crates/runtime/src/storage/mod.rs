@@ -35,13 +35,15 @@ pub(crate) mod space;
 mod tests;
 
 use crate::StoredOf;
+pub use crate::compat::storage::CommitError;
 use crate::machine::Hosted;
 #[doc(hidden)]
 pub use directory::{
     BELOW_ETCD, BOOTSTRAP_FILE, Lock, NEW_TOKEN_FILE, SPARE_BOOTSTRAP_FILE, STORE_FILE, data_directory,
     is_free_for_store, is_in_use, lock_for_reading,
 };
-pub use errors::{CommitError, OpenError};
+pub use errors::OpenError;
+pub(crate) use errors::SaveError;
 pub use file_system::refuse_network;
 use identity::Identity;
 #[doc(hidden)]
@@ -76,6 +78,12 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     /// new client data still accepts other commits, such as promises and deletes, if the disk has
     /// room for them.
     fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError>;
+
+    /// The same, with an error that tells damage from other failures.
+    #[doc(hidden)]
+    fn commit_typed(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
+        Ok(self.commit(value)?)
+    }
 
     /// How full the store is.
     fn usage(&self) -> Usage;

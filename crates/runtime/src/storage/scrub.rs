@@ -16,6 +16,7 @@ use super::lmdb::split_table::may_have_rest;
 use super::lmdb::transaction::Writer;
 use super::lmdb::verify::{free_lists, records_from};
 use super::{OpenError, journal};
+use crate::memory::Gauge;
 use paxos_model::storage::Format;
 use paxos_model::storage::recovery::Scan;
 use std::cell::Cell;
@@ -53,6 +54,7 @@ pub(crate) enum Stop {
 pub struct Scrub {
     pub(super) path: PathBuf,
     pub(super) writer: Writer,
+    pub(super) memory: Gauge,
 }
 
 /// A file that counts what is read of it.
@@ -128,7 +130,7 @@ impl Scrub {
         // A read may miss a record that is being appended, and see the next. It then finds that
         // record the second time. A commit moves the start of the journal.
         let is_same_commit = || commit.is_some() && *self.writer.lock() == commit;
-        if crate::memory::headroom::can_spare(2 * start.sectors * journal::SECTOR_BYTES)
+        if self.memory.can_take((2 * start.sectors * journal::SECTOR_BYTES) as u64, 2)
             && let Some(why) = broken_chain()?.filter(|_| is_same_commit())
             && broken_chain()?.is_some_and(|again| again == why && is_same_commit())
         {

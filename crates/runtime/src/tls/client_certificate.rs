@@ -1,7 +1,7 @@
 //! Who a client is, by its certificate.
 
 use super::{Holder, Material, Secured, Shown, Tls};
-use crate::config::CertificateLogin;
+use crate::options::CertificateLogin;
 use std::fmt;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};

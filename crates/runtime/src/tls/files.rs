@@ -1,7 +1,7 @@
 //! Reads certificates, keys and revocation lists, and says in words what is wrong with them.
 
 use super::revocation::List;
-use crate::config::TlsOptions;
+use crate::options::TlsOptions;
 use paxos_client::pem::{self, Part, certificates, key, read_pem};
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;

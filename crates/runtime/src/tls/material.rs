@@ -5,7 +5,7 @@ use super::files::Texts;
 use super::names::{self, Content};
 use super::revocation::{Revoked, UnlessRevoked};
 use super::rules;
-use crate::config::{TlsMode, TlsOptions, TlsRules};
+use crate::options::{TlsMode, TlsOptions, TlsRules};
 use paxos_client::tls::{self as agent, check_pair, provider, root_store};
 use paxos_client::tls_errors::of_refused;
 use std::path::PathBuf;

@@ -34,6 +34,7 @@ mod secured;
 mod shown;
 mod signed;
 pub mod simulated;
+
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -45,7 +46,8 @@ pub(crate) use shown::Shown;
 #[doc(hidden)]
 pub use {client_certificate::ClientCertificate, names::Holder, paxos_client::tls_errors::of_io, secured::Secured};
 
-use crate::config::{Config, TlsMode, TlsOptions, TlsRules, split};
+use crate::memory::shares;
+use crate::options::{Options, TlsMode, TlsOptions, TlsRules, split};
 use crate::telemetry::{log_throttle, metrics};
 use files::Texts;
 use material::Node;
@@ -96,6 +98,8 @@ pub enum Welcomed<S> {
 /// The certificates of a node, and whom it believes.
 #[doc(hidden)]
 pub struct Tls {
+    /// Each client that reads nothing keeps this much.
+    buffer_bytes: usize,
     options: TlsOptions,
     node: Node,
     present: watch::Sender<Arc<Material>>,
@@ -124,6 +128,7 @@ impl Tls {
             log_throttle::warn("peers will refuse this member, so it can only serve alone", "own certificate", why);
         }
         Ok(Tls {
+            buffer_bytes: 64 << 10,
             options,
             node,
             present: watch::Sender::new(Arc::new(present)),
@@ -201,7 +206,7 @@ impl Tls {
     pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<Secured<TcpStream>, String> {
         let config = self.present().of_peers.clone();
         let from = stream.peer_addr().map_err(|error| of_io(&error))?.ip();
-        match accept(stream, self.peers(), config).await.map_err(|error| of_io(&error))? {
+        match accept(stream, self.peers(), config, self.buffer_bytes).await.map_err(|error| of_io(&error))? {
             Welcomed::Secured(stream) => {
                 let chain = stream.certificates().unwrap_or_default();
                 if self.rules().is_like_etcd && !self.rules().takes_any_host {
@@ -224,7 +229,7 @@ impl Tls {
         if prefers_http1 {
             Arc::make_mut(&mut config).alpn_protocols.reverse();
         }
-        let welcomed = accept(stream, self.clients(), Some(config)).await?;
+        let welcomed = accept(stream, self.clients(), Some(config), self.buffer_bytes).await?;
         if let Welcomed::Secured(stream) = &welcomed {
             let chain = stream.certificates().unwrap_or_default();
             self.check_caller(chain).await.map_err(io::Error::other)?;
@@ -237,12 +242,14 @@ impl Tls {
         &self,
         stream: TcpStream,
         names: &[ServerName<'static>],
-    ) -> Result<Secured<TcpStream>, String> {
-        let config = self.present().to_peer(names).ok_or("there is no CA for nodes")?;
-        let name = names.first().ok_or("the node has no name")?.clone();
+    ) -> io::Result<Secured<TcpStream>> {
+        let config = self.present().to_peer(names).ok_or(io::Error::other("no CA for nodes is configured"))?;
+        let name = names.first().ok_or(io::Error::other("the peer has no name to verify"))?.clone();
         let stream = TlsConnector::from(Arc::new(config)).connect(name, secured::Begun::new(stream)).await;
-        let stream = Secured::Encrypted(Box::new(stream.map_err(|error| of_io(&error))?.into()));
-        rules::check_names(self.rules(), &stream.certificates().unwrap_or_default()).map(|()| stream)
+        let stream = Secured::Encrypted(Box::new(stream?.into()));
+        rules::check_names(self.rules(), &stream.certificates().unwrap_or_default())
+            .map(|()| stream)
+            .map_err(io::Error::other)
     }
 
     /// A client for one request over HTTPS to the node at `address`.
@@ -355,26 +362,32 @@ impl Tls {
 
 /// The certificates of node `number`, which others reach at `address`.
 pub(crate) fn open(
-    config: &Config,
+    config: &Options,
     (options, rules): (&TlsOptions, TlsRules),
     number: u64,
     address: &str,
 ) -> Result<Tls, String> {
     let host = split(address).map_or("", |(host, _)| host).to_owned();
-    Tls::open(options, Node { cluster: config.cluster.clone(), number, host, rules })
+    let tls = Tls::open(options, Node { cluster: config.cluster.clone(), number, host, rules })?;
+    Ok(Tls { buffer_bytes: config.memory.share(shares::TLS_BUFFER, tls.buffer_bytes).max(17 << 10), ..tls })
 }
 
 /// Fails if node `number` at `address` could not start with the certificates of `config`.
 #[doc(hidden)]
-pub fn check_files(config: &Config, number: u64, address: &str) -> Result<(), String> {
-    let serving = config.serving();
+pub fn check_files(config: &Options, number: u64, address: &str) -> Result<(), String> {
+    let serving = config.serving.clone();
     let mut sides = config.tls.clone().map(|options| (options, serving.tls)).into_iter().chain(serving.peer_tls);
     sides.try_for_each(|(options, rules)| open(config, (&options, rules), number, address).map(drop))
 }
 
 /// Accepts a plain or TLS connection according to `mode`. The handshake has a timeout; the caller
 /// must bound the wait for the first bytes.
-async fn accept<S>(stream: S, mode: TlsMode, config: Option<Arc<ServerConfig>>) -> io::Result<Welcomed<S>>
+async fn accept<S>(
+    stream: S,
+    mode: TlsMode,
+    config: Option<Arc<ServerConfig>>,
+    buffer_bytes: usize,
+) -> io::Result<Welcomed<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -388,8 +401,7 @@ where
     }
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake was not completed in time");
     let mut stream = timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(begun)).await.map_err(late)??;
-    // Each client that reads nothing keeps this much.
-    stream.get_mut().1.set_buffer_limit(Some(crate::memory::shares::TLS_BUFFER.up_to(64 << 10).max(17 << 10)));
+    stream.get_mut().1.set_buffer_limit(Some(buffer_bytes));
     Ok(Welcomed::Secured(Secured::Encrypted(Box::new(stream.into()))))
 }
 
@@ -416,4 +428,11 @@ pub(crate) async fn follow_files(tls: Arc<Tls>) {
             _ = asked.changed() => true,
         };
     }
+}
+
+/// Whether either side of a connection has found the other's certificate revoked.
+pub(crate) fn is_revocation(error: &io::Error) -> bool {
+    use tokio_rustls::rustls::{AlertDescription::CertificateRevoked, CertificateError::Revoked, Error};
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(Error::InvalidCertificate(Revoked) | Error::AlertReceived(CertificateRevoked)))
 }

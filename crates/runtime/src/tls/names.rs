@@ -3,7 +3,7 @@
 //! A node's certificate must list `node-NUMBER.CLUSTER.paxos.internal` as a DNS name, or the host
 //! of the node's address. A user is identified by the subject's common name.
 
-use crate::config::TlsRules;
+use crate::options::TlsRules;
 use sha2::{Digest, Sha256};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};

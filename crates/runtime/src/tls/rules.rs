@@ -2,7 +2,7 @@
 
 use super::material::{Chain, has_name};
 use super::names::Content;
-use crate::config::TlsRules;
+use crate::options::TlsRules;
 use paxos_client::tls::provider;
 use std::sync::Arc;
 use tokio_rustls::rustls::crypto::CryptoProvider;

@@ -2,7 +2,7 @@
 
 use super::authority::{Authority, Wanted};
 use super::{Node, Tls};
-use crate::config::{TlsMode, TlsOptions};
+use crate::options::{TlsMode, TlsOptions};
 use std::io::{ErrorKind, Read, Write};
 use std::sync::Arc;
 use tokio_rustls::rustls::{ClientConnection, Connection, ServerConnection};

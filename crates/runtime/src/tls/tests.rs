@@ -35,7 +35,7 @@ async fn meet(server: &Tls, client: &Tls, number: u64) -> [Result<(), String>; 2
     let serve = async {
         let (stream, _) = listener.accept().await.expect("a connection");
         let config = server.present().of_peers.clone();
-        match accept(stream, TlsMode::Required, config).await.map_err(|error| of_io(&error))? {
+        match accept(stream, TlsMode::Required, config, 1 << 16).await.map_err(|error| of_io(&error))? {
             Welcomed::Secured(mut stream) => {
                 let written = async { stream.write_all(b"x").await.and(stream.flush().await) };
                 written.await.map_err(|error| of_io(&error))
@@ -45,7 +45,7 @@ async fn meet(server: &Tls, client: &Tls, number: u64) -> [Result<(), String>; 2
     };
     let connect = async {
         let stream = TcpStream::connect(address).await.expect("somebody listens");
-        let mut stream = client.connect(stream, &client.names_of(number, None)).await?;
+        let mut stream = client.connect(stream, &client.names_of(number, None)).await.map_err(|error| of_io(&error))?;
         stream.read_u8().await.map(drop).map_err(|error| of_io(&error))
     };
     let (server, client) = tokio::join!(serve, connect);

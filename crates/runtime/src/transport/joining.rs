@@ -2,15 +2,16 @@
 //!
 //! The question takes the place of a handshake. [`paxos_model::identity::Vacancy`] is the answer.
 
-use super::peers::address_book::AddressBook;
-use super::wire::codec::Seal;
-use super::wire::tcp_frames::{HELLO_MAX, read, write};
 use crate::addresses::Listeners;
-use crate::config::{Config, split};
+use crate::identity::address_book::AddressBook;
 use crate::identity::pins::Pins;
+use crate::options::{Options, split};
 use crate::tls::{self, Secured, Tls};
+use crate::wire::codec::Seal;
+use crate::wire::tcp_frames::{HELLO_MAX, read, write};
 use futures_util::future::{join_all, select_all};
 use futures_util::{StreamExt, stream};
+use paxos_client::tls_errors::of_io;
 use paxos_model::identity::Vacancy;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -85,11 +86,13 @@ async fn ask(member: &str, question: Question, tls: Option<&Tls>) -> Result<Answ
 
 async fn ask_on(stream: TcpStream, member: &str, question: Question, tls: Option<&Tls>) -> Result<Answer, String> {
     let mut stream = match tls {
-        Some(tls) => tls.connect(stream, &tls.names_of(0, split(member).map(|(host, _)| host))).await?,
+        Some(tls) => {
+            tls.connect(stream, &tls.names_of(0, split(member).map(|(host, _)| host))).await.map_err(|it| of_io(&it))?
+        }
         None => Secured::plain(stream),
     };
     let question = postcard::to_stdvec(&(MARK, question)).expect("a question has a form in bytes");
-    write(&mut stream, &question).await.map_err(|error| tls::of_io(&error))?;
+    write(&mut stream, &question).await.map_err(|error| of_io(&error))?;
     let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await.ok();
     let foreign = "it does not answer as a node of this store does. It may be etcd, with which this store forms no \
                    cluster, or differ in its use of TLS, or refuse the certificate for peers";
@@ -102,12 +105,16 @@ pub async fn find_place(
     members: &[String],
     own: &[String],
     founder: (u64, u64),
-    config: &Config,
+    config: &Options,
 ) -> Result<Place, String> {
     let first = own.first().ok_or("the node has no address for peers")?;
     let questions = Vec::from_iter(members.iter().flat_map(|member| own.iter().map(move |own| (member, own))));
-    let tls =
-        config.serving().peer_tls.map(|(options, rules)| tls::open(config, (&options, rules), 0, first)).transpose()?;
+    let tls = config
+        .serving
+        .peer_tls
+        .clone()
+        .map(|(options, rules)| tls::open(config, (&options, rules), 0, first))
+        .transpose()?;
     let (begin, mut logged) = (Instant::now(), String::new());
     let mut answer_time = ANSWER_TIME;
     loop {
@@ -169,13 +176,17 @@ pub async fn find_place(
 pub async fn find_founder(
     others: &[String],
     (own, listeners): (&str, &Listeners),
-    config: &Config,
+    config: &Options,
 ) -> Result<Option<String>, String> {
     if others.is_empty() {
         return Ok(None);
     }
-    let tls =
-        config.serving().peer_tls.map(|(options, rules)| tls::open(config, (&options, rules), 0, own)).transpose()?;
+    let tls = config
+        .serving
+        .peer_tls
+        .clone()
+        .map(|(options, rules)| tls::open(config, (&options, rules), 0, own))
+        .transpose()?;
     let until_found = async |other: &String| {
         while !ask(other, (own.into(), (0, 0)), tls.as_ref()).await.is_ok_and(|it| it.cluster == config.cluster) {
             sleep(PAUSE).await;

@@ -12,7 +12,7 @@
 //! 3. `tcp.rs` and `udp.rs`: the peer's queue task takes the message out of the queue and sends it.
 //! 4. At the peer, a task of `tcp.rs` or `udp.rs` receives the message; over TCP it is a frame
 //!    (`wire/tcp_frames.rs`). `wire/codec/mod.rs` decodes it within a bounded amount of memory
-//!    (`wire/element_limit.rs`), and checks its keys and values (`wire/client_limits.rs`).
+//!    (`util/element_limit.rs`), and checks its keys and values (`wire/client_limits.rs`).
 //! 5. The message is queued for the peer's node loop, by
 //!    [`NodeHandle::deliver`](crate::node::NodeHandle::deliver).
 
@@ -20,28 +20,28 @@
 pub mod joining;
 mod network;
 pub(crate) mod peers;
+pub(crate) mod probe;
 pub mod tcp;
 pub(crate) mod thread;
 pub mod udp;
-pub(crate) mod wire;
 
-pub use crate::config::Kind;
+pub use crate::identity::address_book::AddressBook;
 pub use crate::identity::pins;
 #[doc(hidden)]
 pub use crate::identity::predecessors;
+pub(crate) use crate::identity::roster::Own;
+pub use crate::options::Kind;
+pub use crate::wire::codec;
+pub use crate::wire::rejection::Rejection;
+pub use crate::wire::versions;
+pub use crate::wire::versions::PeerVersions;
 pub use network::Network;
-pub use peers::address_book::AddressBook;
 pub(crate) use peers::follow::{follow_log, follow_store};
 pub use peers::peer_queue::PeerQueues;
-pub(crate) use peers::roster::Own;
-pub use wire::codec;
-pub use wire::rejection::Rejection;
-pub use wire::versions;
-pub use wire::versions::PeerVersions;
 #[doc(hidden)]
 pub use {
-    crate::identity::other_clusters::ClusterSketch, crate::identity::probe::answers,
-    crate::identity::probe::has_quorum, crate::identity::refused_stores::RefusedStores, peers::roster::Roster,
+    crate::identity::other_clusters::ClusterSketch, crate::identity::refused_stores::RefusedStores,
+    crate::identity::roster::Roster, crate::transport::probe::answers, crate::transport::probe::has_quorum,
 };
 
 // The names that these types have in the first release.

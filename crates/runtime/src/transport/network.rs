@@ -2,19 +2,21 @@
 
 use super::peers::peer_queue::PeerQueues;
 use super::udp;
-use super::wire::codec::{self, Encoded, MESSAGE_MAX};
-use super::wire::versions::PeerVersions;
 use crate::MessageOf;
-use crate::config::Kind;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
+use crate::machine::in_bytes;
+use crate::node::Addressed;
 use crate::node::{Links, Peers};
+use crate::options::Kind;
 use crate::telemetry::log_throttle::dropped;
+use crate::wire::codec::{self, Encoded, MESSAGE_MAX};
+use crate::wire::versions::PeerVersions;
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::room::Report;
+use smallvec::SmallVec;
 use stateright::actor::Id;
-use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -62,12 +64,16 @@ impl<M: Hosted> Peers<M> for Network<M> {
         self.queue(messages, Some(report));
     }
 
+    fn send_addressed(&self, messages: Addressed<M>, report: Report) {
+        self.queue(messages, Some(report));
+    }
+
     fn links(&self) -> Option<Arc<Links>> {
         Some(self.tcp.links.clone())
     }
 
     fn send_probe(&self, dst: Id, body: Vec<u8>) {
-        self.tcp.push(dst, &[body.into()]);
+        self.tcp.push(dst, [&body.into()].into_iter());
     }
 
     fn send_delegation(&self, dst: Id, body: Vec<u8>) -> bool {
@@ -76,8 +82,12 @@ impl<M: Hosted> Peers<M> for Network<M> {
 }
 
 impl<M: Hosted> Network<M> {
-    fn queue(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Option<Report>) {
-        let mut by_tcp: BTreeMap<Id, Vec<Encoded>> = BTreeMap::new();
+    fn queue(
+        &self,
+        messages: impl IntoIterator<Item = (impl IntoIterator<Item = Id>, MessageOf<M>)>,
+        report: Option<Report>,
+    ) {
+        let mut by_tcp = SmallVec::<[(Id, Encoded); 8]>::new();
         for (to, message) in messages {
             let Some(encoded) = codec::encode_for::<M>(&message) else {
                 dropped("too_large", format_args!("a message to a peer has more than {MESSAGE_MAX} bytes"));
@@ -86,23 +96,23 @@ impl<M: Hosted> Network<M> {
             // A datagram names only the number of its receiver. A late promise could reach the store
             // that has replaced the candidate, and let it lead in the same ballot.
             let is_promise = matches!(message, Message::Promise { .. });
-            let reported = report.filter(|_| Report::goes_with::<M>(&message));
-            let reported: Option<Encoded> = reported.map(|report| codec::with_report(&encoded, &report).into());
-            let reported = reported.filter(|reported| reported.len() <= MESSAGE_MAX);
-            let bare: Encoded = encoded.into();
+            let (length, report) = (encoded.len(), report.filter(|_| Report::goes_with::<M>(&message)));
+            let whole = Encoded::from(report.iter().fold(encoded, |bytes, report| in_bytes(report, bytes)));
             for dst in to.into_iter().filter(|dst| self.versions.can_read(*dst, &message)) {
-                let encoded = reported.as_ref().filter(|_| self.versions.reads_reports(dst)).unwrap_or(&bare);
+                let has_report = self.versions.reads_reports(dst) && whole.len() <= MESSAGE_MAX;
+                let encoded = whole.slice(..if has_report { whole.len() } else { length });
                 let fits = !is_promise && encoded.len() <= udp::BODY_MAX;
                 let by_udp = self.kind == Kind::Udp && self.tcp.links.takes_datagram(dst, fits);
                 let reached = by_udp.then(|| self.tcp.reached(dst)).flatten();
                 if by_udp && (reached.is_some() || !self.awaits_handshake) {
                     self.udp.set_reached(dst, reached);
-                    self.udp.push(dst, std::slice::from_ref(encoded));
+                    self.udp.push(dst, [&encoded].into_iter());
                 } else {
-                    by_tcp.entry(dst).or_default().push(encoded.clone());
+                    by_tcp.push((dst, encoded));
                 }
             }
         }
-        by_tcp.into_iter().for_each(|(dst, encoded)| self.tcp.push(dst, &encoded));
+        by_tcp.sort_by_key(|(dst, _)| *dst);
+        by_tcp.chunk_by(|a, b| a.0 == b.0).for_each(|all| self.tcp.push(all[0].0, all.iter().map(|(_, it)| it)));
     }
 }

@@ -7,23 +7,25 @@
 //! reason why it rejects the node. After that come frames, each with one message.
 
 use super::joining;
-use super::peers::address_book::AddressBook;
 use super::peers::peer_queue::{PeerQueueEnd, PeerQueues};
 use super::peers::reach::{Call, NotReached, Reached, limit_stalls, reach};
-use super::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
-use super::wire::handshake::Handshake;
-use super::wire::rejection::Rejection;
-use super::wire::tcp_frames::{HELLO_MAX, SILENT, read, read_observed, write};
-use super::wire::versions::{NEWEST, Versions};
 use crate::addresses::{Listeners, Name};
-use crate::config::split;
-use crate::identity::introduction::Refused;
+pub use crate::compat::start::connect_tcp as connect;
+use crate::identity::address_book::AddressBook;
+use crate::identity::handshake::Handshake;
 use crate::identity::pins::{Pins, id};
-use crate::identity::probe::rival_answers;
+use crate::identity::verification::Refused;
 use crate::machine::Hosted;
+use crate::memory::Gauge;
 use crate::node::NodeHandle;
+use crate::options::split;
 use crate::telemetry::log_throttle::{self, LossReasons, dropped};
 use crate::tls::{self, Material, Secured, Shown};
+use crate::transport::probe::rival_answers;
+use crate::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
+use crate::wire::rejection::Rejection;
+use crate::wire::tcp_frames::{HELLO_MAX, SILENT, read, read_observed, write};
+use crate::wire::versions::{NEWEST, Versions};
 use paxos_model::identity::lineage::{are_different_restores, are_related, descends_from};
 use paxos_model::identity::{Contact, Refusal};
 use stateright::actor::Id;
@@ -59,10 +61,10 @@ const WRITE_BYTES: usize = 256 << 10;
 /// How the requests of gRPC and of etcd's JSON gateway begin.
 const CLIENT_REQUESTS: [&[u8; 8]; 2] = [b"PRI * HT", b"POST /v3"];
 
-/// Starts the queue task of each peer, which connects to the peer and sends what is queued for it.
-pub fn connect(book: &Arc<AddressBook>, pins: &Arc<Pins>) -> PeerQueues {
+/// Starts a queue and a sending task for each peer.
+pub(crate) fn queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -> PeerQueues {
     let (of_book, pins) = (book.clone(), pins.clone());
-    PeerQueues::new(book, move |node, address, end| {
+    PeerQueues::new(book, memory, move |node, address, end| {
         tokio::spawn(send_to(node, address, end, of_book.clone(), pins.clone()));
     })
 }
@@ -385,10 +387,11 @@ async fn receive_frames<M: Hosted>(
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
     let shown = Shown::of(pins.tls.as_ref(), &stream);
     let links = to.upgrade()?.node.links.clone();
+    let (mut body, received_bytes) = (Vec::new(), metrics::counter!("paxos_peer_received_bytes_total"));
     let mut stream = BufReader::with_capacity(WRITE_BYTES, stream);
     loop {
         let observe = |sizes, waited, now| links.arrived(id(peer), sizes, waited, now);
-        let body = match read_observed(&mut stream, seal, MESSAGE_MAX, observe).await {
+        body = match read_observed(&mut stream, seal, MESSAGE_MAX, body, observe).await {
             Ok(body) => body,
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Some(Ok(("frame", error.to_string()))),
             Err(_) => return None,
@@ -406,7 +409,7 @@ async fn receive_frames<M: Hosted>(
         if body.is_empty() {
             continue;
         }
-        metrics::counter!("paxos_peer_received_bytes_total").increment(body.len() as u64);
+        received_bytes.increment(body.len() as u64);
         if links.take_probe(id(peer), &body, Instant::now().into_std()) {
             continue;
         }
@@ -416,7 +419,7 @@ async fn receive_frames<M: Hosted>(
             }
             return Some(Ok(("undecodable", format!("{} bytes are no message", body.len()))));
         };
-        if !to.upgrade()?.node.deliver_envelope(id(peer), envelope) {
+        if !to.upgrade()?.node.deliver_envelope(id(peer), envelope, true) {
             dropped("inputs_full", "too many messages wait for the node");
         }
     }

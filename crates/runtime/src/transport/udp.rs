@@ -1,14 +1,16 @@
 //! Messages over UDP: each datagram holds an introduction and one message.
 
-use super::peers::address_book::AddressBook;
 use super::peers::peer_queue::{PeerQueueEnd, PeerQueues};
-use super::wire::codec::{self, HEADER, Hello, Seal};
 use crate::addresses::Name;
-use crate::identity::introduction::Refused;
+pub use crate::compat::start::connect_udp as connect;
+use crate::identity::address_book::AddressBook;
 use crate::identity::pins::Pins;
+use crate::identity::verification::Refused;
 use crate::machine::Hosted;
+use crate::memory::Gauge;
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle::dropped;
+use crate::wire::codec::{self, HEADER, Hello, Seal};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -65,20 +67,18 @@ impl UdpSockets {
     }
 }
 
-/// Starts the queue task of each peer, which sends datagrams from `sockets`.
-pub fn connect(book: &Arc<AddressBook>, sockets: impl Into<UdpSockets>) -> PeerQueues {
-    let sockets = sockets.into();
+/// Starts a queue and a sending task for each peer.
+pub(crate) fn queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge) -> PeerQueues {
     let me = book.me.clone();
-    PeerQueues::new(book, move |node, address, end| {
-        let hello = Hello { to: node, ..me.clone() };
-        tokio::spawn(send_to(address, end, hello, sockets.clone()));
+    PeerQueues::new(book, memory, move |node, address, end| {
+        tokio::spawn(send_to(address, end, Hello { to: node, ..me.clone() }, sockets.clone()));
     })
 }
 
 /// Sends what is queued for one peer, until the queue is closed.
 async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets: UdpSockets) {
     let hello = postcard::to_stdvec(&hello).expect("a hello has a form in bytes");
-    let mut name = Name::new(address.clone());
+    let (mut name, sent_bytes) = (Name::new(address.clone()), metrics::counter!("paxos_peer_sent_bytes_total"));
     // Use the first resolved address until a TCP connection shows which one works.
     let mut first: Option<SocketAddr> = None;
     let mut looked_up: Option<Instant> = None;
@@ -96,7 +96,7 @@ async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets
             None => Err(io::Error::other("its name has no address yet")),
         };
         match sent {
-            Ok(length) => metrics::counter!("paxos_peer_sent_bytes_total").increment(length as u64),
+            Ok(length) => sent_bytes.increment(length as u64),
             Err(error) => dropped("unreachable", format_args!("{address}/udp: {error}")),
         }
     }
@@ -142,7 +142,7 @@ fn take<M: Hosted>(datagram: &[u8], book: &AddressBook, pins: &Pins, node: &Node
     let envelope =
         codec::decode_envelope::<M>(message).ok_or_else(fault("undecodable", "its message cannot be decoded"))?;
     node.links.arrived(src, (message.len(), message.len()), Duration::ZERO, Instant::now().into_std());
-    if node.deliver_envelope(src, envelope) {
+    if node.deliver_envelope(src, envelope, true) {
         Ok(())
     } else {
         Err(fault("inputs_full", "too many messages wait for the node")())

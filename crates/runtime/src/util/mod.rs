@@ -1,5 +1,6 @@
 //! Helpers that know nothing of a node.
 
+pub(crate) mod element_limit;
 pub mod private_files;
 pub mod strict_json;
 

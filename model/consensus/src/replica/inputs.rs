@@ -114,6 +114,26 @@ pub struct Flow {
     /// Whether a chunk is still under way. The tick then does not count against the patience for
     /// snapshot transfers.
     pub awaits_chunk: bool,
+    /// Whom a leader's tick asks to take over.
+    #[serde(default, skip_serializing_if = "Successor::is_unmeasured")]
+    pub successor: Successor,
+}
+
+/// The node knows which voter is nearest, and how long each may take to answer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Successor {
+    /// A leader that will not vote any more picks one itself.
+    #[default]
+    Unmeasured,
+    /// No hand-over is wanted, or the voter that was asked last still has time.
+    Nobody,
+    Voter(Id),
+}
+
+impl Successor {
+    fn is_unmeasured(&self) -> bool {
+        *self == Successor::Unmeasured
+    }
 }
 
 /// The proposals in the slots `from..below` for which `voter` has not voted.

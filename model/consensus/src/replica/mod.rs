@@ -343,7 +343,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             }
             Role::Leading(_) => self.resend_leader(),
         }
-        self.hand_over_if_removed();
+        self.ask_successor();
         self.ask_voters();
         self.compare_states();
         self.resend_requests();

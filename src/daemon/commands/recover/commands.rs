@@ -1,12 +1,12 @@
 //! The commands that start the nodes of a recovered cluster.
 
 use super::Target;
-use crate::config::{Config, Listen};
 use crate::daemon::commands::recovered_members::{self, Addresses, host};
 use crate::daemon::output::print_line;
 use crate::daemon::started_with::{StartedWith, absolute};
 use crate::join_command::{is_loopback, join_command, option};
 use crate::tls::names;
+use paxos_runtime::options::{Listen, Options};
 
 pub(super) struct Commands {
     pub(super) name: String,
@@ -15,7 +15,7 @@ pub(super) struct Commands {
     pub(super) node: u64,
     pub(super) own: Addresses,
     pub(super) others: Vec<(u64, Addresses)>,
-    pub(super) config: Config,
+    pub(super) config: Options,
     pub(super) started: StartedWith,
     pub(super) target: Target,
 }
@@ -86,7 +86,7 @@ impl Commands {
 }
 
 /// The options of `node join` with which a node at these `addresses` runs as it did before.
-fn options_to_keep(config: &Config, started: &StartedWith, addresses: &Addresses) -> String {
+fn options_to_keep(config: &Options, started: &StartedWith, addresses: &Addresses) -> String {
     let Listen { rpc, http } = started.listen();
     let listens = [rpc.as_deref().unwrap_or(&addresses[0]), http.as_deref().unwrap_or(&addresses[1])];
     let is_insecure = config.tls.is_none() && !listens.iter().all(|address| is_loopback(address));

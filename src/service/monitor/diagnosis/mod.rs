@@ -16,8 +16,8 @@ mod tests;
 pub use findings::{Finding, Severity};
 
 use paxos_model::replica::configuration::Configuration;
-use paxos_runtime::config::WINDOW_MAX;
 use paxos_runtime::node::vitals::{Event, EventKind, LAG_TIME};
+use paxos_runtime::options::WINDOW_MAX;
 use serde::Serialize;
 use serde_json::Value;
 use status::Status;

@@ -131,7 +131,8 @@ impl Disk {
             Under::Lmdb(store, path, node) => {
                 // A process must not open an LMDB environment twice.
                 *store = None;
-                let opened = DiskStore::with_limits(path, CLUSTER, *node, BYTES_MAX, Limits::SMALL);
+                let opened =
+                    DiskStore::with_limits(path, CLUSTER, *node, BYTES_MAX, (Limits::SMALL, Default::default()));
                 *store = Some(Box::new(opened.map_err(|error| error.to_string())?));
             }
         }

@@ -4,7 +4,7 @@ use super::clients::Client;
 use super::faults::{Fault, Whom, Written};
 use super::life::{DOWN, Event, Life};
 use super::node::Node;
-use paxos::node::Order;
+use paxos::node::Job;
 use paxos::storage::Store;
 
 impl Life {
@@ -128,7 +128,7 @@ impl Life {
     pub(super) fn crash(&mut self, id: usize, written: Written) -> Result<(), String> {
         let node = &mut self.nodes[id];
         let Some(up) = &mut node.up else { return Ok(()) };
-        if let Some(value) = up.order.as_ref().and_then(Order::saves) {
+        if let Some(value) = up.order.as_ref().and_then(Job::saves) {
             if written == Written::All && node.disk.commit(value).is_ok() {
                 let value = value.clone();
                 self.record.count("commits written at a crash");

@@ -20,7 +20,7 @@ use super::watch::Watch;
 use crate::judge::{self, history::History};
 use crate::outbox::Outbox;
 use crate::random::Random;
-use paxos::node::{OutputRouter, Peers, ReplicaDriver, Report, Settings};
+use paxos::node::{Outcome as Ended, OutputRouter, Peers, ReplicaDriver, Settings};
 use paxos::storage::Store;
 use paxos::transport::codec;
 use paxos_model::identity::Identity;
@@ -358,7 +358,7 @@ impl Life {
         let had = up.driver.status().snapshot;
         let installed = up.drain(now);
         up.driver.run_timers(now);
-        let order = up.driver.next_order(now);
+        let order = up.driver.next_job(now);
         if installed {
             self.record.count("snapshots installed");
         } else if up.driver.status().snapshot != had {
@@ -408,18 +408,18 @@ impl Life {
         let order = up.order.take().expect("the disk is done with what it was asked");
         let to_save = order.saves().cloned();
         disk.outputs = Some(Outputs::new(up.outbox.clone(), up.router.clone()));
-        let report = order.carry_out_with(disk, &up.router, &|| now);
+        let report = order.run(disk, &up.router, &|| now);
         disk.outputs = None;
         if disk.seen_before {
             return Err(format!("durable before visible: node {id} sends or answers before it has stored {to_save:?}"));
         }
-        let (kind, committed) = match &report {
-            Report::Committed(_, value, _) => ("commits", Some(value.clone())),
-            Report::Full { .. } => ("commits without space", None),
-            Report::Failed(_) => ("failed commits", disk.committed.clone()),
-            Report::Room(..) => ("probes for space", None),
+        let (kind, committed) = match &report.outcome {
+            Ended::Committed(_, value) => ("commits", Some(value.clone())),
+            Ended::Full { .. } => ("commits without space", None),
+            Ended::Failed(_) => ("failed commits", disk.committed.clone()),
+            Ended::Probed { .. } => ("probes for space", None),
         };
-        if let Report::Committed(_, value, _) = &report
+        if let Ended::Committed(_, value) = &report.outcome
             && disk.committed.as_ref() != Some(value)
         {
             return Err(format!("what was committed is stored: {value:?}, and not {:?}", disk.committed));
@@ -442,7 +442,7 @@ impl Life {
         let now = self.instant();
         let Some(Node { up: Some(up), .. }) = self.awake(id, process, Event::Report) else { return Ok(()) };
         let report = up.report.take().expect("the disk reports each order once");
-        let stops = up.driver.take_report(report, now);
+        let stops = up.driver.complete(report, now);
         self.record.event(self.now, ("report", id), || format!("node {id} hears of its disk"));
         if stops.is_err() {
             up_close(&mut self.nodes[id]);

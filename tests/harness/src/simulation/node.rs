@@ -5,7 +5,7 @@ use super::gate::Gate;
 use super::level_2::Expirer;
 use super::{Msg, Time};
 use crate::outbox::Outbox;
-use paxos::node::{NumberedRequest, Order, OutputRouter, ReplicaDriver, Report};
+use paxos::node::{Completion, Job, NumberedRequest, OutputRouter, ReplicaDriver};
 use paxos_model::identity::Record;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::mvcc::dispatcher::Dispatcher;
@@ -26,8 +26,8 @@ pub(super) struct Up {
     pub(super) requests: VecDeque<NumberedRequest<Mvcc>>,
     pub(super) local_reads: VecDeque<NumberedRequest<Mvcc>>,
     /// The work that the disk is doing.
-    pub(super) order: Option<Order<Mvcc>>,
-    pub(super) report: Option<Report<Mvcc>>,
+    pub(super) order: Option<Job<Mvcc>>,
+    pub(super) report: Option<Completion<Mvcc>>,
     /// When the loop runs next.
     pub(super) turn: Option<Time>,
     /// `None` in a run without identities.

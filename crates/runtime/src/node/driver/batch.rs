@@ -15,25 +15,27 @@ use paxos_model::kv::Kv;
 use paxos_model::replica::executor::Executor;
 use stateright::actor::Id;
 
+/// The messages of some steps, in order.
+#[derive(Debug, Default)]
+pub(crate) struct Outputs<M: Hosted> {
+    pub(crate) messages: Vec<(Id, MessageOf<M>)>,
+    /// Their number, with those that do not leave. The trace counts all.
+    pub(crate) count: usize,
+}
+
 /// The outputs of consecutive steps, in order, divided at the first save among them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Batch<M: Hosted = Kv> {
     /// Messages that no save of this batch precedes. They may leave once all earlier batches are
     /// synced.
-    pub(crate) before_save: Vec<(Id, MessageOf<M>)>,
+    pub(crate) before_save: Outputs<M>,
     /// Messages that follow a save of this batch. They may leave once `save` is synced, too.
-    pub(crate) after_save: Vec<(Id, MessageOf<M>)>,
+    pub(crate) after_save: Outputs<M>,
     /// The durable state from the latest save in this batch. A replica saves its whole durable
     /// state each time, so the latest save replaces the earlier ones.
     pub(crate) save: Option<StoredOf<M>>,
     /// The applied state, if the store has asked for it.
     pub(crate) applied: Option<Box<Executor<M>>>,
-}
-
-impl<M: Hosted> Default for Batch<M> {
-    fn default() -> Self {
-        Batch { before_save: Vec::new(), after_save: Vec::new(), save: None, applied: None }
-    }
 }
 
 impl<M: Hosted> Batch<M> {
@@ -43,13 +45,15 @@ impl<M: Hosted> Batch<M> {
         self.save = Some(value);
     }
 
-    /// Records that a step sends `message` to `dst`.
-    pub(crate) fn send(&mut self, dst: Id, message: MessageOf<M>) {
-        if self.save.is_some() { self.after_save.push((dst, message)) } else { self.before_save.push((dst, message)) }
+    /// Records that a step sends a message, which is `None` if it does not leave.
+    pub(crate) fn send(&mut self, message: Option<(Id, MessageOf<M>)>) {
+        let outputs = if self.save.is_some() { &mut self.after_save } else { &mut self.before_save };
+        outputs.messages.extend(message);
+        outputs.count += 1;
     }
 
     /// The number of messages that wait in this batch.
     pub(crate) fn len(&self) -> usize {
-        self.before_save.len() + self.after_save.len()
+        self.before_save.count + self.after_save.count
     }
 }

@@ -2,8 +2,9 @@
 //! [`paxos_model::replica::room`].
 
 use crate::machine::Hosted;
-use crate::memory::headroom::{self, Headroom};
-use crate::memory::{self, Pressure};
+use crate::memory::Gauge;
+use crate::memory::Headroom;
+use crate::memory::Pressure;
 use crate::storage::{Store, Usage};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::room::{Grant, Report, Room};
@@ -61,10 +62,10 @@ impl Granted {
     }
 
     /// The report for the peers.
-    pub(crate) fn report(&self) -> Report {
+    pub(crate) fn report(&self, memory: Gauge) -> Report {
         let mut report = self.grant.report;
         // A value that needs this node's vote, and that it then drops, would block the deletes.
-        if headroom::now() != Headroom::Enough && memory::pressure() == Pressure::Exhausted {
+        if memory.headroom() != Headroom::Enough && memory.pressure() == Pressure::Exhausted {
             report.credit.bytes = 0;
         }
         // It may have caught up in memory alone, beside a store that is nearly empty.

@@ -3,9 +3,10 @@
 use super::{ReplicaDriver, Step, is_learner};
 use crate::machine::Hosted;
 use crate::memory::Pressure;
+use crate::node::Common;
 use paxos_model::replica::inputs::Measurements;
-use paxos_model::replica::message::{Act, Message};
-use paxos_model::replica::{State, Timer};
+use paxos_model::replica::message::Act;
+use paxos_model::replica::{Role, State, Timer};
 use std::time::Instant;
 
 /// So much of the log's tail stays, however small the state is.
@@ -28,7 +29,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         match step {
             Step::Timer(Timer::Flush) => {
                 measured.flow = self.flow.as_ref().map(|flow| flow.flush(state, now));
-                measured.credit = self.reports.credit(&self.replica, state);
+                // A flush of reads alone proposes nothing.
+                let has_entries = matches!(&state.role, Role::Leading(leader) if !leader.queue.is_empty());
+                if has_entries || !state.gateway.writes.is_empty() || !Common::of(&state.executor).is_complete {
+                    measured.credit = self.reports.credit(&self.replica, state);
+                }
                 // A value that this node has admitted cannot be refused any more, and would wait
                 // until its deadline. Memory is kept free for it, and no further one is admitted.
                 let is_value = |act: &Act<M::Command>| matches!(act, Act::Apply(it) if M::brings_values(it));
@@ -50,9 +55,8 @@ impl<M: Hosted> ReplicaDriver<M> {
                 self.reports.age();
                 self.reports.note(self.id, self.space.granted.grant.report);
             }
-            Step::Message(_, Message::Part { .. }) => {}
             Step::Message(src, message) => {
-                measured.window = self.flow.as_mut().and_then(|flow| flow.receive(*src, message, state))
+                measured.window = self.flow.as_mut().and_then(|flow| flow.receive(*src, message, state, now))
             }
             Step::Timer(Timer::Deadline(_)) => {}
         }

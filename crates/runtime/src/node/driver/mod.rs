@@ -13,23 +13,23 @@ pub(crate) mod keepalive;
 mod measurements;
 pub(crate) mod output_router;
 mod own_messages;
-pub(crate) mod pacing;
+pub(super) mod quick;
 mod requests;
 mod status;
 pub(crate) mod timers;
 
-use super::flow::FlowControl;
+use super::flow::{FlowControl, is_leaving_leader};
+use crate::errors::Failure;
 use crate::machine::{Hosted, Intake};
 use crate::memory::Pressure;
 use crate::storage::{self, Usage};
 use crate::telemetry::log_throttle::dropped;
 use crate::{MessageOf, StoredOf};
 use batch::Batch;
-use disk::{Order, Report};
+use disk::{Completion, Job, Outcome};
 use disk_space::DiskSpace;
-use output_router::{Envelope, NOBODY, OutputRouter};
+use output_router::{Envelope, OutputRouter};
 use own_messages::OwnMessages;
-use pacing::Pace;
 use paxos_model::identity::Participation;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
@@ -38,13 +38,12 @@ use paxos_model::replica::message::{Message, Request};
 use paxos_model::replica::retained::Retained;
 use paxos_model::replica::room::{self, Reports};
 use paxos_model::replica::unsaved::Unsaved;
-use paxos_model::replica::{Options, Replica, Role, State, Timer};
+use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Command as Output, Id, Out};
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use timers::Timers;
 
@@ -71,13 +70,6 @@ pub struct Settings {
     pub inputs_max: usize,
 }
 
-/// Whether the disk is carrying out an order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Disk {
-    Idle,
-    Busy,
-}
-
 /// Runs a replica: keeps its timers, and holds back its outputs until the state that they depend on
 /// is saved.
 ///
@@ -98,7 +90,7 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     flow: Option<FlowControl<M>>,
     batch: Batch<M>,
     to_self: OwnMessages<M>,
-    disk: Disk,
+    awaits_disk: bool,
     space: DiskSpace<M>,
     /// What the nodes have said about their space.
     reports: Reports,
@@ -117,6 +109,7 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     /// See [`ReplicaDriver::free_log`].
     frees_log: bool,
     pressure: Pressure,
+    store_wants_applied: bool,
 }
 
 fn is_learner<M: Hosted>(state: &State<M>, node: Id) -> bool {
@@ -152,9 +145,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         router.vitals.set_timeouts(super::Timeouts::configured(&settings.options), Default::default());
         router.granted().follow(usage);
         let granted = *router.granted();
-        let flow =
-            router.peers.links().map(|links| FlowControl::new(settings.id, settings.options.clone(), links, seed, now));
-        *router.pace() = flow.is_some().then(|| Pace::new(settings.options.resend).into());
+        let shared = router.peers.links().map(|links| (links, router.outbound.clone(), router.memory));
+        let flow = shared.map(|shared| FlowControl::new(settings.id, settings.options.clone(), shared, seed, now));
         let mode = if flow.is_some() { Mode::CURRENT } else { Mode::WITHOUT_LINKS };
         let mut driver = ReplicaDriver {
             replica: Replica::new(settings.configuration.clone(), settings.options.clone()).in_mode(mode),
@@ -164,7 +156,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             flow,
             batch: Batch::default(),
             to_self: OwnMessages::default(),
-            disk: Disk::Idle,
+            awaits_disk: false,
             space: DiskSpace::new(granted, now),
             reports: Reports::default(),
             free_at_quorum: None,
@@ -177,6 +169,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             intake: Intake::default(),
             frees_log: false,
             pressure: Pressure::Low,
+            store_wants_applied: false,
         };
         driver.start_replica(&stored, now);
         driver.follow_space(usage);
@@ -187,7 +180,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     fn start_replica(&mut self, stored: &Option<StoredOf<M>>, now: Instant) {
         self.timers.clear();
         self.flow.iter_mut().for_each(FlowControl::restart);
-        self.router.keepalive().follow(None);
+        self.router.outbound.lock().restart();
         self.stored = stored.clone().unwrap_or_default();
         self.unsaved = Unsaved::default();
         self.has_progressed = true;
@@ -233,7 +226,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.free_at_quorum.take_if(|_| !matches!(step, Step::Message(_, Message::Request { .. })));
         self.replica.measure(measured);
         let (followed, applied) = (state.following, state.executor.applied);
-        let was_leaving = self.is_leaving_leader(&state);
+        let was_leaving = is_leaving_leader(self.id, &state);
         let before = self.space.is_full().then(|| state.clone());
         let mut cow = Cow::Owned(state);
         let mut out = Out::new();
@@ -264,7 +257,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.has_progressed |= applied == 0 || state.executor.applied != applied;
         let waits = !state.gateway.writes.is_empty() || !state.gateway.reads.is_empty();
         if state.following != followed {
-            self.router.keepalive().follow(state.following);
+            self.router.outbound.lock().follow(state.following);
             self.flow.iter_mut().for_each(|flow| flow.follow(&state, now));
         }
         if is_from_peer && out.iter().any(|output| matches!(output, Output::Send(_, Message::Reply { .. }))) {
@@ -274,7 +267,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let asks_again = waits && state.following.is_some() && state.following != followed;
         // With fast disks a removal is complete before the next tick. Then the peers would refuse
         // the hand-over, and wait for an election timeout.
-        let hands_over = !was_leaving && self.is_leaving_leader(&state);
+        let hands_over = !was_leaving && is_leaving_leader(self.id, &state);
         self.state = Some(state);
         self.carry_out(out, now);
         self.count_operations(applied);
@@ -324,15 +317,13 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
-    fn is_leaving_leader(&self, state: &State<M>) -> bool {
-        let settings = state.executor.settings.as_ref();
-        matches!(state.role, Role::Leading(_)) && settings.is_some_and(|it| !it.latest().is_voter(self.id))
-    }
-
     /// Sets the timers of a step at once, and puts its save and its messages into the batch. The
     /// save goes first, because no message of the step may leave before it is synced.
     fn carry_out(&mut self, out: Out<Replica<M>>, now: Instant) {
-        let mut sends = Vec::new();
+        if let Some(Output::Save(value)) = out.iter().rfind(|output| matches!(output, Output::Save(_))) {
+            self.batch.save(value.clone());
+        }
+        let state = self.state.as_ref().expect("the state is back after every step");
         for output in out {
             match output {
                 Output::SetTimer(timer, range) => {
@@ -343,16 +334,15 @@ impl<M: Hosted> ReplicaDriver<M> {
                 Output::CancelTimer(timer) => {
                     self.timers.cancel(&timer);
                 }
-                Output::Save(value) => self.batch.save(value),
-                Output::Send(dst, message) => sends.push((dst, message)),
+                Output::Save(_) => {}
+                Output::Send(client, reply @ Message::Reply { .. }) => self.batch.send(Some((client, reply))),
+                Output::Send(dst, message) => {
+                    let measured = self.flow.as_mut().map(|flow| flow.note_sent(dst, &message, state));
+                    let leaves = dst == self.id || self.router.outbound.lock().admits((dst, &message), state, measured);
+                    self.batch.send(leaves.then_some((dst, message)));
+                }
                 Output::ChooseRandom(..) => unreachable!("a replica makes no random choice"),
             }
-        }
-        let state = self.state.as_ref().expect("the state is back after every step");
-        for (dst, message) in sends {
-            let passes = self.flow.as_mut().is_none_or(|flow| flow.passes(dst, &message, state));
-            let dst = if passes { dst } else { Id::from(NOBODY) };
-            self.batch.send(dst, message);
         }
     }
 
@@ -408,11 +398,10 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Saves the decisions that a recovery from this disk would lack, since the node is stopping.
     pub(super) fn save_learned(&mut self, now: Instant) {
-        let (durable, waiting) = (self.state().durable.clone(), self.batch.after_save.len());
+        self.router.outbound.lock().is_closed = true;
+        let durable = self.state().durable.clone();
         if self.unsaved.stop(self.replica.mode(), &self.stored, &durable) && !self.space.is_full() {
             self.step(Step::Timer(Timer::Resend), now);
-            // The node may be fenced.
-            self.batch.after_save[waiting..].iter_mut().for_each(|(dst, _)| *dst = Id::from(NOBODY));
         }
     }
 
@@ -436,34 +425,18 @@ impl<M: Hosted> ReplicaDriver<M> {
             }
             self.free_at_quorum = None;
         }
-        if matches!(message, Message::Forward { .. } | Message::ReadIndex { .. }) {
-            self.router.pace().iter_mut().for_each(|pace| pace.note_forwarded(now));
-        }
-        self.router.round_trips().received::<M>(src, &message, now);
+        self.router.round_trips.received::<M>(src, &message, now);
         self.deliver(src, message, now);
     }
 
     /// Asks the replica to let another node lead: `to`, or the nearest voter that has caught up.
-    pub fn hand_over(&mut self, to: Option<Id>, now: Instant) {
+    pub fn hand_over(&mut self, mut to: Option<Id>, now: Instant) {
         if let (Some(flow), Some(state)) = (&mut self.flow, &self.state) {
             flow.begin_handover(to, state, now);
-            if to.is_none() {
-                return self.continue_handover(now);
-            }
+            let Some(first) = to.or_else(|| flow.next_successor(state, &self.router.vitals, now)) else { return };
+            to = Some(first);
         }
         self.deliver(Id::from(CLIENT), Message::HandOver { to }, now);
-    }
-
-    /// Asks the next voter to take over, if that is due.
-    fn continue_handover(&mut self, now: Instant) {
-        let is_leaving = self.is_leaving_leader(self.state());
-        let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return };
-        if is_leaving {
-            flow.begin_handover(None, state, now);
-        }
-        if let to @ Some(_) = flow.next_successor(state, &self.router.vitals, now) {
-            self.deliver(Id::from(CLIENT), Message::HandOver { to }, now);
-        }
     }
 
     /// Handles the timers that have run out by `now`, and answers the client requests that have
@@ -510,7 +483,6 @@ impl<M: Hosted> ReplicaDriver<M> {
             self.timers.set(timer.clone(), FULL_PAUSE..FULL_PAUSE, now);
         } else if *timer == Timer::Resend {
             self.tick_requests(now);
-            self.continue_handover(now);
         }
         true
     }
@@ -520,44 +492,44 @@ impl<M: Hosted> ReplicaDriver<M> {
     ///
     /// While the disk is busy, this returns `None` and releases nothing, because any pending
     /// message may depend on a commit that is still in progress.
-    pub fn next_order(&mut self, now: Instant) -> Option<Order<M>> {
+    #[doc(hidden)]
+    pub fn next_job(&mut self, now: Instant) -> Option<Job<M>> {
         if let (Some(flow), Some(state)) = (&mut self.flow, &self.state) {
             flow.probes(state, now).into_iter().for_each(|(peer, probe)| self.router.peers.send_probe(peer, probe));
         }
-        if self.disk == Disk::Busy {
-            self.router.send_to_peers(Vec::new(), now);
+        if self.awaits_disk {
+            self.router.release(&mut Default::default(), now);
             return None;
         }
-        let released = std::mem::take(&mut self.batch.before_save);
-        self.to_self.ready.extend(self.router.release(released, now));
+        self.to_self.ready.extend(self.router.release(&mut self.batch.before_save, now));
         // A probe goes before a commit. Otherwise a steady load of small saves would never let the
         // disk look for room.
-        let order = if self.space.next_probe().is_some_and(|at| at <= now) {
-            *self.router.unsaved() = self.space.unsaved(&self.state().durable);
-            Order::Probe
+        let job = if self.space.next_probe().is_some_and(|at| at <= now) {
+            Job::Probe(self.space.unsaved(&self.state().durable))
         } else if let Some(value) = &self.batch.save {
-            self.router.keepalive().set_writes_snapshot(storage::changes_snapshots(&self.stored, value));
+            self.router.keepalive.set_writes_snapshot(storage::changes_snapshots(&self.stored, value));
             if let Some(trace) = self.router.trace() {
                 trace.hands_over();
             }
-            if self.router.store_wants_applied.load(Relaxed) {
+            if self.store_wants_applied {
                 self.batch.applied = Some(Box::new(self.state().executor.clone()));
             }
-            Order::Commit(std::mem::take(&mut self.batch))
+            let next = Batch { before_save: std::mem::take(&mut self.batch.before_save), ..Batch::default() };
+            Job::Commit(std::mem::replace(&mut self.batch, next))
         } else {
             return None;
         };
-        self.disk = Disk::Busy;
+        self.awaits_disk = true;
         if let Some(flow) = &mut self.flow {
             flow.begin_commit(now);
-            self.router.keepalive().allow_commit(flow.hang_time());
+            self.router.keepalive.allow_commit(flow.hang_time());
         }
-        Some(order)
+        Some(job)
     }
 
-    /// Whether the disk is carrying out an order.
+    /// Whether the disk is carrying out a job.
     pub fn awaits_disk(&self) -> bool {
-        self.disk == Disk::Busy
+        self.awaits_disk
     }
 
     /// How long a commit may take, by the recent ones.
@@ -565,39 +537,36 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.flow.as_ref().map_or(Duration::ZERO, FlowControl::hang_time)
     }
 
-    /// Whether a save or a message waits for the next order.
+    /// Whether a save or a message waits for the next job.
     pub(super) fn has_outputs(&self) -> bool {
         self.batch.save.is_some() || self.batch.len() > 0
     }
 
-    /// Takes the result of the order that the disk was given. An error says why the node must stop.
-    pub fn take_report(&mut self, report: Report<M>, now: Instant) -> Result<(), String> {
-        assert_eq!(self.disk, Disk::Busy, "there is one report for each order");
-        self.disk = Disk::Idle;
-        self.router.keepalive().set_writes_snapshot(false);
-        self.router.keepalive().allow_commit(Duration::ZERO);
-        let done = self.router.disk_done().take().unwrap_or(now);
-        self.flow.iter_mut().for_each(|flow| flow.end_commit(done));
+    /// Takes the result of the job that the disk was given. An error says why the node must stop.
+    #[doc(hidden)]
+    pub fn complete(&mut self, completion: Completion<M>, now: Instant) -> Result<(), Failure> {
+        assert!(self.awaits_disk, "there is one completion for each job");
+        self.awaits_disk = false;
+        self.router.keepalive.set_writes_snapshot(false);
+        self.router.keepalive.allow_commit(Duration::ZERO);
+        self.store_wants_applied = completion.wants_applied;
+        self.flow.iter_mut().for_each(|flow| flow.end_commit(completion.at));
         let (was_refusing, was_full) = (self.space.free() == 0, self.space.is_full());
-        match report {
-            Report::Committed(to_self, stored, usage) => {
+        self.follow_space(completion.usage.unwrap_or_else(|| self.router.vitals.space().0));
+        match completion.outcome {
+            Outcome::Committed(to_self, stored) => {
                 self.to_self.ready.extend(to_self);
                 self.stored = stored.clone();
                 self.has_progressed = true;
-                self.follow_space(usage);
                 self.space.committed(stored);
             }
-            Report::Full { why, failed, stored } => {
-                self.follow_space(self.router.vitals.space().0);
+            Outcome::Full { why, failed, stored } => {
                 self.space.found_full(stored.as_ref(), &failed, now);
                 self.restart_from_store(&stored, &why, now);
                 return Ok(());
             }
-            Report::Room(has_room, usage) => {
-                self.follow_space(usage);
-                self.space.probed(has_room, now);
-            }
-            Report::Failed(why) => return Err(why),
+            Outcome::Probed { has_room } => self.space.probed(has_room, now),
+            Outcome::Failed(why) => return Err(why),
         }
         let Usage { used, limit } = self.router.vitals.space().0;
         if self.space.free() > 0 && was_refusing {
@@ -611,8 +580,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// The time at which the driver has something to do, unless an input arrives earlier.
     pub fn next_wake(&self) -> Option<Instant> {
         let timer = if self.is_stalled() { None } else { self.timers.next() };
-        let probe = if self.disk == Disk::Idle { self.space.next_probe() } else { None };
-        let heartbeat = self.router.pace().as_deref().and_then(Pace::held_until);
+        let probe = self.space.next_probe().filter(|_| !self.awaits_disk);
+        let heartbeat = self.router.outbound.lock().held_until();
         [timer, probe, heartbeat, self.router.clients().next_due()].into_iter().flatten().min()
     }
 

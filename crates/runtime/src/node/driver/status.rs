@@ -3,7 +3,7 @@
 use super::ReplicaDriver;
 use crate::machine::Hosted;
 use crate::node::Timeouts;
-use crate::node::handle::Status;
+use crate::node::channels::Status;
 use crate::node::health::leadership::View;
 use paxos_model::identity;
 use paxos_model::replica::ballot::Slot;

@@ -1,16 +1,11 @@
 use super::*;
-use crate::node::{ClientAnswer, Peers};
+use crate::Stored;
+use crate::node::fake::NoPeers;
+use crate::node::{ClientAnswer, Order, Report};
 use crate::storage::memory::MemoryStore;
-use crate::{Msg, Stored};
 use paxos_model::kv::{Command, Put};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Outcome};
-
-struct NoPeers;
-
-impl Peers for NoPeers {
-    fn send(&self, _: Id, _: Msg) {}
-}
 
 /// Small saves still fit into a full store. If commits had priority over the probe for free
 /// space, a steady stream of small commits would keep the node from noticing that there is
@@ -21,9 +16,9 @@ fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
     let id = Id::from(0);
     let (configuration, options) = (Configuration::of_voters(1), Options::default());
     let settings = Settings { id, configuration, options, inputs_max: 1 };
-    let router = Arc::new(OutputRouter::new(id, Arc::new(NoPeers), None));
+    let router = Arc::new(OutputRouter::<Kv>::new(id, Arc::new(NoPeers), None));
     let mut driver = ReplicaDriver::new(&settings, None, Usage { used: 0, limit: 100 }, router, 1, begin);
-    driver.disk = Disk::Busy;
+    driver.awaits_disk = true;
     let mut failed = Durable::default();
     failed.log.insert(0, Entry::Noop);
     let report = Report::Full { why: "full".into(), failed: failed.into(), stored: Some(Stored::default()) };
@@ -41,7 +36,7 @@ fn a_value_is_written_or_refused_at_once_when_the_memory_runs_out() {
     let (configuration, options) = (Configuration::of_voters(1), Options::default());
     let settings = Settings { id, configuration, options, inputs_max: 8 };
     let (router, mut store) =
-        (Arc::new(OutputRouter::new(id, Arc::new(NoPeers), None)), MemoryStore::of_machine("c", 0));
+        (Arc::new(OutputRouter::<Kv>::new(id, Arc::new(NoPeers), None)), MemoryStore::of_machine("c", 0));
     let mut driver = ReplicaDriver::new(&settings, None, Usage { used: 0, limit: 1 << 30 }, router.clone(), 1, now);
     driver.run_out(&Timer::Election, now);
     let [mut admitted, mut late] = [Pressure::Low, Pressure::Exhausted].map(|pressure| {

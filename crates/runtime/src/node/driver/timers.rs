@@ -53,7 +53,7 @@ impl Timers {
     }
 
     /// The timers that have run out by `now`, earliest first. They stay set.
-    pub(crate) fn due(&self, now: Instant) -> Vec<(Instant, Timer)> {
+    pub(crate) fn due(&self, now: Instant) -> smallvec::SmallVec<[(Instant, Timer); 2]> {
         self.due.keys().take_while(|(at, _)| *at <= now).cloned().collect()
     }
 
@@ -87,18 +87,18 @@ mod tests {
         timers.set(Timer::Resend, minute..minute, now);
         timers.set(Timer::Flush, Duration::ZERO..Duration::ZERO, now);
         timers.set(Timer::Election, second..2 * second, now);
-        assert_eq!(timers.due(now), [(now, Timer::Flush)]);
+        assert_eq!(*timers.due(now), [(now, Timer::Flush)]);
         assert!(timers.is_set(&Timer::Flush, now) && timers.cancel(&Timer::Flush));
         assert!(!timers.is_set(&Timer::Flush, now) && !timers.cancel(&Timer::Flush));
-        assert_eq!(timers.due(now), []);
+        assert_eq!(*timers.due(now), []);
         let election = timers.next().expect("there are others");
         assert!(election >= now + second && election < now + 2 * second);
         timers.set(Timer::Resend, second / 2..second / 2, now);
         timers.set(Timer::Deadline(1), second..second, now);
         assert!(timers.cancel(&Timer::Deadline(1)));
-        assert_eq!(timers.due(now + minute), [(now + second / 2, Timer::Resend), (election, Timer::Election)]);
+        assert_eq!(*timers.due(now + minute), [(now + second / 2, Timer::Resend), (election, Timer::Election)]);
         timers.clear();
-        assert_eq!(timers.due(now + minute), []);
+        assert_eq!(*timers.due(now + minute), []);
         assert_eq!(timers.next(), None);
     }
 

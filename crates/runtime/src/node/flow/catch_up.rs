@@ -1,10 +1,11 @@
-//! The window of chunks that are under way to one member that is behind.
+//! The window of chunks that are in flight to one member that is behind.
 
 use super::conditions::{Conditions, carried};
 use super::retry::Retry;
+use crate::MessageOf;
 use crate::machine::Hosted;
-use crate::node::requests::sizes;
-use crate::{MessageOf, memory};
+use crate::machine::sizes;
+use crate::memory::shares;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::inputs::Window;
 use paxos_model::replica::message::{Arrived, Message};
@@ -35,8 +36,8 @@ struct Chunk<M: Hosted> {
 
 #[derive(Default)]
 pub(super) struct Transfer<M: Hosted> {
-    under_way: VecDeque<Chunk<M>>,
-    /// For the first chunk that is under way.
+    in_flight: VecDeque<Chunk<M>>,
+    /// For the first chunk that is in flight.
     retry: Option<Retry>,
     /// Whether the last chunk ended before the decided entries did.
     has_more: bool,
@@ -47,7 +48,7 @@ pub(super) struct Transfer<M: Hosted> {
 impl<M: Hosted> Transfer<M> {
     /// Whether the member will fetch new entries anyway, so that proposals would arrive twice.
     pub(super) fn is_behind(&self) -> bool {
-        self.has_more && !self.under_way.is_empty()
+        self.has_more && !self.in_flight.is_empty()
     }
 
     pub(super) fn expects_answer(&self, conditions: &Conditions) -> bool {
@@ -55,7 +56,7 @@ impl<M: Hosted> Transfer<M> {
     }
 
     fn bytes(&self) -> usize {
-        self.under_way.iter().map(|chunk| chunk.bytes).sum()
+        self.in_flight.iter().map(|chunk| chunk.bytes).sum()
     }
 
     /// What may be sent to `member`, which has decided the slots below `from`, and has received a
@@ -67,31 +68,31 @@ impl<M: Hosted> Transfer<M> {
         arrived: Option<&Arrived<M::Place>>,
         conditions: &Conditions,
     ) -> Window {
-        let before = self.under_way.len();
-        self.under_way.retain(|chunk| match (&chunk.items, arrived) {
+        let before = self.in_flight.len();
+        self.in_flight.retain(|chunk| match (&chunk.items, arrived) {
             (Some((_, last)), Some(arrived)) if arrived.slot == chunk.end => arrived.after < *last,
             _ => from < chunk.end,
         });
-        self.since_loss = self.since_loss.map(|count| count + before - self.under_way.len());
-        if self.under_way.len() < before {
-            self.retry = (!self.under_way.is_empty()).then(|| Retry::new(member, conditions));
+        self.since_loss = self.since_loss.map(|count| count + before - self.in_flight.len());
+        if self.in_flight.len() < before {
+            self.retry = (!self.in_flight.is_empty()).then(|| Retry::new(member, conditions));
         } else if before > 0 {
             return Window::default();
         }
         let (link, bytes_max) = (conditions.link(member), conditions.options.bytes_max);
         let time = QUEUE_TIME + link.distance * 3 / 2 + 2 * (conditions.sync(member) + conditions.sync(conditions.id));
         let bytes = link.bandwidth_out().map_or(bytes_max, |bandwidth| carried(bandwidth.min(BANDWIDTH_MAX), time));
-        let bytes = bytes.min(memory::shares::CATCH_UP.up_to(WINDOW_BYTES_MAX)).max(WINDOW_BYTES_MIN);
+        let bytes = bytes.min(conditions.memory.share(shares::CATCH_UP, WINDOW_BYTES_MAX)).max(WINDOW_BYTES_MIN);
         let chunk_bytes = bytes_max.min(bytes / CHUNKS_MIN);
         let mut window =
             Window { chunks: bytes.saturating_sub(self.bytes()) / chunk_bytes, chunk_bytes, ..Window::default() };
         // An entry may be much larger than a chunk, so the window opens by two chunks at a time.
         // It always has two, so that the link works while the member stores one.
-        window.chunks = window.chunks.min(2 * (before - self.under_way.len()).max(1));
-        window.chunks = window.chunks.max(2usize.saturating_sub(self.under_way.len()));
+        window.chunks = window.chunks.min(2 * (before - self.in_flight.len()).max(1));
+        window.chunks = window.chunks.max(2usize.saturating_sub(self.in_flight.len()));
         let chunks_max = self.since_loss.map_or(usize::MAX, |count| 1 + count / CHUNKS_PER_STEP);
-        window.chunks = window.chunks.min(chunks_max.saturating_sub(self.under_way.len()));
-        for chunk in &self.under_way {
+        window.chunks = window.chunks.min(chunks_max.saturating_sub(self.in_flight.len()));
+        for chunk in &self.in_flight {
             match chunk.items {
                 Some((count, _)) => (window.snapshot, window.items) = (chunk.end, window.items + count),
                 None => window.next = chunk.end,
@@ -111,21 +112,22 @@ impl<M: Hosted> Transfer<M> {
             _ => return,
         };
         if items.is_some() {
-            self.under_way.retain(|chunk| chunk.items.is_some() && chunk.end == end);
+            self.in_flight.retain(|chunk| chunk.items.is_some() && chunk.end == end);
         }
-        if self.under_way.is_empty() {
+        if self.in_flight.is_empty() {
             self.retry.get_or_insert_with(|| Retry::new(member, conditions)).restart(conditions);
         }
         self.has_more = items.is_some() || end < decided;
-        self.under_way.push_back(Chunk { end, items, bytes: sizes::of_message::<M>(message) });
+        self.in_flight.push_back(Chunk { end, items, bytes: sizes::of_message::<M>(message) });
     }
 
     /// Takes the chunks for lost if their answer is overdue. The member's next fetch repeats them.
     pub(super) fn tick(&mut self, conditions: &Conditions) {
+        assert!(self.in_flight.is_empty() || self.retry.is_some(), "a lost chunk would block its window for good");
         let bytes = self.bytes();
         if self.retry.as_mut().is_some_and(|retry| retry.is_due(conditions, bytes, conditions.options.resend)) {
             self.since_loss = self.retry.as_ref().is_some_and(Retry::was_ignored).then_some(0);
-            self.under_way.clear();
+            self.in_flight.clear();
         }
     }
 }

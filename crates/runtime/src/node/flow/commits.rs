@@ -64,7 +64,7 @@ impl Commits {
         }
     }
 
-    /// A disk with a high latency needs more bytes under way, and one with a low bandwidth fewer.
+    /// A disk with a high latency needs more bytes in flight, and one with a low bandwidth fewer.
     /// In doubt it is the bandwidth: then commits get smaller, until they show the latency.
     fn measure_speed(&mut self, time: Duration, at: Instant) {
         let writing_max = transfer_time(self.running_bytes, DISK_BANDWIDTH_MIN);

@@ -2,6 +2,7 @@
 
 use super::commits::{COMMIT_TIME_MAX, Commits, DISK_BANDWIDTH_MIN};
 use super::links::{Link, since};
+use crate::memory::Gauge;
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
 use stateright::actor::Id;
@@ -17,9 +18,10 @@ const RETRANSMISSION_TIME: Duration = Duration::from_millis(300);
 /// How long values may wait in the queues of a saturated link.
 const QUEUE_TIME: Duration = Duration::from_millis(300);
 
-pub(super) struct Conditions {
+pub(crate) struct Conditions {
     pub(super) id: Id,
     pub(super) options: Options,
+    pub(super) memory: Gauge,
     pub(super) now: Instant,
     pub(super) links: BTreeMap<Id, Link>,
     pub(super) commits: Commits,
@@ -72,7 +74,7 @@ impl Conditions {
     }
 
     /// The same bytes for the disks of this node and of `peer`. Their latency counts in place of
-    /// the time of their commits, which grows with the bytes under way.
+    /// the time of their commits, which grows with the bytes in flight.
     pub(super) fn disk_target(&self, peer: Id) -> usize {
         let (link, own) = (self.link(peer), self.commits.speed());
         let other = link.probe().map_or(own, |probe| probe.load.disk);

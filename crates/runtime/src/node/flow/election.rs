@@ -4,7 +4,7 @@
 
 use super::conditions::{Conditions, STALL_ROUND_TRIPS};
 use super::links::since;
-use super::probe::Standing;
+use super::probe::PeerRole;
 use crate::machine::Hosted;
 use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, transfer_time};
 use paxos_model::replica::backoff::Backoff;
@@ -120,17 +120,17 @@ fn sign_of_life<M: Hosted>(
         Role::Following => {
             let awaited = state.following.unwrap_or(state.durable.promised);
             let link = conditions.link(awaited.node);
-            match link.standing()? {
+            match link.role()? {
                 // The candidate's own timer ends its attempt.
-                Standing::Candidate(ballot) if ballot >= awaited => link.heard,
-                Standing::Leader(ballot) if ballot >= awaited => link.heard_large,
+                PeerRole::Candidate(ballot) if ballot >= awaited => link.heard,
+                PeerRole::Leader(ballot) if ballot >= awaited => link.heard_large,
                 _ => None,
             }
         }
         Role::Polling { .. } => None,
         // A promise is arriving, or the entries that the candidate lacks.
         Role::Preparing(_) => {
-            let acceptors = conditions.links.values().filter(|link| link.standing() == Some(Standing::Leaderless));
+            let acceptors = conditions.links.values().filter(|link| link.role() == Some(PeerRole::Leaderless));
             acceptors.filter_map(|link| link.heard_large).max()
         }
         // A large message in either direction holds up the acknowledgements of heartbeats.
@@ -138,7 +138,7 @@ fn sign_of_life<M: Hosted>(
             let is_busy = |peer: &Id| {
                 let link = conditions.link(*peer);
                 let quiet = link.probe().map(|it| it.large_quiet.get().min(since(link.heard_large, conditions.now)));
-                let is_willing = link.standing() != Some(Standing::Hanging);
+                let is_willing = link.role() != Some(PeerRole::Hanging);
                 is_willing && conditions.reaches(*peer) && quiet.is_some_and(|quiet| quiet < timeout)
             };
             let mut alive = leader.contacts.iter().copied().chain([conditions.id]).collect();

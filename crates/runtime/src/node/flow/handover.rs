@@ -5,7 +5,7 @@
 
 use super::FlowControl;
 use super::links::since;
-use super::probe::Standing;
+use super::probe::PeerRole;
 use crate::machine::Hosted;
 use crate::node::health::vitals::Vitals;
 use paxos_model::replica::ballot::Ballot;
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// The time for a voter's answer beside its link and its disk.
 const ANSWER_TIME: Duration = Duration::from_millis(75);
 
-/// A hand-over that is under way.
+/// A hand-over that is in flight.
 pub(super) struct Handover {
     ballot: Ballot,
     /// Who was asked and when, the latest last.
@@ -26,7 +26,7 @@ pub(super) struct Handover {
 }
 
 impl<M: Hosted> FlowControl<M> {
-    /// Begins a hand-over to `to`. With `None`, one that is under way goes on with any voter.
+    /// Begins a hand-over to `to`. With `None`, one that is in flight goes on with any voter.
     pub(in crate::node) fn begin_handover(&mut self, to: Option<Id>, state: &State<M>, now: Instant) {
         let Role::Leading(leader) = &state.role else { return };
         let earlier = self.handover.take().filter(|it| it.ballot == leader.ballot).map(|it| it.asked);
@@ -41,11 +41,6 @@ impl<M: Hosted> FlowControl<M> {
         let handover = Some(handover).filter(|it| it.ballot == leader.ballot)?;
         self.measure(now);
         self.advance_handover(handover, state.executor.settings.as_ref()?.latest().voters(), vitals)
-    }
-
-    /// Whether `voter` is the one that is asked. A removed leader's replica also picks one itself.
-    pub(super) fn is_successor(&self, voter: Id) -> bool {
-        self.handover.as_ref().and_then(|it| it.asked.last()).is_some_and(|(asked, _)| *asked == voter)
     }
 
     fn advance_handover(
@@ -73,8 +68,8 @@ impl<M: Hosted> FlowControl<M> {
         // The last probe and the last tick may date from before the voter was back from a restart.
         let is_down = !link.is_connected
             || since(link.heard, conditions.now) >= conditions.silence(voter)
-            || link.standing() == Some(Standing::Hanging);
-        let is_behind = self.outgoing.get(&voter).is_some_and(|it| it.transfer.is_behind())
+            || link.role() == Some(PeerRole::Hanging);
+        let is_behind = self.outbound.lock().peers(true).any(|peer| peer == voter)
             || conditions.is_congested(voter, self.capacity.backlog);
         (is_down, is_behind, self.remoteness(voter, vitals).unwrap_or(Duration::MAX))
     }
@@ -106,6 +101,8 @@ mod tests {
     use crate::node::health::vitals::Trip;
     use paxos_model::kv::Kv;
     use paxos_model::replica::message::{Entry, Message};
+    use paxos_model::replica::{Replica, configuration::Configuration};
+    use stateright::actor::{Actor, Out};
 
     #[test]
     fn voters_are_asked_one_at_a_time_the_nearest_first_and_those_that_lag_or_are_down_last() {
@@ -123,8 +120,10 @@ mod tests {
         }
         flow.links.disconnected(down);
         let chunk = Message::Decided { from: 0, entries: vec![Entry::Noop] };
-        flow.outgoing.entry(behind).or_default().transfer.sent(behind, &chunk, 9, &flow.conditions);
-        flow.outgoing.entry(near).or_default().is_blocked = true;
+        let replica = Replica::<Kv>::new(Configuration::of_voters(6), Default::default());
+        let mut state = replica.on_start(0.into(), &None, &mut Out::new());
+        std::sync::Arc::make_mut(&mut state.durable).decided = 9;
+        assert!(flow.outbound.lock().admits((behind, &chunk), &state, Some((&flow.conditions, None))));
         flow.handover = Some(Handover { ballot: Ballot::default(), asked: Vec::new(), is_named: false });
         let asked = Vec::from_iter((100..2000).step_by(50).filter_map(|at| {
             (1..6).for_each(|peer| flow.links.arrived(peer.into(), (1, 1), Duration::ZERO, start + ms(at)));

@@ -1,7 +1,7 @@
 //! What a node measures about the links to and from each peer. The transport reports what it
 //! sees, and the node loop reads the result on each resend tick.
 
-use super::probe::{Load, Micros, Probe, Standing};
+use super::probe::{Load, Micros, PeerRole, Probe};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
 use crate::node::health::vitals::{LinkReading, in_ms};
 use stateright::actor::Id;
@@ -127,8 +127,8 @@ impl Link {
         self.received.as_ref().map(|(probe, _)| probe)
     }
 
-    pub(super) fn standing(&self) -> Option<Standing> {
-        self.probe().map(|probe| probe.load.standing)
+    pub(super) fn role(&self) -> Option<PeerRole> {
+        self.probe().map(|probe| probe.load.role)
     }
 
     /// The least of the latest samples, so that one lost packet does not count.

@@ -11,6 +11,7 @@ mod conditions;
 mod election;
 mod handover;
 mod links;
+mod outbound;
 mod overlap;
 mod probe;
 mod proposals;
@@ -19,28 +20,26 @@ mod route;
 
 pub(super) use admission::UNMEASURED_BYTES;
 pub use links::Links;
+pub use outbound::Addressed;
+pub(super) use outbound::SharedOutbound;
 
 use super::Timeouts;
 use super::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_MIN};
 use super::health::vitals::Vitals;
 use super::requests::pending_requests::Admitted;
-use super::requests::sizes;
 use crate::MessageOf;
 use crate::machine::Hosted;
+use crate::memory::Gauge;
 use admission::Capacity;
-use catch_up::Transfer;
 use conditions::{Conditions, IDLE_TICKS, carried};
 use election::ElectionTimer;
-use overlap::{Cadence, LONG_ROUND_TRIP, spacing};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::inputs::{Flow, Window};
+use overlap::{Cadence, spacing};
+use paxos_model::replica::inputs::{Flow, Successor, Window};
 use paxos_model::replica::message::Message;
 use paxos_model::replica::operation::entry_bytes;
 use paxos_model::replica::settings::Change;
 use paxos_model::replica::{Options, Replica, Role, State};
-use probe::{Load, Micros, Standing};
-use proposals::Replication;
-use retry::Retry;
+use probe::{Load, Micros, PeerRole};
 use route::Route;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -53,48 +52,11 @@ const BUSY_TICKS: u32 = 20;
 const BACKLOG_DECAY: f64 = 0.995;
 /// The value to which a node raises the default `replies_max` if its writes need more.
 const RAISED_REPLIES: u64 = 16 * 1024;
-/// A near follower is sent the leader's votes for so long after it has forwarded a write.
-const SHARING_TIME: Duration = Duration::from_secs(1);
-
-/// What is under way to one peer.
-#[derive(Default)]
-struct Outgoing<M: Hosted> {
-    replication: Replication,
-    transfer: Transfer<M>,
-    promise: Option<SentPromise>,
-    /// Whether the link took no values at the last tick.
-    is_blocked: bool,
-    /// When the peer last forwarded a write.
-    forwarded: Option<Instant>,
-    lag: Option<LeaderLag>,
-}
-
-/// A leader that has decided less than this node. It usually has the entries, and the votes for
-/// them are on their way. So it is sent the entries only if it stands still.
-struct LeaderLag {
-    decided: Slot,
-    retry: Retry,
-    is_due: bool,
-}
-
-/// A candidate repeats its prepare on each tick, and the answer may be large.
-struct SentPromise {
-    ballot: Ballot,
-    bytes: usize,
-    retry: Retry,
-    is_due: bool,
-}
-
-impl<M: Hosted> Outgoing<M> {
-    fn takes_proposals(&self) -> bool {
-        !self.is_blocked && !self.transfer.is_behind()
-    }
-}
 
 pub(super) struct FlowControl<M: Hosted> {
     links: Arc<Links>,
     conditions: Conditions,
-    outgoing: BTreeMap<Id, Outgoing<M>>,
+    outbound: SharedOutbound<M>,
     route: Route,
     handover: Option<handover::Handover>,
     election: ElectionTimer,
@@ -116,7 +78,7 @@ pub(super) struct FlowControl<M: Hosted> {
     /// fits.
     epoch: (u64, Instant),
     /// What the last probes said.
-    standing: Standing,
+    role: PeerRole,
     are_probes_due: bool,
     idle_ticks: u32,
 }
@@ -126,9 +88,21 @@ fn replies_max<M: Hosted>(state: &State<M>) -> usize {
     state.executor.settings.as_ref().map_or(0, |settings| settings.latest().replies_max as usize)
 }
 
+pub(super) fn is_leaving_leader<M: Hosted>(id: Id, state: &State<M>) -> bool {
+    let settings = state.executor.settings.as_ref();
+    matches!(state.role, Role::Leading(_)) && settings.is_some_and(|it| !it.latest().is_voter(id))
+}
+
 impl<M: Hosted> FlowControl<M> {
-    pub(super) fn new(id: Id, options: Options, links: Arc<Links>, seed: u64, now: Instant) -> Self {
-        let conditions = Conditions { id, options, now, links: BTreeMap::new(), commits: Default::default() };
+    pub(super) fn new(
+        id: Id,
+        options: Options,
+        (links, outbound, memory): (Arc<Links>, SharedOutbound<M>, Gauge),
+        seed: u64,
+        now: Instant,
+    ) -> Self {
+        outbound.lock().ack_pause = Some(options.resend / 4);
+        let conditions = Conditions { id, options, memory, now, links: BTreeMap::new(), commits: Default::default() };
         let budget = carried(ASSUMED_BANDWIDTH, conditions.target_latency(id));
         FlowControl {
             batches: Cadence::default(),
@@ -138,7 +112,7 @@ impl<M: Hosted> FlowControl<M> {
             has_fixed_pipeline: conditions.options.pipeline != Options::default().pipeline,
             links,
             conditions,
-            outgoing: BTreeMap::new(),
+            outbound,
             route: Route::default(),
             handover: None,
             election: ElectionTimer::new(now),
@@ -148,7 +122,7 @@ impl<M: Hosted> FlowControl<M> {
             writes_wanted: WRITES_MIN,
             asked_at: None,
             epoch: (seed >> 16 | 1 << 48, now),
-            standing: Standing::default(),
+            role: PeerRole::default(),
             are_probes_due: false,
             idle_ticks: 0,
         }
@@ -203,16 +177,10 @@ impl<M: Hosted> FlowControl<M> {
         self.conditions.commits.end(at);
     }
 
-    /// Call this when the replica starts again from its store, and numbers its requests anew.
-    pub(super) fn restart(&mut self) {
-        (self.route, self.outgoing) = Default::default();
-    }
-
     /// Call this after a step in which the replica has found or lost a leader.
     pub(super) fn follow(&mut self, state: &State<M>, now: Instant) {
         self.measure(now);
         self.route.choose(state, &self.conditions);
-        self.outgoing.values_mut().for_each(|outgoing| outgoing.replication = Replication::default());
     }
 
     /// The flow for a flush.
@@ -272,25 +240,11 @@ impl<M: Hosted> FlowControl<M> {
             let pause = conditions.options.resend + 4 * conditions.round(source);
             links::since(conditions.link(source).heard_large, now) < pause
         });
-        for (peer, outgoing) in &mut self.outgoing {
-            outgoing.is_blocked =
-                !conditions.link(*peer).is_connected || conditions.is_congested(*peer, timeouts.backlog);
-            outgoing.transfer.tick(conditions);
-            flow.awaits_chunk |= state.serving.contains_key(peer) && outgoing.transfer.expects_answer(conditions);
-            if let Some(promise) = outgoing.promise.as_mut().filter(|promise| !promise.is_due) {
-                promise.is_due = promise.retry.is_due(conditions, promise.bytes, Duration::ZERO);
-            }
-            if let Some(lag) = outgoing.lag.as_mut().filter(|lag| !lag.is_due) {
-                lag.is_due = lag.retry.is_due(conditions, 0, Duration::ZERO);
-            }
-            if let Role::Leading(leader) = &state.role
-                && flow.proposals.is_none()
-                && outgoing.takes_proposals()
-            {
-                flow.proposals = outgoing.replication.due(*peer, leader, conditions);
-            }
+        self.outbound.lock().tick(&mut flow, state, conditions, timeouts.backlog);
+        if is_leaving_leader(conditions.id, state) {
+            self.begin_handover(None, state, now);
         }
-        flow
+        Flow { successor: self.next_successor(state, vitals, now).map_or(Successor::Nobody, Successor::Voter), ..flow }
     }
 
     /// Updates the capacity, and returns the timeouts in force.
@@ -300,9 +254,10 @@ impl<M: Hosted> FlowControl<M> {
         self.admitted = admitted;
         self.is_origin =
             admitted.bytes >= self.capacity.budget / 4 * 3 || admitted.writes >= self.capacity.writes_max / 3;
-        let in_step = self.outgoing.iter().filter(|(_, it)| !it.transfer.is_behind()).map(|(peer, _)| *peer);
         let measured = match &state.role {
-            Role::Leading(leader) => Capacity::of_leader::<M>(leader, self.is_origin, in_step, members, conditions),
+            Role::Leading(leader) => {
+                Capacity::of_leader::<M>(leader, self.is_origin, self.outbound.lock().peers(false), members, conditions)
+            }
             _ => self.route.next_hop.map(|peer| Capacity::through(peer, admitted.bytes, conditions)),
         };
         // Decided values may still be on their way to some nodes, so the backlog falls gradually.
@@ -323,82 +278,42 @@ impl<M: Hosted> FlowControl<M> {
     }
 
     /// Notes `message` from `src`. Returns the window for its step, if that may send chunks.
-    pub(super) fn receive(&mut self, src: Id, message: &MessageOf<M>, state: &State<M>) -> Option<Window> {
+    pub(super) fn receive(
+        &mut self,
+        src: Id,
+        message: &MessageOf<M>,
+        state: &State<M>,
+        now: Instant,
+    ) -> Option<Window> {
         // A node that catches up completes no request for a while, although its route works.
-        if matches!(message, Message::Decided { .. } | Message::Part { .. }) && self.route.next_hop == Some(src) {
+        if matches!(message, Message::Decided { .. }) && self.route.next_hop == Some(src) {
             self.route.answered();
         }
-        let (from, arrived) = match message {
-            Message::Fetch { from, arriving } => (*from, arriving.as_ref()),
-            Message::Heartbeat { decided, .. } if *decided < state.durable.decided => {
-                let lag = &mut self.outgoing.entry(src).or_default().lag;
-                lag.take_if(|lag| lag.decided != *decided);
-                let retry = Retry::new(src, &self.conditions);
-                if !lag.get_or_insert(LeaderLag { decided: *decided, retry, is_due: false }).is_due {
-                    return Some(Window::default());
-                }
-                (*decided, None)
-            }
-            Message::Forward { .. } => {
-                self.outgoing.entry(src).or_default().forwarded = Some(self.conditions.now);
-                return None;
-            }
-            _ => return None,
-        };
-        Some(self.outgoing.entry(src).or_default().transfer.open(src, from, arrived, &self.conditions))
+        self.outbound.lock().receive((src, message), state, &self.conditions, now)
     }
 
-    /// Notes that a message of a peer has completed a request.
-    pub(super) fn answered(&mut self) {
-        self.route.answered();
-    }
-
-    /// Whether `message`, which the replica in `state` has just sent, leaves for `dst`.
-    pub(super) fn passes(&mut self, dst: Id, message: &MessageOf<M>, state: &State<M>) -> bool {
+    /// Notes that the replica in `state` has sent `message` to node `dst`, which may be itself.
+    /// Returns the conditions, and the next hop to the leader.
+    pub(super) fn note_sent(&mut self, dst: Id, message: &MessageOf<M>, state: &State<M>) -> (&Conditions, Option<Id>) {
         if let Message::Accepted { ballot, slot } = message
             && dst == ballot.node
         {
             self.conditions.commits.waiting_bytes += state.durable.log.get(slot).map_or(0, entry_bytes::<M>);
         }
-        let conditions = &self.conditions;
-        if dst == conditions.id
-            || matches!(message, Message::Reply { .. } | Message::Heartbeat { .. } | Message::HeartbeatAck { .. })
-        {
-            return true;
+        if dst != self.conditions.id && !matches!(message, Message::Heartbeat { .. } | Message::HeartbeatAck { .. }) {
+            self.idle_ticks = 0;
         }
-        self.idle_ticks = 0;
-        let outgoing = self.outgoing.entry(dst).or_default();
-        match message {
-            Message::Accept { slot, .. } if !outgoing.takes_proposals() => {
-                outgoing.replication.withhold(*slot);
-                return false;
-            }
-            // The leader's own vote. Releases that send no probes have no use for it.
-            Message::Accepted { ballot, .. } if dst != ballot.node => {
-                let link = conditions.link(dst);
-                let helps =
-                    link.distance >= LONG_ROUND_TRIP || links::since(outgoing.forwarded, conditions.now) < SHARING_TIME;
-                return helps && link.probe().is_some() && outgoing.takes_proposals();
-            }
-            Message::Promise { ballot, votes, .. } if !votes.is_empty() => match &mut outgoing.promise {
-                Some(promise) if promise.ballot == *ballot => return std::mem::take(&mut promise.is_due),
-                promise => {
-                    let (bytes, retry) = (sizes::of_message::<M>(message), Retry::new(dst, conditions));
-                    *promise = Some(SentPromise { ballot: *ballot, bytes, retry, is_due: false });
-                }
-            },
-            Message::TakeOver { .. } => return self.is_successor(dst),
-            Message::Fetch { .. } => return self.only_source(state).is_none_or(|source| source == dst),
-            _ => outgoing.transfer.sent(dst, message, state.durable.decided, conditions),
-        }
-        true
+        (&self.conditions, self.route.next_hop)
     }
 
-    /// The one node from which a follower catches up: the sender of its snapshot, else its leader.
-    fn only_source(&self, state: &State<M>) -> Option<Id> {
-        let leader = state.following.map(|leader| leader.node).filter(|leader| self.route.next_hop == Some(*leader))?;
-        let is_sending = state.stalled < self.conditions.options.source_patience;
-        Some(state.source.filter(|source| is_sending && self.conditions.reaches(*source)).unwrap_or(leader))
+    /// Call this when the replica starts again from its store, and numbers its requests anew.
+    pub(super) fn restart(&mut self) {
+        self.route = Route::default();
+    }
+
+    /// Notes that a message of a peer has completed a request.
+    pub(super) fn answered(&mut self) {
+        self.route.answered();
     }
 
     /// Notes that the replica has set its election timer to `drawn`.
@@ -417,23 +332,23 @@ impl<M: Hosted> FlowControl<M> {
         self.election.time_left(replica, state, &self.conditions).map(|left| left.min(self.conditions.options.resend))
     }
 
-    /// The probes that leave now. A new standing is told at once: a large proposal may follow.
+    /// The probes that leave now. A new role is told at once: a large proposal may follow.
     pub(super) fn probes(&mut self, state: &State<M>, now: Instant) -> Vec<(Id, Vec<u8>)> {
-        let standing = match (&state.role, state.following) {
-            _ if self.conditions.disk_hangs() => Standing::Hanging,
-            (Role::Leading(leader), _) => Standing::Leader(leader.ballot),
-            (Role::Preparing(proposer), _) => Standing::Candidate(proposer.ballot),
+        let role = match (&state.role, state.following) {
+            _ if self.conditions.disk_hangs() => PeerRole::Hanging,
+            (Role::Leading(leader), _) => PeerRole::Leader(leader.ballot),
+            (Role::Preparing(proposer), _) => PeerRole::Candidate(proposer.ballot),
             (_, Some(leader)) if self.route.next_hop == Some(leader.node) && self.conditions.reaches(leader.node) => {
-                Standing::Follower(leader)
+                PeerRole::Follower(leader)
             }
-            _ => Standing::Leaderless,
+            _ => PeerRole::Leaderless,
         };
-        let is_news = std::mem::replace(&mut self.standing, standing) != standing;
+        let is_news = std::mem::replace(&mut self.role, role) != role;
         if !std::mem::take(&mut self.are_probes_due) && !is_news {
             return Vec::new();
         }
         let load = Load {
-            standing,
+            role,
             sync: Micros::of(self.conditions.sync(self.conditions.id)),
             budget: self.capacity.budget.try_into().unwrap_or(u32::MAX),
             writes_min: self.capacity.writes_min,

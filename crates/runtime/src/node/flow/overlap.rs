@@ -5,19 +5,19 @@
 //! window lasts until the first answer is back.
 
 use super::links::since;
-use crate::config::WINDOW_MAX;
+use crate::options::WINDOW_MAX;
 use std::time::{Duration, Instant};
 
 /// A shorter round trip is mostly the time that the two nodes work.
 pub(super) const LONG_ROUND_TRIP: Duration = Duration::from_millis(1);
 const SPACING_MIN: Duration = Duration::from_micros(250);
 
-/// Every output waits for the commit that is under way, so the disk needs pauses.
+/// Every output waits for the commit that is in flight, so the disk needs pauses.
 fn with_pause(sync: Duration) -> Duration {
     sync * 9 / 8
 }
 
-/// The time between two overlapping rounds, of which `window` may be under way, and which each take
+/// The time between two overlapping rounds, of which `window` may be in flight, and which each take
 /// a `round_trip` and a `sync`. `None` if they should not overlap.
 pub(super) fn spacing(round_trip: Duration, sync: Duration, window: u64) -> Option<Duration> {
     // A quarter of the window is left for late answers and full batches.
@@ -26,7 +26,7 @@ pub(super) fn spacing(round_trip: Duration, sync: Duration, window: u64) -> Opti
     (round_trip >= spacing.max(LONG_ROUND_TRIP)).then_some(spacing)
 }
 
-/// How many batches may be under way if syncs determine their `spacing`. Each is then released by
+/// How many batches may be in flight if syncs determine their `spacing`. Each is then released by
 /// the decision of an earlier one, so that decisions arrive in the pauses of the disk.
 pub(super) fn batches_max(round_trip: Duration, sync: Duration, spacing: Option<Duration>) -> usize {
     let of_syncs = spacing.filter(|spacing| *spacing <= with_pause(sync));

@@ -27,7 +27,7 @@ impl Micros {
 
 /// The part that the sender plays.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Standing {
+pub(super) enum PeerRole {
     /// It reaches no leader.
     #[default]
     Leaderless,
@@ -49,7 +49,7 @@ pub(super) struct DiskSpeed {
 /// What a node tells all its peers alike.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Load {
-    pub(super) standing: Standing,
+    pub(super) role: PeerRole,
     /// How long its commits take.
     pub(super) sync: Micros,
     /// The bytes of unanswered writes that each origin may have.

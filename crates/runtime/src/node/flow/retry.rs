@@ -22,7 +22,7 @@ pub(super) struct Retry {
     connection: u64,
     stage: Stage,
     /// The longest time that an answer was expected to take since the messages arrived.
-    patience: Duration,
+    timeout: Duration,
     repeats: u32,
 }
 
@@ -39,9 +39,9 @@ enum Stage {
 impl Retry {
     /// For the messages to `peer` up to the present step.
     pub(super) fn new(peer: Id, conditions: &Conditions) -> Retry {
-        // They wait for the commit that is under way, and for the next one.
+        // They wait for the commit that is in flight, and for the next one.
         let stage = Stage::Held(conditions.commits.done + 2);
-        Retry { peer, connection: conditions.link(peer).connections, stage, patience: Duration::ZERO, repeats: 0 }
+        Retry { peer, connection: conditions.link(peer).connections, stage, timeout: Duration::ZERO, repeats: 0 }
     }
 
     /// Notes that the messages are repeated only now. The backoff keeps its length.
@@ -70,7 +70,7 @@ impl Retry {
         // Without probes, nothing shows when the messages have left the queues.
         let rate = if link.probe().is_some() { PROCESSED_BYTES } else { ASSUMED_BANDWIDTH };
         let expected = options.resend + 3 * conditions.sync(self.peer) + transfer_time(bytes, rate) + answer_time;
-        self.patience = if matches!(self.stage, Stage::Arrived(_)) { self.patience.max(expected) } else { expected };
+        self.timeout = if matches!(self.stage, Stage::Arrived(_)) { self.timeout.max(expected) } else { expected };
         let mut waited = Duration::ZERO;
         match (self.stage, link.probe()) {
             (Stage::Held(count), _) if commits.running_since.is_some() && commits.done < count => {}
@@ -82,7 +82,7 @@ impl Retry {
             (Stage::Sent(at), None) => waited = now.saturating_duration_since(at),
             (Stage::Arrived(stamp), Some(probe)) => waited = Duration::from_micros(probe.stamp.abs_diff(stamp)),
         }
-        let backoff = self.patience.saturating_mul(2u32.saturating_pow(self.repeats)).min(self.patience + GROWTH_MAX);
+        let backoff = self.timeout.saturating_mul(2u32.saturating_pow(self.repeats)).min(self.timeout + GROWTH_MAX);
         let is_due = link.is_connected && waited >= backoff;
         if is_due {
             *self = Retry { repeats: self.repeats.saturating_add(1), ..Retry::new(self.peer, conditions) };

@@ -2,7 +2,7 @@
 
 use super::conditions::{Conditions, IDLE_TICKS};
 use super::links::since;
-use super::probe::Standing;
+use super::probe::PeerRole;
 use super::retry::Retry;
 use crate::machine::Hosted;
 use crate::node::Timeouts;
@@ -64,9 +64,9 @@ impl Route {
         }
         let way = |peer: Id| {
             let link = conditions.link(peer);
-            let leader = match link.standing() {
+            let leader = match link.role() {
                 _ if state.following.is_some_and(|leader| leader.node == peer) => state.following,
-                Some(Standing::Leader(ballot) | Standing::Follower(ballot)) if ballot.node != conditions.id => {
+                Some(PeerRole::Leader(ballot) | PeerRole::Follower(ballot)) if ballot.node != conditions.id => {
                     Some(ballot)
                 }
                 Some(_) => return None,

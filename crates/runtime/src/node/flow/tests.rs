@@ -1,6 +1,7 @@
 use super::*;
 use crate::node::driver::timers::now;
 use probe::Probe;
+use retry::Retry;
 
 const TICK: Duration = Duration::from_millis(50);
 
@@ -14,8 +15,8 @@ struct Pair {
 
 impl Pair {
     fn new() -> Pair {
-        let (options, links, commits) = Default::default();
-        let conditions = Conditions { id: 0.into(), options, now: now(), links, commits };
+        let (options, links, commits, memory) = Default::default();
+        let conditions = Conditions { id: 0.into(), options, now: now(), links, commits, memory };
         let mut pair = Pair { links: Links::default(), conditions, stamp: 0, echo: 0 };
         pair.links.connected(1.into(), true);
         pair.tick(true, true);

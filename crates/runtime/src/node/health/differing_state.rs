@@ -3,6 +3,8 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where a file is")]
 
+pub use crate::compat::start::refuse;
+use crate::errors::Failure;
 use crate::util::private_files::NewFile;
 use paxos_model::replica::ballot::Slot;
 use std::io::{ErrorKind, Write};
@@ -32,11 +34,11 @@ pub(crate) fn remember(directory: &Path, slot: Slot) {
 }
 
 /// Fails if the node with the data in `directory` must be replaced first.
-pub fn refuse(directory: &Path) -> Result<(), String> {
+pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
     match std::fs::read_to_string(directory.join(FILE)) {
-        Ok(why) => Err(format!("this node stopped before, because {}", why.trim_end())),
+        Ok(why) => Err(Failure::Lost(format!("this node stopped before, because {}", why.trim_end()))),
         // Whether there is a data directory at all is checked elsewhere.
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
-        Err(error) => Err(format!("{FILE} in its data directory cannot be read: {error}")),
+        Err(error) => Err(Failure::unreadable(format!("{FILE} in its data directory"), &error, Failure::Lost)),
     }
 }

@@ -1,6 +1,6 @@
 //! Sets the metrics that show a node's status.
 
-use crate::node::handle::Status;
+use crate::node::channels::Status;
 use metrics::gauge;
 
 /// Sets the gauges of a node from its status, from the lengths of its queues, and from the size of

@@ -47,6 +47,8 @@ pub struct Vitals {
     timeouts: AtomicCell<Timeouts>,
     /// When the node last knew a leader.
     pub leader_known_at: AtomicCell<Option<Instant>>,
+    /// For one task. The status changes with every request, and would wake it each time.
+    pub leader_changed: tokio::sync::Notify,
     pub operations: OperationCounts,
     pub write_queues: WriteQueues,
     /// Whether the node has just started, and is about to register its store in the log.

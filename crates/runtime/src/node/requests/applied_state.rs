@@ -17,7 +17,7 @@
 
 use super::pending_requests::Overloaded;
 use crate::machine::Hosted;
-use crate::node::doorbell::Doorbell;
+use crate::node::notifier::Notifier;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ enum Published<M: Hosted> {
 pub(crate) struct StateChannel<M: Hosted> {
     published: watch::Sender<Published<M>>,
     /// Wakes the loop, even if it takes no other input.
-    wake: Doorbell,
+    wake: Notifier,
 }
 
 impl<M: Hosted> StateChannel<M> {
@@ -51,7 +51,7 @@ impl<M: Hosted> StateChannel<M> {
 #[doc(hidden)]
 pub struct AppliedStates<M: Hosted> {
     published: watch::Receiver<Published<M>>,
-    wake: Doorbell,
+    wake: Notifier,
 }
 
 impl<M: Hosted> AppliedStates<M> {
@@ -78,7 +78,7 @@ pub(crate) struct StatePublisher<M: Hosted> {
 }
 
 impl<M: Hosted> StatePublisher<M> {
-    pub(crate) fn new(wake: Doorbell) -> Self {
+    pub(crate) fn new(wake: Notifier) -> Self {
         let channel = StateChannel { published: watch::Sender::new(Published::Nothing), wake };
         StatePublisher { channel, slot: None }
     }
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_state_is_kept_only_while_it_is_current_and_made_only_for_a_subscriber() {
-        let mut publisher = StatePublisher::new(Doorbell::default());
+        let mut publisher = StatePublisher::new(Notifier::default());
         publisher.update(&at(1));
         let mut states = publisher.channel.subscribe();
         assert!(next(&mut states).is_none(), "nothing was published without a subscriber");
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_subscriber_gets_the_latest_state_after_each_change_until_the_loop_ends() {
-        let mut publisher = StatePublisher::new(Doorbell::default());
+        let mut publisher = StatePublisher::new(Notifier::default());
         let mut states = publisher.channel.subscribe();
         for (slots, expected) in [(&[3][..], Some(3)), (&[3], None), (&[4, 900], Some(900)), (&[2], Some(2))] {
             slots.iter().for_each(|slot| publisher.update(&at(*slot)));

@@ -35,7 +35,7 @@ pub enum BarrierError {
 }
 
 impl<M: Hosted> NodeHandle<M> {
-    /// Queues a read barrier. Like [`NodeHandle::queue`], it does not wake the loop.
+    /// Starts a read barrier.
     #[doc(hidden)]
     pub fn queue_barrier(
         &self,
@@ -46,7 +46,7 @@ impl<M: Hosted> NodeHandle<M> {
             Consistency::Linearizable => Request::Read(M::probe()),
             Consistency::Local => Request::LocalRead(M::probe()),
         };
-        let answer = self.queue(request, timeout_ms)?;
+        let answer = self.queue_for((super::waiter::Waiter::Detached, true), request, timeout_ms)?;
         Ok(async move {
             match answer.await {
                 Ok(ClientAnswer::Outcome(Outcome::Answer { applied, .. })) => Ok(applied),

@@ -8,7 +8,7 @@ use super::pending_requests::ClientAnswer;
 use crate::machine::{Hosted, in_bytes};
 use crate::node::{NodeHandle, Peers};
 use crate::telemetry::log_throttle::count_dropped;
-use crate::transport::wire::element_limit;
+use crate::util::element_limit;
 use paxos_model::mvcc::delegation::{Delegations, Ticket};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request};
@@ -50,7 +50,7 @@ type Waiting<R> = Delegations<oneshot::Sender<Option<R>>>;
 
 pub(crate) struct Delegator<M: Hosted> {
     /// It is weak because a handle may outlive its node, whose connections must close.
-    peers: Option<Weak<dyn Peers<M>>>,
+    peers: Weak<dyn Peers<M>>,
     waiting: Mutex<Waiting<M::Reply>>,
     /// From the latest outcome.
     leader_applied: AtomicU64,
@@ -66,7 +66,7 @@ impl<M: Hosted> Drop for EndOnDrop<'_, M> {
 }
 
 impl<M: Hosted> Delegator<M> {
-    pub(crate) fn new(peers: Option<Weak<dyn Peers<M>>>) -> Self {
+    pub(crate) fn new(peers: Weak<dyn Peers<M>>) -> Self {
         Delegator { peers, waiting: Mutex::new(Delegations::new(rand::random())), leader_applied: 0.into() }
     }
 
@@ -75,7 +75,7 @@ impl<M: Hosted> Delegator<M> {
     }
 
     fn send(&self, dst: Id, frame: &Frame<M::Command, M::Reply>) -> bool {
-        let (body, peers) = (in_bytes(frame, vec![TAG]), self.peers.as_ref().and_then(Weak::upgrade));
+        let (body, peers) = (in_bytes(frame, vec![TAG]), self.peers.upgrade());
         body.len() <= FRAME_BYTES_MAX && peers.is_some_and(|peers| peers.send_delegation(dst, body))
     }
 }

@@ -4,5 +4,4 @@ pub(crate) mod applied_state;
 pub(crate) mod barrier;
 pub(crate) mod delegation;
 pub(crate) mod pending_requests;
-pub(crate) mod sizes;
 pub(crate) mod waiter;

@@ -11,11 +11,13 @@
 //! before it was admitted, it was certainly not carried out. After that, only the replica can tell,
 //! so the client is told that the outcome is unknown.
 
-use super::sizes;
 use super::waiter::{Waiter, WriteQueues};
 use crate::machine::Hosted;
+use crate::machine::sizes;
+use crate::memory::Gauge;
+use crate::memory::shares;
 use crate::node::Timeouts;
-use crate::{OutcomeOf, RequestOf, memory};
+use crate::{OutcomeOf, RequestOf};
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::{Act, Outcome, Refusal, Request};
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,11 +99,11 @@ struct Pending<M: Hosted> {
 
 /// The requests that are not answered yet, by their numbers.
 #[derive(Debug)]
-pub struct PendingRequests<M: Hosted = Kv>(Mutex<Table<M>>);
+pub struct PendingRequests<M: Hosted = Kv>(Mutex<Table<M>>, Gauge);
 
 impl<M: Hosted> Default for PendingRequests<M> {
     fn default() -> Self {
-        PendingRequests(Mutex::default())
+        PendingRequests::new(Gauge::default())
     }
 }
 
@@ -235,6 +237,10 @@ impl<M: Hosted> Table<M> {
 }
 
 impl<M: Hosted> PendingRequests<M> {
+    pub(crate) fn new(memory: Gauge) -> Self {
+        PendingRequests(Mutex::default(), memory)
+    }
+
     fn table(&self) -> MutexGuard<'_, Table<M>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -274,7 +280,7 @@ impl<M: Hosted> PendingRequests<M> {
         queued_at: Option<Instant>,
         bytes: usize,
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
-        memory::note_arrival(bytes);
+        self.1.note_arrival(bytes);
         let mut table = self.table();
         let most = QUEUED_BYTES + if queued_at.is_none() { ADMITTED_BYTES } else { 0 };
         if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > most) {
@@ -329,7 +335,7 @@ impl<M: Hosted> PendingRequests<M> {
     /// Whether another write may be admitted, given whether the links and disks allow it.
     pub(crate) fn admits(&self, flow_admits: impl FnOnce(Admitted) -> bool) -> bool {
         let admitted = self.admitted();
-        admitted.bytes < memory::shares::ADMITTED_WRITES.up_to(ADMITTED_BYTES) && flow_admits(admitted)
+        admitted.bytes < self.1.share(shares::ADMITTED_WRITES, ADMITTED_BYTES) && flow_admits(admitted)
     }
 
     /// Moves the deadline of request `number`, which has run out, if its [`Waiter`] allows that.

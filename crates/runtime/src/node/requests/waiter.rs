@@ -53,7 +53,7 @@ pub struct QueuedWrite<'a>(&'a WriteQueues, usize);
 impl WriteQueues {
     /// Counts a write of `bytes` that begins to wait.
     pub fn enter(&self, bytes: usize) -> QueuedWrite<'_> {
-        let bytes = bytes + super::sizes::OVERHEAD_BYTES;
+        let bytes = bytes + crate::machine::sizes::OVERHEAD_BYTES;
         self.bytes.fetch_add(bytes, Relaxed);
         QueuedWrite(self, bytes)
     }

@@ -40,11 +40,11 @@ pub fn adopt_orphans() {
     unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1 as libc::c_ulong) };
 }
 
-/// The IDs of this process's children that are in its own process group.
-pub fn children() -> Vec<i32> {
+/// The IDs of this process's children that are in its session, and not in the process `group`.
+pub fn children(group: i32) -> Vec<i32> {
     let Ok(own) = procfs::process::Process::myself().and_then(|it| it.stat()) else { return Vec::new() };
     // In a PID namespace with the `/proc` of another one, the IDs would name other processes.
     let all = procfs::process::all_processes().into_iter().filter(|_| own.pid as u32 == std::process::id());
     let all = all.flatten().filter_map(|process| process.ok()?.stat().ok());
-    all.filter(|it| (it.ppid, it.pgrp) == (own.pid, own.pgrp)).map(|it| it.pid).collect()
+    all.filter(|it| (it.ppid, it.session) == (own.pid, own.session) && it.pgrp != group).map(|it| it.pid).collect()
 }

@@ -43,6 +43,6 @@ pub fn kill_with_parent(_command: &mut Command) {}
 pub fn adopt_orphans() {}
 
 /// None, since only adopted children are looked for.
-pub fn children() -> Vec<i32> {
+pub fn children(_group: i32) -> Vec<i32> {
     Vec::new()
 }

@@ -6,12 +6,12 @@
 use super::gradual;
 use crate::StoredOf;
 use crate::machine::Hosted;
-use crate::memory::headroom;
+use crate::memory::Gauge;
 use crate::storage::identity::format_at;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::schema::level_of;
 use crate::storage::space::full_disk::is_full;
-use crate::storage::{CommitError, OpenError, SpaceClass, Usage, journal, space_class};
+use crate::storage::{OpenError, SpaceClass, Usage, journal, space_class};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::room::{Credit, Room};
@@ -42,7 +42,8 @@ pub(crate) struct Files<M: Hosted> {
 }
 
 impl<M: Hosted> Files<M> {
-    pub(crate) fn open(path: &Path, lmdb: LmdbStore<M>) -> Result<Self, OpenError> {
+    pub(crate) fn open(path: &Path, mut lmdb: LmdbStore<M>, memory: Gauge) -> Result<Self, OpenError> {
+        lmdb.memory = memory;
         Ok(Files {
             path: path.into(),
             lmdb,
@@ -74,11 +75,10 @@ impl<M: Hosted> Files<M> {
         })
     }
 
-    fn of_lmdb(&self, result: Result<(), CommitError>) -> Result<(), Fault> {
+    fn of_lmdb(&self, result: Result<(), Fault>) -> Result<(), Fault> {
         result.map_err(|error| match error {
-            CommitError::Full(why) if self.lmdb.is_unusable() => Fault::Unsettled(why),
-            CommitError::Full(why) => Fault::Full(why),
-            CommitError::Failed(why) => Fault::Failed(why),
+            Fault::Full(why) if self.lmdb.is_unusable() => Fault::Unsettled(why),
+            fault => fault,
         })
     }
 }
@@ -88,7 +88,10 @@ impl<M: Hosted> Disk<M> for Files<M> {
         // The descriptor of a failed sync may report the error once more.
         self.journal = journal::open(&self.path).map_err(OpenError::into_fault)?;
         // The file, and a copy of the records since the last checkpoint.
-        headroom::check_load((self.start().sectors * journal::SECTOR_BYTES) as u64 * 2).map_err(Fault::Failed)?;
+        self.lmdb
+            .memory
+            .check_load((self.start().sectors * journal::SECTOR_BYTES) as u64 * 2)
+            .map_err(Fault::Failed)?;
         journal::read(&self.path).map_err(OpenError::into_fault)
     }
 
@@ -134,7 +137,7 @@ impl<M: Hosted> Disk<M> for Files<M> {
             (self.announce_long_commit)();
         }
         let ended = self.lmdb.end_checkpoint();
-        if let Err(CommitError::Full(why)) = &ended {
+        if let Err(Fault::Full(why)) = &ended {
             tracing::warn!(why, "a checkpoint found no free space");
         }
         self.of_lmdb(ended)

@@ -1,7 +1,6 @@
 //! The form of records in LMDB: four bytes of checksum over key and value, then the encoded value.
 
 use crate::machine::{in_bytes, of_bytes};
-use crate::memory::headroom;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -37,9 +36,11 @@ pub(crate) fn decode<T: DeserializeOwned>(key: &[u8], record: &[u8]) -> Result<T
 
 /// The encoded value in the record of `key`. An error says what is wrong with the record.
 pub(crate) fn value_in<'r>(key: &[u8], record: &'r [u8]) -> Result<&'r [u8], String> {
-    headroom::note_record(record.len())?;
     let Some((sum, value)) = record.split_at_checked(CHECKSUM_BYTES) else {
         return Err(format!("a record of {} bytes", record.len()));
     };
     if checksum(key, value) != sum { Err("a checksum does not match".into()) } else { Ok(value) }
 }
+
+/// Gets the size of each record before it is decoded, and fails if the memory is used up.
+pub(crate) type Fits<'a> = &'a mut dyn FnMut(usize) -> Result<(), String>;

@@ -28,10 +28,10 @@ use super::directory::{self, Lock};
 use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, Identity, format_at};
 use super::space::budget::{Shortage, SpaceBudget};
 use super::space::reserve::{SMALL_COMMIT_BYTES, with_reserve};
-use super::{CommitError, OpenError, SpaceClass};
+use super::{OpenError, SpaceClass};
 use crate::StoredOf;
 use crate::machine::Hosted;
-use crate::memory::headroom;
+use crate::memory::Gauge;
 use checkpoint::Checkpoint;
 use create::create;
 use file_names::FILE;
@@ -40,6 +40,7 @@ use map::{allocate_reader_table, environment};
 use open_check::{complete, find_unnumbered, sync_before_use, verify};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
+use paxos_model::storage::Fault;
 use paxos_model::storage::Start;
 use paxos_model::storage::delta::changes_arriving;
 use schema::{Tables, Used, level_of_change};
@@ -65,6 +66,7 @@ struct Environment {
 
 /// The part of a store that lies in LMDB, open for writing.
 pub(super) struct LmdbStore<M: Hosted = Kv> {
+    pub(super) memory: Gauge,
     path: PathBuf,
     identity: Identity,
     /// While there is one, it has `committed`, and no other transaction may begin.
@@ -106,6 +108,7 @@ impl<M: Hosted> LmdbStore<M> {
         let writer = Writer::default();
         let (environment, journal_start, used) = Environment::of(path, env, &writer)?;
         Ok(LmdbStore {
+            memory: Gauge::default(),
             path: path.into(),
             identity,
             environment: Some(environment),
@@ -206,9 +209,9 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
-        let loaded = headroom::load(|| tables.read::<M>(&txn));
-        let loaded = loaded.map_err(|why| OpenError::Directory(self.path.clone(), why))?;
-        let loaded = loaded.map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
+        let loaded = tables.read::<M>(&txn, &mut self.memory.check_records());
+        let error = if self.memory.has_refused_load() { OpenError::Directory } else { OpenError::Damaged };
+        let loaded = loaded.map_err(|why| error(self.path.clone(), why))?;
         let (committed, in_second) = loaded.unzip();
         let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
         drop(txn);
@@ -246,7 +249,7 @@ impl<M: Hosted> LmdbStore<M> {
         class: SpaceClass,
         value: &StoredOf<M>,
         sectors: usize,
-    ) -> Result<(), CommitError> {
+    ) -> Result<(), Fault> {
         let transaction = self.transaction(class, value, JournalAfter::Empty(sectors));
         match transaction.and_then(Transaction::commit).map_err(|failure| self.note_failure(failure)) {
             Ok(committed) => {
@@ -285,7 +288,7 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     /// Waits for the checkpoint.
-    pub(super) fn end_checkpoint(&mut self) -> Result<(), CommitError> {
+    pub(super) fn end_checkpoint(&mut self) -> Result<(), Fault> {
         let checkpoint = self.checkpoint.take().expect("a checkpoint has begun");
         checkpoint.wait().map(|committed| self.note_commit(committed)).map_err(|(failure, before)| {
             self.committed = Some(before);
@@ -315,24 +318,24 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     /// Returns the error, and whether the reserve was deleted because of it.
-    fn note_failure(&mut self, failure: Failure) -> (CommitError, bool) {
+    fn note_failure(&mut self, failure: Failure) -> (Fault, bool) {
         self.has_failed = true;
         // A damaged page number makes LMDB write beyond its map, or beyond the largest file.
         if !matches!(failure, Failure::Limit(..))
             && !self.is_unusable()
             && let Err(OpenError::Damaged(_, why)) = verify(&self.path)
         {
-            return (CommitError::damaged(&self.path, why), false);
+            return (Fault::Damaged(why), false);
         }
         let (error, shortage) = match failure {
-            Failure::Limit(SpaceClass::Values, why) => (CommitError::Full(why), Shortage::Values),
+            Failure::Limit(SpaceClass::Values, why) => (Fault::Full(why), Shortage::Values),
             Failure::Limit(SpaceClass::Marks | SpaceClass::Entries | SpaceClass::Snapshot, why) => {
-                (CommitError::Full(why), Shortage::Other)
+                (Fault::Full(why), Shortage::Other)
             }
             Failure::Disk(error, bytes) => (error, self.disk_shortage(bytes)),
             Failure::Other(error) => (error, Shortage::Other),
         };
-        let is_full = matches!(error, CommitError::Full(_));
+        let is_full = matches!(error, Fault::Full(_));
         if is_full && matches!(shortage, Shortage::Disk { .. }) {
             self.renew_descriptors();
         }
@@ -387,7 +390,7 @@ impl<M: Hosted> LmdbStore<M> {
         assert!(self.checkpoint.is_none(), "LMDB has one writer");
         self.measure_disk();
         // Storage answers this error by opening the environment again; any other stops the node.
-        let closed = || Failure::Other(CommitError::Full(CLOSED.into()));
+        let closed = || Failure::Other(Fault::Full(CLOSED.into()));
         let Environment { env, tables } = self.environment.as_ref().ok_or_else(closed)?;
         let before = self.committed.clone().unwrap_or_default();
         let format = self.format_with(value);

@@ -71,6 +71,6 @@ fn read_once<M: Hosted, T>(
         Err(error) if !has_writer && !is_in_use(path) => return Err(error),
         Err(_) => return Ok(None),
     };
-    let stored = tables.read(&txn).map_err(damaged)?.map(|(value, _)| Arc::new(value));
+    let stored = tables.read(&txn, &mut |_| Ok(())).map_err(damaged)?.map(|(value, _)| Arc::new(value));
     Ok(Some((identity, stored, records)))
 }

@@ -23,6 +23,7 @@
 //! Format 1 has no snapshots. Formats before 4 do not split long records, and those up to 4 have no
 //! settings.
 
+use super::codec::Fits;
 use super::codec::{decode, encode};
 use super::split_table::{SplitTable, Table, write_changes};
 use super::state_tables::{StateHeader, StateTables};
@@ -287,7 +288,11 @@ impl Tables {
     }
 
     /// Reads the committed value. An error says what is wrong with it.
-    pub(crate) fn read<M: Hosted>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Option<Loaded<M>>, String> {
+    pub(crate) fn read<M: Hosted>(
+        &self,
+        txn: &RoTxn<'_, WithoutTls>,
+        fits: Fits<'_>,
+    ) -> Result<Option<Loaded<M>>, String> {
         let Some(marks) = self.read_marks::<M>(txn)? else {
             let empty = self.is_empty(txn).unwrap_or(false);
             return if empty { Ok(None) } else { Err("there are records and no marks".into()) };
@@ -295,13 +300,13 @@ impl Tables {
         let Marks { promised, promised_at, decided, incarnation, states: StateMarks { in_second, snapshot, arriving } } =
             marks;
         let [settings, arriving_settings] = self.read_settings(txn)?;
-        let log = read_slots(txn, LOG, self.log)?;
-        let accepted = read_slots(txn, VOTES, self.votes)?;
+        let log = read_slots(txn, LOG, self.log, fits)?;
+        let accepted = read_slots(txn, VOTES, self.votes, fits)?;
         let (snapshot, arriving) = match &self.states {
             None => (Executor::default(), None),
             Some(states) => {
                 let [active, other] = snapshot_first(states, in_second);
-                let read = |state: &StateTables, head| state.read(txn, head);
+                let mut read = |state: &StateTables, head| state.read(txn, head, fits);
                 let snapshot = read(active, snapshot).map_err(|why| format!("its snapshot: {why}"))?;
                 let snapshot = Executor { settings, ..snapshot };
                 let arriving = match arriving {
@@ -434,10 +439,12 @@ fn read_slots<T: DeserializeOwned + Clone>(
     txn: &RoTxn<'_, WithoutTls>,
     name: &str,
     from: SplitTable,
+    fits: Fits<'_>,
 ) -> Result<OrdMap<Slot, T>, String> {
     let mut values = OrdMap::new();
     for record in from.iter(txn).map_err(text)? {
         let (key, record) = record.map_err(text)?;
+        fits(record.len())?;
         let slot: [u8; 8] = key.try_into().map_err(|_| format!("table {name} has a key that is no slot"))?;
         let slot = Slot::from_be_bytes(slot);
         let value = decode(key, &record).map_err(|why| format!("slot {slot} in {name}: {why}"))?;

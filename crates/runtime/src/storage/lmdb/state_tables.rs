@@ -16,6 +16,7 @@
 //! Two numbers are stored elsewhere, in the `marks` record of the `meta` table: the snapshot's
 //! slot, and the version that is reported for keys that do not exist. See [`StateHeader`].
 
+use super::codec::Fits;
 use super::codec::{decode, encode, encode_by, value_in};
 use super::split_table::{SplitTable, write_changes};
 use crate::machine::Hosted;
@@ -63,6 +64,7 @@ impl StateTables {
         &self,
         txn: &RoTxn<'_, WithoutTls>,
         header: StateHeader,
+        fits: Fits<'_>,
     ) -> Result<Executor<M>, String> {
         let mut state = Executor::<M> { applied: header.applied, ..Executor::default() };
         if header.floor > 0 {
@@ -70,12 +72,14 @@ impl StateTables {
         }
         for record in self.items.iter(txn).map_err(|error| error.to_string())? {
             let (key, record) = record.map_err(|error| error.to_string())?;
+            fits(record.len())?;
             let item = value_in(key, &record).and_then(|value| M::read_item(key, value));
             let (place, item) = item.map_err(|why| format!("the item {:?}: {why}", String::from_utf8_lossy(key)))?;
             state.machine.put(place, item);
         }
         for record in self.sessions.iter(txn).map_err(|error| error.to_string())? {
             let (key, record) = record.map_err(|error| error.to_string())?;
+            fits(record.len())?;
             let place = snapshot_key::<M>(key).ok_or("the key of a session has a wrong length")?;
             let item = decode(key, &record).map_err(|why| format!("{place:?}: {why}"))?;
             match (&place, &item) {

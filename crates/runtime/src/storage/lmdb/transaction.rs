@@ -5,10 +5,12 @@ use super::map::commit_durably;
 use super::schema::{Tables, Used};
 use crate::StoredOf;
 use crate::machine::Hosted;
+use crate::storage::SpaceClass;
+use crate::storage::errors::fault_of_commit;
 use crate::storage::identity::Identity;
 use crate::storage::journal;
-use crate::storage::{CommitError, SpaceClass};
 use heed::{Env, WithoutTls};
+use paxos_model::storage::Fault;
 use paxos_model::storage::{Format, Start};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -69,15 +71,15 @@ pub(crate) enum Failure {
     /// The store would have exceeded its limit for this class.
     Limit(SpaceClass, String),
     /// With the number of bytes that the transaction has written.
-    Disk(CommitError, u64),
-    Other(CommitError),
+    Disk(Fault, u64),
+    Other(Fault),
 }
 
 impl Failure {
     /// This may probe whether the disk is full, so it must follow the `error` at once.
     pub(crate) fn of(path: &Path, error: heed::Error, bytes: u64) -> Failure {
         let is_of_disk = matches!(error, heed::Error::Io(_));
-        let error = CommitError::from_lmdb(path, error, bytes);
+        let error = fault_of_commit(path, error, bytes);
         if is_of_disk { Failure::Disk(error, bytes) } else { Failure::Other(error) }
     }
 }
@@ -106,7 +108,7 @@ impl<M: Hosted> Transaction<M> {
         let number = txn.id() as u64;
         if tables.used(&txn).map_err(failed)?.all != self.used || last.is_some_and(|last| last + 1 != number) {
             let why = format!("{FILE}: its last commit has changed since it was written");
-            return Err(Failure::Other(CommitError::damaged(&path, why)));
+            return Err(Failure::Other(Fault::Damaged(why)));
         }
         if let Some(identity) = &raised {
             tables.write_identity(&mut txn, identity).map_err(failed)?;

@@ -6,9 +6,11 @@ use super::map::commit_durably;
 use super::schema::Tables;
 use crate::machine::Hosted;
 use crate::storage::directory::sync;
+use crate::storage::errors::fault_of_commit;
 use crate::storage::identity::Identity;
-use crate::storage::{CommitError, OpenError, journal};
+use crate::storage::{OpenError, journal};
 use heed::{Env, WithoutTls};
+use paxos_model::storage::Fault;
 use paxos_model::storage::Start;
 use std::fs;
 use std::path::Path;
@@ -26,9 +28,9 @@ pub(crate) fn upgrade<M: Hosted>(
     if from < journal::SINCE_FORMAT {
         create_journal(path)?;
     }
-    let failed = |error| match CommitError::from_lmdb(path, error, 0) {
-        CommitError::Full(why) => OpenError::NoRoom(path.into(), format!("{why}: free some space")),
-        CommitError::Failed(why) => OpenError::Directory(path.into(), why),
+    let failed = |error| match fault_of_commit(path, error, 0) {
+        Fault::Full(why) => OpenError::NoRoom(path.into(), format!("{why}: free some space")),
+        fault => OpenError::of_fault(path, fault),
     };
     let damaged = |why| OpenError::Damaged(path.into(), why);
     let mut txn = env.write_txn().map_err(failed)?;
@@ -37,7 +39,7 @@ pub(crate) fn upgrade<M: Hosted>(
         // has committed a newer transaction. So write their changes into LMDB as part of the
         // upgrade.
         let tables = Tables::open(env, &txn, from).map_err(damaged)?;
-        let (stored, in_second) = tables.read::<M>(&txn).map_err(damaged)?.unzip();
+        let (stored, in_second) = tables.read::<M>(&txn, &mut |_| Ok(())).map_err(damaged)?.unzip();
         let before = stored.map(Arc::new);
         let records = journal::records(path, identity, Start::after(newest, journal::SECTORS), false)?;
         if let Some(value) = journal::replay(path, before.clone(), &records)? {

@@ -75,6 +75,7 @@ impl Store for LmdbStore {
 
     fn commit(&mut self, value: &Stored) -> Result<(), CommitError> {
         self.commit_of_class(SpaceClass::Values, value, super::journal::SECTORS)
+            .map_err(|fault| super::SaveError::of_fault(Path::new("store"), fault).into())
     }
 
     fn usage(&self) -> Usage {

@@ -6,7 +6,7 @@
 //! everything at once gives the connection back, and messages are queued again.
 
 use crate::tls::WritingHalf;
-use crate::transport::wire::codec::{self, Encoded, Seal};
+use crate::wire::codec::{self, Encoded, Seal};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Longer messages are left to the queue task, so that they do not hold up the sender.
@@ -19,7 +19,7 @@ pub(crate) enum StreamOwner {
     #[default]
     Task,
     /// The senders: any of them may write while it holds the lock.
-    Senders(WritingHalf, Seal),
+    Senders(WritingHalf, Seal, Vec<u8>),
     /// A sender has returned the connection, and the queue task has yet to pick it up. The task
     /// must first write these leftover bytes.
     Returned(WritingHalf, Vec<u8>),
@@ -53,7 +53,7 @@ impl StreamOwner {
     pub(crate) fn take_back(&mut self) -> Option<(WritingHalf, Vec<u8>)> {
         match std::mem::take(self) {
             StreamOwner::Task => None,
-            StreamOwner::Senders(stream, _) => Some((stream, Vec::new())),
+            StreamOwner::Senders(stream, ..) => Some((stream, Vec::new())),
             StreamOwner::Returned(stream, rest) => Some((stream, rest)),
         }
     }
@@ -61,26 +61,30 @@ impl StreamOwner {
     /// Writes `messages` directly to the connection, if it is currently lent to the sending
     /// threads. If the messages cannot all be written at once, gives the connection back to the
     /// queue task.
-    pub(crate) fn write(&mut self, messages: &[Encoded]) -> Written {
-        let (mut stream, seal) = match std::mem::take(self) {
-            StreamOwner::Senders(stream, seal) => (stream, seal),
+    pub(crate) fn write<'a>(
+        &mut self,
+        messages: impl Iterator<Item = &'a Encoded> + Clone,
+        sent_bytes: &metrics::Counter,
+    ) -> Written {
+        let (mut stream, seal, mut bytes) = match std::mem::take(self) {
+            StreamOwner::Senders(stream, seal, buffer) => (stream, seal, buffer),
             other => {
                 *self = other;
                 return Written::Nothing;
             }
         };
-        let length: usize = messages.iter().map(|message| message.len()).sum();
+        let length: usize = messages.clone().map(|message| message.len()).sum();
         if length > DIRECT_MAX {
             *self = StreamOwner::Returned(stream, Vec::new());
             return Written::Nothing;
         }
-        let mut bytes = Vec::with_capacity(length + messages.len() * codec::HEADER);
-        messages.iter().for_each(|message| codec::frame(&mut bytes, seal, message));
+        bytes.clear();
+        messages.for_each(|message| codec::frame(&mut bytes, seal, message));
         // If this fails, the queue task will see the same error, and connect again.
         let (count, has_left) = stream.try_write(&bytes);
-        metrics::counter!("paxos_peer_sent_bytes_total").increment(count as u64);
+        sent_bytes.increment(count as u64);
         if has_left && count == bytes.len() {
-            *self = StreamOwner::Senders(stream, seal);
+            *self = StreamOwner::Senders(stream, seal, bytes);
             return Written::All;
         }
         *self = StreamOwner::Returned(stream, bytes.split_off(count));
@@ -91,7 +95,7 @@ impl StreamOwner {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::slice::from_ref;
+    use metrics::Counter;
     use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpStream};
 
@@ -104,13 +108,19 @@ mod tests {
         to_peer.writable().await.unwrap();
         let writer = DirectWriter::default();
         let message: Encoded = vec![7; 10_000].into();
-        assert!(matches!(writer.lock().write(from_ref(&message)), Written::Nothing), "there is no connection");
-        *writer.lock() = StreamOwner::Senders(to_peer.into(), Seal::NONE);
+        assert!(
+            matches!(writer.lock().write([&message].into_iter(), &Counter::noop()), Written::Nothing),
+            "there is no connection"
+        );
+        *writer.lock() = StreamOwner::Senders(to_peer.into(), Seal::NONE, Vec::new());
         let mut count = 1;
-        while let Written::All = writer.lock().write(from_ref(&message)) {
+        while let Written::All = writer.lock().write([&message].into_iter(), &Counter::noop()) {
             count += 1;
         }
-        assert!(matches!(writer.lock().write(from_ref(&message)), Written::Nothing), "it is the task's turn");
+        assert!(
+            matches!(writer.lock().write([&message].into_iter(), &Counter::noop()), Written::Nothing),
+            "it is the task's turn"
+        );
         let (mut to_peer, rest) = writer.lock().take_back().expect("it was lent");
         assert!(writer.lock().take_back().is_none());
         let writing = async move { to_peer.write_all(&rest).await };

@@ -1,13 +1,13 @@
 //! Keeps the transport in step with the members that the log names.
 
-use super::address_book::AddressBook;
 use super::peer_queue::PeerQueues;
+use crate::identity::address_book::AddressBook;
 use crate::identity::pins::{Pins, RECORD_FILE};
+use crate::identity::verification::warn_unless;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
 use crate::telemetry::log_throttle;
-use paxos_model::identity::{Abandoned, Addresses, Calling};
-use std::io;
+use paxos_model::identity::{Addresses, Calling};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -94,19 +94,6 @@ fn abandon_addresses(book: &AddressBook, named: Addresses, pins: &Pins, stored: 
     warn_unless(saved);
 }
 
-/// Abandons the addresses that the admitted peer `node` has `abandoned`, if this node cannot tell by
-/// itself. The peer's own `address` is called in any case.
-pub(crate) fn abandon_with_peer((node, address): (u64, &str), abandoned: &Abandoned, pins: &Pins) {
-    let known = &pins.roster.known;
-    if known.send_if_modified(|known| known.calling.follow(abandoned) | known.calling.met_at(node, address)) {
-        warn_unless(pins.save_with(|content| content.abandoned.clone_from(known.borrow().calling.abandoned())));
-    }
-    if known.send_if_modified(|known| known.calling.was_called()) {
-        let (number, address) = (pins.roster.own_number(), pins.roster.own_address());
-        warn_unless(pins.save_with(|content| drop(content.addresses.insert(number, address))));
-    }
-}
-
 fn stop_awaiting_call(pins: &Pins) {
     let known = &pins.roster.known;
     known.send_if_modified(|known| known.calling.listened());
@@ -116,12 +103,6 @@ fn stop_awaiting_call(pins: &Pins) {
              `etcdctl member update`. If there is no quorum for that, first restart it with the old names and the \
              present addresses of all members in --initial-cluster"
         );
-    }
-}
-
-fn warn_unless(saved: io::Result<()>) {
-    if let Err(error) = saved {
-        tracing::warn!(%error, "{RECORD_FILE} cannot be written");
     }
 }
 

@@ -5,13 +5,14 @@
 //! sends them. While the queue is empty, the node loop may write to the connection itself
 //! (`direct_writer.rs`).
 
-use super::address_book::AddressBook;
 use super::direct_writer::{DirectWriter, StreamOwner, Written};
-use crate::memory;
+use crate::identity::address_book::AddressBook;
+use crate::memory::Gauge;
+use crate::memory::shares;
 use crate::node::Links;
 use crate::telemetry::log_throttle::{count_dropped, dropped};
 use crate::tls::WritingHalf;
-use crate::transport::wire::codec::{Encoded, MESSAGE_MAX, Seal};
+use crate::wire::codec::{Encoded, MESSAGE_MAX, Seal};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -27,9 +28,9 @@ struct QueuedBytes(AtomicUsize, metrics::Gauge);
 
 impl QueuedBytes {
     /// Counts `message` if it fits. A node with little memory queues less, but any one message.
-    fn add(&self, message: &Encoded) -> bool {
+    fn add(&self, message: &Encoded, most: usize) -> bool {
         let before = self.0.load(Relaxed);
-        let fits = before + message.len() <= QUEUED_BYTES && before <= memory::shares::PEER_QUEUE.up_to(QUEUED_BYTES);
+        let fits = before + message.len() <= QUEUED_BYTES && before <= most;
         if fits {
             self.0.fetch_add(message.len(), Relaxed);
             self.1.increment(message.len() as f64);
@@ -52,6 +53,8 @@ impl Drop for QueuedBytes {
 
 /// The sending end of the queue to one peer.
 struct PeerQueue {
+    sent_bytes: metrics::Counter,
+    bytes_max: usize,
     sender: mpsc::Sender<Encoded>,
     queued: Arc<QueuedBytes>,
     writer: Arc<DirectWriter>,
@@ -83,6 +86,7 @@ type Begin = dyn Fn(u64, String, PeerQueueEnd) + Send + Sync;
 /// The queues to all peers, for one transport. Its clones are the same queues.
 #[derive(Clone)]
 pub struct PeerQueues {
+    bytes_max: usize,
     /// The number of this node.
     node: u64,
     /// For each peer its queue, and the address to which it leads.
@@ -96,10 +100,12 @@ impl PeerQueues {
     /// number, its address and the queue's receiving end, to start the task that sends.
     pub(crate) fn new(
         book: &AddressBook,
+        memory: Gauge,
         begin: impl Fn(u64, String, PeerQueueEnd) + Send + Sync + 'static,
     ) -> PeerQueues {
+        let (node, bytes_max) = (book.me.from, memory.share(shares::PEER_QUEUE, QUEUED_BYTES));
         let queues =
-            PeerQueues { node: book.me.from, queues: Arc::default(), begin: Arc::new(begin), links: Arc::default() };
+            PeerQueues { node, bytes_max, queues: Arc::default(), begin: Arc::new(begin), links: Arc::default() };
         queues.follow(&book.addresses);
         queues
     }
@@ -116,14 +122,14 @@ impl PeerQueues {
         queues.retain(|id, (address, _)| addresses.get(&number(id)) == Some(address));
         for (node, address) in addresses {
             queues.entry(Id::from(*node as usize)).or_insert_with(|| {
-                let (queue, end) = PeerQueue::new(self.node, *node, self.links.clone());
+                let (queue, end) = PeerQueue::new(self.node, *node, self.links.clone(), self.bytes_max);
                 (self.begin)(*node, address.clone(), end);
                 (address.clone(), queue)
             });
         }
     }
 
-    pub(crate) fn push(&self, dst: Id, encoded: &[Encoded]) {
+    pub(crate) fn push<'a>(&self, dst: Id, encoded: impl Iterator<Item = &'a Encoded> + Clone) {
         match self.queues().get(&dst) {
             Some((_, queue)) => queue.push(dst, encoded),
             None => {
@@ -174,55 +180,45 @@ const URGENT_MAX: usize = 8 * 1024;
 const URGENT_BYTES: usize = 1 << 20;
 
 impl PeerQueue {
-    fn new(node: u64, peer: u64, links: Arc<Links>) -> (PeerQueue, PeerQueueEnd) {
+    fn new(node: u64, peer: u64, links: Arc<Links>, bytes_max: usize) -> (PeerQueue, PeerQueueEnd) {
         let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
         let queued = Arc::new(QueuedBytes(0.into(), crate::telemetry::metrics::peer_queue_bytes(node, peer)));
         let writer = Arc::new(DirectWriter::default());
         let (reached, urgent) = (ReachedAddress::default(), UrgentQueue::default());
-        (
-            PeerQueue {
-                sender,
-                queued: queued.clone(),
-                writer: writer.clone(),
-                reached: reached.clone(),
-                urgent: urgent.clone(),
-            },
-            PeerQueueEnd { receiver, writer, queued, reached, urgent, links },
-        )
+        let end = PeerQueueEnd { receiver, writer, queued, reached, urgent, links };
+        let (queued, writer) = (end.queued.clone(), end.writer.clone());
+        let (reached, urgent) = (end.reached.clone(), end.urgent.clone());
+        let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total");
+        (PeerQueue { sent_bytes, bytes_max, sender, queued, writer, reached, urgent }, end)
     }
 
     /// Writes encoded messages directly to the connection if possible, and queues them otherwise.
     /// Drops those that do not fit in the queue.
-    fn push(&self, dst: Id, encoded: &[Encoded]) {
+    fn push<'a>(&self, dst: Id, encoded: impl Iterator<Item = &'a Encoded> + Clone) {
         // Locked until all messages are written or queued, so that messages of several threads keep
         // their order.
         let mut owner = self.writer.lock();
-        match owner.write(encoded) {
+        match owner.write(encoded.clone(), &self.sent_bytes) {
             Written::All => {}
             // An empty message only wakes the queue task, which then writes the rest.
-            Written::Part => self.queue(dst, Arc::default()),
-            Written::Nothing => encoded.iter().for_each(|message| self.queue(dst, message.clone())),
+            Written::Part => self.queue(dst, Encoded::new()),
+            Written::Nothing => encoded.for_each(|message| self.queue(dst, message.clone())),
         }
     }
 
     fn queue(&self, dst: Id, encoded: Encoded) {
-        if !self.queued.add(&encoded) {
-            queue_full(dst);
+        if !self.queued.add(&encoded, self.bytes_max) {
+            queue_full(dst, self.bytes_max);
         } else if let Err(TrySendError::Full(message) | TrySendError::Closed(message)) = self.sender.try_send(encoded) {
             self.queued.take(&message);
-            queue_full(dst);
+            queue_full(dst, self.bytes_max);
         }
     }
 }
 
-fn queue_full(dst: Id) {
-    dropped(
-        "queue_full",
-        format_args!(
-            "the queue to node {dst:?} is full: it holds {MESSAGES_MAX} messages or about {} bytes at most",
-            memory::shares::PEER_QUEUE.up_to(QUEUED_BYTES)
-        ),
-    );
+fn queue_full(dst: Id, bytes: usize) {
+    let limit = format!("it holds {MESSAGES_MAX} messages or about {bytes} bytes at most");
+    dropped("queue_full", format_args!("the queue to node {dst:?} is full: {limit}"));
 }
 
 impl PeerQueueEnd {
@@ -240,7 +236,7 @@ impl PeerQueueEnd {
         if self.receiver.is_empty()
             && let Some(stream) = stream.take()
         {
-            *owner = StreamOwner::Senders(stream, seal);
+            *owner = StreamOwner::Senders(stream, seal, Vec::new());
         }
     }
 
@@ -278,8 +274,8 @@ mod tests {
     fn queued_bytes_are_bounded_and_leave_the_gauge_with_their_queue() {
         let gauge = Arc::new(AtomicU64::new(0));
         let queued = QueuedBytes(0.into(), metrics::Gauge::from_arc(gauge.clone()));
-        let messages = [QUEUED_BYTES - 3, 3, 1, 0].map(|bytes| Arc::new(vec![0; bytes]));
-        assert_eq!(messages.each_ref().map(|message| queued.add(message)), [true, true, false, true]);
+        let messages = [QUEUED_BYTES - 3, 3, 1, 0].map(|bytes| Encoded::from(vec![0; bytes]));
+        assert_eq!(messages.each_ref().map(|message| queued.add(message, QUEUED_BYTES)), [true, true, false, true]);
         queued.take(&messages[0]);
         assert_eq!(f64::from_bits(gauge.load(Relaxed)), 3.0);
         drop(queued);

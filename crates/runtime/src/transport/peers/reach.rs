@@ -1,20 +1,20 @@
 //! Finds an address at which a peer answers, and introduces this node there.
 
-use super::address_book::AddressBook;
 use crate::addresses::Name;
-use crate::config::{TlsMode, split};
+use crate::identity::address_book::AddressBook;
 use crate::identity::explanation;
-use crate::identity::introduction::Refused;
+use crate::identity::handshake::Handshake;
 use crate::identity::pins::{Pins, id};
+use crate::identity::verification::Refused;
 use crate::node::Links;
+use crate::options::{TlsMode, split};
 use crate::platform;
 use crate::telemetry::log_throttle;
+use crate::tls::is_revocation;
 use crate::tls::{Secured, of_io};
-use crate::transport::wire::codec::Seal;
-use crate::transport::wire::handshake::Handshake;
-use crate::transport::wire::rejection::Rejection;
-use crate::transport::wire::tcp_frames::{HELLO_MAX, read, write};
-use paxos_client::tls_errors::REVOKED;
+use crate::wire::codec::Seal;
+use crate::wire::rejection::Rejection;
+use crate::wire::tcp_frames::{HELLO_MAX, read, write};
 use paxos_model::identity::lineage::descends_from;
 use paxos_model::identity::repair::Request;
 use paxos_model::identity::{Contact, Greeting, History, Identity, Participation, Refusal};
@@ -77,6 +77,26 @@ pub(crate) struct Reached {
     pub(crate) failed: Vec<String>,
 }
 
+/// Why one address of a peer does not work.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("{0}")]
+enum CallError {
+    Revoked(String),
+    Other(String),
+}
+
+impl From<String> for CallError {
+    fn from(why: String) -> CallError {
+        CallError::Other(why)
+    }
+}
+
+impl From<io::Error> for CallError {
+    fn from(error: io::Error) -> CallError {
+        if is_revocation(&error) { CallError::Revoked(of_io(&error)) } else { of_io(&error).into() }
+    }
+}
+
 /// Why no address of a peer works.
 pub(crate) struct NotReached {
     pub(crate) why: String,
@@ -109,13 +129,13 @@ pub(crate) async fn reach(
             let _awaited = listens.then(|| pins.first_calls.try_read());
             Ok::<_, Elapsed>(match connected {
                 Ok(stream) => timeout(patience, introduce(stream, encrypts, call, book, pins)).await?,
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(error.to_string().into()),
             })
         };
         let mode = pins.tls.as_ref().map_or(TlsMode::Off, |tls| tls.peers());
         let mut ended = introduced(mode != TlsMode::Off).await;
         // A revoked node must not get in plain text what it is denied with TLS.
-        let is_revoked = matches!(&ended, Ok(Err(why)) if why.contains(REVOKED));
+        let is_revoked = matches!(&ended, Ok(Err(CallError::Revoked(_))));
         if mode == TlsMode::Optional && !is_revoked && !matches!(ended, Ok(Ok(_))) {
             let encrypted = std::mem::replace(&mut ended, introduced(false).await);
             match (&mut ended, encrypted) {
@@ -123,13 +143,13 @@ pub(crate) async fn reach(
                     let why = format_args!("node {}: {why}", call.node);
                     log_throttle::warn("a connection to a peer does not use TLS", "certificate", why);
                 }
-                (Ok(Err(plain)), Ok(Err(why))) if *plain != why => *plain = format!("{plain}; with TLS: {why}"),
+                (Ok(Err(plain)), Ok(Err(why))) if *plain != why => *plain = format!("{plain}; with TLS: {why}").into(),
                 _ => {}
             }
         }
         let why = match ended {
             Ok(Ok((stream, peer))) => return Ok(Reached { stream, peer, at, failed }),
-            Ok(Err(why)) => why,
+            Ok(Err(why)) => why.to_string(),
             Err(_) => {
                 late = true;
                 "no answer in time".into()
@@ -147,7 +167,7 @@ async fn introduce(
     Call { node, address, is_probe }: Call<'_>,
     book: &AddressBook,
     pins: &Pins,
-) -> Result<(Secured<TcpStream>, Handshake), String> {
+) -> Result<(Secured<TcpStream>, Handshake), CallError> {
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     let mut stream = match pins.tls.as_ref().filter(|_| encrypts) {
         Some(tls) => {
@@ -163,8 +183,8 @@ async fn introduce(
     let contact = Contact::new(pins.roster.is_address_of(node, address, book), false);
     let mut own = book.handshake(node, contact, pins);
     own.addendum.iter_mut().for_each(|addendum| addendum.is_probe = is_probe);
-    write(&mut stream, &own.write(Vec::new())).await.map_err(|error| of_io(&error))?;
-    let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await.map_err(|error| of_io(&error))?;
+    write(&mut stream, &own.write(Vec::new())).await?;
+    let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await?;
     let no_handshake = || "the answer is no handshake".to_owned();
     let (verdict, peer) = Handshake::read_answer(&answer).ok_or_else(no_handshake)?;
     if node == book.me.from && verdict == Err(Rejection::Sender(node)) {
@@ -194,7 +214,7 @@ async fn introduce(
     // After a refusal for its names, a handshake is only that evidence.
     let peer = peer.filter(|peer| verdict.is_ok() || peer.addendum.as_ref().is_some_and(|it| it.refusal.is_some()));
     if let Some(from) = peer.as_ref().map(|peer| peer.hello.from).filter(|from| *from != node) {
-        return Err(format!("node {from} answers at this address"));
+        return Err(format!("node {from} answers at this address").into());
     }
     let refusal = peer.as_ref().and_then(|peer| peer.addendum.as_ref()?.refusal);
     let checked = match &peer {
@@ -255,7 +275,7 @@ fn note_verdict(
 mod tests {
     use super::*;
     use crate::storage::identity::StoreId;
-    use crate::transport::wire::codec::{Hello, PROTOCOL};
+    use crate::wire::codec::{Hello, PROTOCOL};
     use std::collections::BTreeMap;
     use tokio::net::TcpListener;
 

@@ -1,8 +1,8 @@
 use super::*;
+use crate::identity::roster::{Own, Told};
 use crate::storage::identity::StoreId;
 use crate::transport::Roster;
-use crate::transport::peers::roster::{Own, Told};
-use crate::transport::wire::codec::PROTOCOL;
+use crate::wire::codec::PROTOCOL;
 use tokio::net::TcpListener;
 
 fn hello(from: u64, to: u64) -> Hello {

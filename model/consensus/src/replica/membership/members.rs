@@ -36,6 +36,7 @@ use super::settings::Settings;
 use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::ballot::{Ballot, Slot};
+use crate::replica::inputs::Successor;
 use crate::replica::message::Message;
 use crate::replica::operation::Entry;
 use crate::replica::{Handler, Role, State};
@@ -229,8 +230,17 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// On a resend tick: a leader that will not vote any more hands over.
-    pub(crate) fn hand_over_if_removed(&mut self) {
+    /// On a resend tick: a leader asks the successor that is due to take over.
+    pub(crate) fn ask_successor(&mut self) {
+        match self.replica.measured.flow.unwrap_or_default().successor {
+            Successor::Unmeasured => self.hand_over_if_removed(),
+            Successor::Nobody => {}
+            Successor::Voter(voter) => self.on_hand_over(Some(voter)),
+        }
+    }
+
+    /// A leader that will not vote any more hands over.
+    fn hand_over_if_removed(&mut self) {
         let leads = matches!(self.state.role, Role::Leading(_));
         if leads && self.state.executor.level() > 0 && !self.all_configurations().latest().1.is_voter(self.id) {
             CoveragePoint::LeaderLeaves.hit();

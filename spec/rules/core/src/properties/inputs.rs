@@ -4,7 +4,7 @@
 use super::judged::Judged;
 use super::seen::Seen;
 use paxos_model::replica::client_requests::ReadStage;
-use paxos_model::replica::inputs::{Flow, Measurements, Mode, Proposals, Window};
+use paxos_model::replica::inputs::{Flow, Measurements, Mode, Proposals, Successor, Window};
 use paxos_model::replica::message::{Act, Message, Operation, operation_bytes};
 use paxos_model::replica::{Role, Timer};
 use paxos_model::trace::Input;
@@ -153,7 +153,17 @@ pub(crate) fn in_words(measured: &Measurements) -> String {
     add(lacks_memory.then(|| "no memory".into()));
     add(tail.map(|slots| format!("a tail of {slots} slots")));
     add(tail_bytes.map(|bytes| format!("a tail of {bytes} bytes")));
-    if let Some(Flow { route, requests_below, proposals, batch_bytes, next_batch, next_round, awaits_chunk }) = flow {
+    if let Some(Flow {
+        route,
+        requests_below,
+        proposals,
+        batch_bytes,
+        next_batch,
+        next_round,
+        awaits_chunk,
+        successor,
+    }) = flow
+    {
         add(Some(route.map_or("no route".into(), |node| format!("a route through node {}", usize::from(node)))));
         add((requests_below < u64::MAX).then(|| format!("requests below {requests_below} due")));
         add(proposals.map(|it| format!("slots {}..{} due at node {}", it.from, it.below, usize::from(it.voter))));
@@ -161,6 +171,9 @@ pub(crate) fn in_words(measured: &Measurements) -> String {
         add(next_batch.map(|wait| format!("the next batch in {} ms", wait.as_millis())));
         add(next_round.map(|wait| format!("the next round in {} ms", wait.as_millis())));
         add(awaits_chunk.then(|| "a chunk under way".into()));
+        if let Successor::Voter(voter) = successor {
+            add(Some(format!("node {} as the successor", usize::from(voter))));
+        }
     }
     if let Some(Window { chunks, chunk_bytes, next, snapshot, items }) = window {
         add(Some(format!("a window of {chunks} chunks of {chunk_bytes} bytes")));

@@ -15,6 +15,7 @@ use paxos_model::mvcc::NEWEST_LEVEL;
 use paxos_model::replica::backoff::Backoff;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::inputs::{Flow, Successor};
 use paxos_model::replica::message::{Act, Entry, Message, Operation, ReadId};
 use paxos_model::replica::room::{Report, Reports};
 use paxos_model::replica::settings::Settings;
@@ -121,10 +122,22 @@ impl Situation<'_> {
             self.successors(&node, &sends),
             successor.copied().into_iter().collect(),
         )?;
+        let asked_on_tick = |successor| {
+            let mut node = node.clone();
+            node.measured.flow = Some(Flow { successor, ..Flow::default() });
+            let sends = node.fire(Timer::Resend);
+            self.successors(&node, &sends)
+        };
+        node.expect("whom it asks while no successor is due", asked_on_tick(Successor::Nobody), Nodes::default())?;
         for to in 0..5 {
             let mut node = node.clone();
             let sends = node.deliver(9, Message::HandOver { to: Some(to.into()) });
             let successor = Some(to).filter(|to| *to != 0 && self.new.voters.contains(to));
+            node.expect(
+                "whom it asks on a tick",
+                asked_on_tick(Successor::Voter(to.into())),
+                successor.into_iter().collect(),
+            )?;
             node.expect("to whom it hands over", self.successors(&node, &sends), successor.into_iter().collect())?;
         }
         // In the first phase, one vote decides nothing.

@@ -5,7 +5,7 @@ use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::room::Report;
 use paxos_runtime::config::Config;
-use paxos_runtime::node::{Envelope, Links, NumberedRequest, Order, OutputRouter, Peers, ReplicaDriver, Settings};
+use paxos_runtime::node::{Envelope, Job, Links, NumberedRequest, OutputRouter, Peers, ReplicaDriver, Settings};
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::memory::MemoryStore;
 use paxos_runtime::transport::codec;
@@ -65,7 +65,7 @@ pub(super) struct Process {
     pub(super) wake: Time,
     store: MemoryStore<Mvcc>,
     /// The commit that is under way, and when it ends.
-    order: Option<(Time, Order<Mvcc>)>,
+    order: Option<(Time, Job<Mvcc>)>,
     /// The pause between heartbeats, and when the keepalive thread looks next.
     keepalive: (Duration, Time),
 }
@@ -88,8 +88,8 @@ impl Process {
     pub(super) fn iterate(&mut self, time: Time, synced: Time) {
         let now = instant(time);
         if let Some((_, order)) = self.order.take_if(|(end, _)| *end <= time) {
-            let report = order.carry_out_with(&mut self.store, &self.router, &|| now);
-            self.driver.take_report(report, now).expect("memory does not fail");
+            let report = order.run(&mut self.store, &self.router, &|| now);
+            self.driver.complete(report, now).expect("memory does not fail");
         }
         while self.driver.take_own(now) {}
         while self.driver.admits()
@@ -98,7 +98,7 @@ impl Process {
             self.driver.take_request(write, now);
         }
         self.driver.run_timers(now);
-        if let Some(order) = self.driver.next_order(now) {
+        if let Some(order) = self.driver.next_job(now) {
             self.order = Some((synced, order));
         }
         if self.keepalive.1 <= time {

@@ -11,9 +11,8 @@ use paxos_model::mvcc::{Command, Mvcc};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Message, Outcome, Request};
 use paxos_runtime::RequestOf;
-use paxos_runtime::cluster::patience::DefaultTimeout;
-use paxos_runtime::config::Config;
 use paxos_runtime::machine::Hosted;
+use paxos_runtime::node::deadlines::DefaultTimeout;
 use paxos_runtime::node::{ClientAnswer, is_urgent};
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::memory::MemoryStore;
@@ -89,7 +88,7 @@ impl<'a> World<'a> {
             stores: (0..nodes as u64).map(store).collect(),
             processes: (0..nodes).map(|_| None).collect(),
             put: put_of(plan.value_bytes),
-            timeout: DefaultTimeout::of(&Config::default()),
+            timeout: DefaultTimeout::of(&Default::default()),
             waiting: Vec::new(),
             observed: Observed::default(),
         }

@@ -3,7 +3,7 @@
 use super::Draw;
 use crate::engine::Random;
 use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::inputs::{Flow, Measurements, Proposals, Window};
+use paxos_model::replica::inputs::{Flow, Measurements, Proposals, Successor, Window};
 use stateright::actor::Id;
 use std::time::Duration;
 
@@ -21,6 +21,8 @@ pub(super) fn draw(random: &mut Random, peers: &[Id], decided: Slot, snapshot: S
         next_batch: random.pick(&waits),
         next_round: random.pick(&waits),
         awaits_chunk: random.one_in(3),
+        // A leader has no use for the route.
+        successor: route.filter(|_| route == voter && from > decided).map_or(Successor::Unmeasured, Successor::Voter),
     };
     let window = Window {
         chunks: random.below(5),

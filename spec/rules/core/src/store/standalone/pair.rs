@@ -176,15 +176,6 @@ impl Pair {
             {
                 self.compare_expansion(&call.caller, (txn, found.revision), response)?;
             }
-            if let Request::Renew(ids) = &call.request {
-                let is_allowed = |id: &_| self.reference.authorize(&call.caller, &[Required::Lease(*id)]).is_ok();
-                let wanted = Vec::from_iter(ids.iter().copied().filter(is_allowed));
-                same!(
-                    self.machine.renewable(&call.caller, ids),
-                    wanted,
-                    "the renewals that count beside a refused one"
-                );
-            }
         } else {
             same!(reply, wanted, "the reply");
         }

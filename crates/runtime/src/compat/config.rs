@@ -1,0 +1,246 @@
+//! The configuration file, as programs build and read it.
+//!
+//! [`Config`] has the options that were released as fields. Later ones are read from a file like
+//! the others, and some have methods.
+
+use crate::options::Options;
+use crate::options::node::{NodeOptions, Spelling};
+#[doc(inline)]
+pub use crate::options::{
+    ConfigError, Kind, Limits, Listen, NodeConfig, TlsMode, TlsOptions, WATCH_PROGRESS, WINDOW_MAX,
+};
+use paxos_model::replica;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::BTreeMap;
+use std::mem::replace;
+use std::path::Path;
+use std::time::Duration;
+
+/// The options that are the same for all nodes of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    /// The cluster's name. Nodes of different clusters refuse each other's messages.
+    pub cluster: String,
+    /// The nodes. A node's number is its index here.
+    pub nodes: Vec<NodeConfig>,
+    /// Further options of the nodes, in the same order. [`Config::parse`] reads them from `nodes`.
+    /// They also hold the options for which `Config` has no field.
+    pub details: Vec<NodeDetails>,
+    /// How nodes send messages to each other.
+    pub transport: Kind,
+    /// The shortest and the longest time that a node waits for a leader before it starts an
+    /// election. Each wait is drawn at random from this range.
+    pub election_timeout_ms: [u64; 2],
+    /// The time between two heartbeats of a leader. Messages without an answer are sent again at
+    /// the same interval.
+    pub resend_ms: u64,
+    /// How many slots may be proposed and undecided at a time. It must be the same at every node.
+    /// From feature level 1 on, the value is replicated through the log instead of taken from here.
+    pub window: u64,
+    /// A batch that is not full is proposed only while fewer than this many slots are undecided.
+    /// Unless this is set, batches overlap as far as the round trip calls for.
+    pub pipeline: u64,
+    /// The most operations in one slot.
+    pub batch_max: usize,
+    /// The number of slots from one snapshot to the next. It must be the same at every node. From
+    /// feature level 1 on, the value is replicated through the log instead of taken from here.
+    pub snapshot_every: u64,
+    /// The number of slots before the snapshot whose entries stay in the log. A node that is only
+    /// that far behind gets entries instead of the whole snapshot.
+    pub tail: u64,
+    /// How many requests may wait at one node. Further ones are refused.
+    pub requests_max: usize,
+    /// The time that a request may take if it has no `timeout_ms` of its own. The default grows on
+    /// slow links and disks; any other value is fixed.
+    pub request_timeout_ms: u32,
+    /// The most client connections that a node keeps open. At this limit, a new connection evicts
+    /// an unused connection, or is refused if there is none. The binary lowers it to what its file
+    /// descriptors and its memory allow.
+    pub connections_max: usize,
+    /// A client's session ends after this time without a write; 0 means never.
+    pub session_timeout_ms: u64,
+    /// The leader raises the feature level, which enables the features of newer releases, once all
+    /// nodes have supported the next level for this long. With 0, only an operator raises it.
+    pub raise_level_after_ms: u64,
+    /// Encrypts connections. Without this, none are.
+    pub tls: Option<TlsOptions>,
+    /// How many deleted keys are remembered with their versions. Beyond that number, the deleted
+    /// keys with the lowest versions are forgotten. A read of a forgotten or never written key then
+    /// reports the highest forgotten version.
+    pub tombstones_max: usize,
+    /// How much a node's store may hold, in MiB. Once nine tenths are in use, the node refuses to
+    /// write values but still accepts deletes.
+    pub store_max_mib: usize,
+}
+
+/// Node options added after [`NodeConfig`] was released. They are separate so that code that
+/// constructs a `NodeConfig` still compiles.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeDetails {
+    /// Where the node listens.
+    pub listen: Listen,
+    /// Where peers are reached if the log has old addresses: `host:port` by the number of the node.
+    pub peers: BTreeMap<u64, String>,
+    spelling: Spelling,
+    later: Later,
+}
+
+/// The options for which [`Config`] has no field; the others have their defaults. A parsed file
+/// must not lose them, and the first [`NodeDetails`] is the only private place in a `Config`.
+#[derive(Clone, Debug, Default, Eq)]
+struct Later(Box<Options>);
+
+/// It makes no difference whether a file spells out the default of `pipeline`.
+impl PartialEq for Later {
+    fn eq(&self, other: &Later) -> bool {
+        Options { pipeline: other.0.pipeline, ..*self.0.clone() } == *other.0
+    }
+}
+
+fn unless_default(pipeline: u64) -> Option<u64> {
+    (pipeline != replica::Options::default().pipeline).then_some(pipeline)
+}
+
+/// Converts in both directions. `Config` is closed, so a new option changes nothing here.
+macro_rules! conversions {
+    ($($field:ident)*) => {
+        #[doc(hidden)]
+        impl From<&Config> for Options {
+            fn from(config: &Config) -> Options {
+                let Config { $($field,)* details, pipeline } = config.clone();
+                let later = *config.details(0).later.0;
+                let inner = |NodeDetails { listen, peers, spelling, .. }| NodeOptions { listen, peers, spelling };
+                let pipeline = later.pipeline.and(Some(pipeline)).or(unless_default(pipeline));
+                Options { $($field,)* details: details.into_iter().map(inner).collect(), pipeline, ..later }
+            }
+        }
+
+        impl Config {
+            fn of(mut options: Options) -> Config {
+                let (defaults, later) = (Options::default(), Later::default());
+                let outer = |NodeOptions { listen, peers, spelling }| NodeDetails { listen, peers, spelling, later: later.clone() };
+                let mut config = Config {
+                    $($field: replace(&mut options.$field, defaults.$field),)*
+                    details: options.details.drain(..).map(outer).collect(),
+                    pipeline: options.pipeline.unwrap_or(replica::Options::default().pipeline),
+                };
+                options.pipeline.take_if(|_| config.details.is_empty());
+                if options != *later.0 {
+                    config.details.resize_with(config.details.len().max(1), NodeDetails::default);
+                    config.details[0].later = Later(options.into());
+                }
+                config
+            }
+        }
+    };
+}
+
+conversions! {
+    cluster nodes transport election_timeout_ms resend_ms window batch_max snapshot_every tail requests_max
+    request_timeout_ms connections_max session_timeout_ms raise_level_after_ms tls tombstones_max store_max_mib
+}
+
+impl Default for Config {
+    /// The default of each option. There are no nodes.
+    fn default() -> Config {
+        Config::of(Options::default())
+    }
+}
+
+impl Serialize for Config {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        Options { pipeline: Some(self.pipeline), ..self.into() }.serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Config {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Config, D::Error> {
+        Options::deserialize(from).map(Config::of)
+    }
+}
+
+impl Config {
+    /// Reads and checks the configuration in `file`.
+    pub fn read(file: &Path) -> Result<Config, ConfigError> {
+        Options::read(file).map(Config::of)
+    }
+
+    /// Parses and checks the configuration in `text`.
+    pub fn parse(text: &str) -> Result<Config, ConfigError> {
+        Options::parse(text).map(Config::of)
+    }
+
+    /// A configuration with these nodes. All other options have their defaults.
+    pub fn of_nodes(nodes: Vec<NodeConfig>) -> Config {
+        Config { nodes, ..Config::default() }
+    }
+
+    /// Derives the configuration of a joining node. It keeps the options and lists only that node.
+    pub fn of_joining(self, cluster: String, node: NodeConfig, listen: Listen) -> Result<Config, ConfigError> {
+        Options::from(&self).of_joining(cluster, node, listen).map(Config::of)
+    }
+
+    /// The same for a node that finds these peers at other addresses than the log has.
+    pub fn with_peers(self, peers: impl IntoIterator<Item = (u64, String)>) -> Result<Config, ConfigError> {
+        Options::from(&self).with_peers(peers).map(Config::of)
+    }
+
+    /// Checks all options.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        Options::from(self).validate()
+    }
+
+    /// Whether the first release could read the file, as far as its options go.
+    pub fn is_of_first_release(&self) -> bool {
+        Options::from(self).is_of_first_release()
+    }
+
+    /// The options of node `index`.
+    pub fn node(&self, index: usize) -> Result<&NodeConfig, ConfigError> {
+        Options::from(self).node(index).map(|_| &self.nodes[index])
+    }
+
+    /// What the file says of node `index` beyond [`NodeConfig`].
+    pub fn details(&self, index: usize) -> NodeDetails {
+        self.details.get(index).cloned().unwrap_or_default()
+    }
+
+    /// The path of the field `name` of [`NodeConfig`] in the file, such as `nodes[0].http`.
+    pub fn field(&self, index: usize, name: &str) -> String {
+        Options::from(self).field(index, name)
+    }
+
+    /// The options of the replica.
+    pub fn options(&self) -> replica::Options {
+        Options::from(self).of_replica()
+    }
+
+    /// The limits that the leader keeps by maintenance.
+    pub fn limits(&self) -> Limits {
+        Options::from(self).limits()
+    }
+
+    /// The feature level at which a new cluster starts: by default the newest. A node reads it only
+    /// when it creates its store, and goes no higher than its state machine does.
+    pub fn initial_feature_level(&self) -> u32 {
+        Options::from(self).initial_level()
+    }
+
+    /// The same configuration with another [`Config::initial_feature_level`].
+    pub fn with_initial_feature_level(self, level: u32) -> Config {
+        Config::of(Options { initial_feature_level: Some(level), ..Options::from(&self) })
+    }
+
+    /// How often a watch of etcd's API is told its progress, if it asks for that and has no events.
+    pub fn watch_progress(&self) -> Duration {
+        Options::from(self).watch_progress
+    }
+
+    /// The same configuration with another [`Config::watch_progress`], of a millisecond at least.
+    pub fn with_watch_progress(self, interval: Duration) -> Config {
+        Config::of(Options { watch_progress: interval.max(Duration::from_millis(1)), ..Options::from(&self) })
+    }
+}
+
+#[cfg(test)]
+mod tests;

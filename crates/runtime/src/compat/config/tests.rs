@@ -1,0 +1,251 @@
+//! Tests of the configuration file.
+
+use super::*;
+
+const ORIGINAL: &str = r#"[
+  {"badger": "data/acceptor0", "rpc": "localhost:3000", "store": "localhost:4000"},
+  {"badger": "data/acceptor1", "rpc": "localhost:3001", "store": "localhost:4001"},
+  {"badger": "data/acceptor2", "rpc": "localhost:3002", "store": "localhost:4002"}
+]"#;
+
+fn object(nodes: &str, fields: &str) -> String {
+    format!(r#"{{"nodes": {nodes} {fields}}}"#)
+}
+
+fn refused(text: &str) -> String {
+    Config::parse(text).expect_err(text).to_string()
+}
+
+#[test]
+fn the_original_is_accepted_as_it_is() {
+    let config = Config::parse(ORIGINAL).unwrap();
+    assert_eq!(config.nodes[2].data, Path::new("data/acceptor2"));
+    assert_eq!(config.options().election, replica::Options::default().election);
+    assert_eq!(Config::parse(&object(ORIGINAL, "")).unwrap(), config);
+}
+
+#[test]
+fn a_pipeline_that_is_set_to_its_default_counts_as_set() {
+    let is_named = |more| Options::from(&Config::parse(&object(ORIGINAL, more)).unwrap()).pipeline.is_some();
+    assert_eq!(["", r#", "pipeline": 1"#].map(is_named), [false, true]);
+}
+
+#[test]
+fn a_time_may_have_units() {
+    let with = |[election, resend, request, session, raise]: [&str; 5]| {
+        let times = format!(
+            r#", "election_timeout_ms": [{election}, 2000], "resend_ms": {resend}, "request_timeout_ms": {request},
+            "session_timeout_ms": {session}, "raise_level_after_ms": {raise}"#
+        );
+        Config::parse(&object(ORIGINAL, &times)).unwrap()
+    };
+    let counts = with(["1000", "100", "90000", "5400000", "86400000"]);
+    assert_eq!(with([r#""1s""#, r#""100ms""#, r#""1m30s""#, r#""1.5h""#, r#""1d""#]), counts);
+    for (time, words) in [(r#""soon""#, "90s"), ("-1", "90s"), (r#""1us""#, "whole number"), (r#""99d""#, "too many")] {
+        let why = refused(&object(ORIGINAL, &format!(r#", "request_timeout_ms": {time}"#)));
+        assert!(why.starts_with("request_timeout_ms: ") && why.contains(words), "{why}");
+    }
+}
+
+#[test]
+fn a_new_cluster_starts_at_the_newest_feature_level_or_at_a_lower_one() {
+    let with = |level: &str| object(ORIGINAL, &format!(r#", "initial_feature_level": {level}"#));
+    let (plain, lower) = (Config::parse(ORIGINAL).unwrap(), Config::parse(&with("0")).unwrap());
+    assert_eq!((plain.initial_feature_level(), lower.initial_feature_level()), (4, 0));
+    assert!(plain.is_of_first_release() && !lower.is_of_first_release());
+    assert_eq!(Config::parse(&serde_json::to_string(&lower).unwrap()).unwrap(), lower);
+    assert!(!serde_json::to_string(&plain).unwrap().contains("initial_feature_level"), "the releases refuse it");
+    assert_eq!(plain.with_initial_feature_level(0), lower);
+    assert_eq!(refused(&with("5")), "initial_feature_level: must be between 0 and 4");
+    for wrong in ["-1", "null", "\"1\"", "[]"] {
+        assert!(refused(&with(wrong)).starts_with("initial_feature_level: "), "{wrong}");
+    }
+}
+
+#[test]
+fn the_address_for_clients_may_be_called_http() {
+    let renamed = ORIGINAL.replace("\"store\"", "\"http\"").replace("\"badger\"", "\"data\"");
+    assert_eq!(Config::parse(&renamed).unwrap(), Config::parse(ORIGINAL).unwrap());
+    let wrong = refused(&renamed.replace("localhost:4001", "localhost"));
+    assert!(wrong.contains("nodes[1].http: \"localhost\" is not host:port"), "{wrong}");
+    for (name, other, value) in [("http", "store", "localhost:4001"), ("data", "badger", "data/acceptor1")] {
+        let given = format!("\"{name}\": \"{value}\"");
+        let text = &renamed;
+        let both = refused(&text.replace(&given, &format!("{given}, \"{other}\": \"elsewhere:1\"")));
+        assert!(both.contains("nodes[1]") && both.contains("two names of the same option"), "{both}");
+        assert!(both.contains(&format!("`{name}` and `{other}`")), "{both}");
+        let none = refused(&text.replace(&format!("{given}, "), "").replace(&format!(", {given}"), ""));
+        assert!(
+            none.contains("nodes[1]")
+                && none.contains(&format!("missing field `{name}`, which may also be written `{other}`")),
+            "{none}"
+        );
+    }
+}
+
+#[test]
+fn a_port_that_others_must_know_is_not_left_to_the_system() {
+    for (from, to, field) in [
+        ("localhost:3001", "localhost:0", "nodes[1].rpc: port 0"),
+        (
+            "\"rpc\": \"localhost:3001\"",
+            "\"rpc\": \"localhost:3001\", \"listen\": {\"http\": \"0.0.0.0:0\"}",
+            "nodes[1].listen.http: port 0",
+        ),
+    ] {
+        let why = refused(&ORIGINAL.replace(from, to));
+        assert!(why.contains(field), "{why}");
+    }
+    // A node tells its clients in its first line, and a single one has no peers.
+    assert!(Config::parse(&ORIGINAL.replace("localhost:4001", "localhost:0").replace("4002", "0")).is_ok());
+    assert!(Config::parse(r#"[{"data": "d", "rpc": "localhost:0", "http": "localhost:0"}]"#).is_ok());
+}
+
+#[test]
+fn an_object_has_further_options() {
+    let fields = r#", "cluster": "c", "transport": "udp", "window": 3, "pipeline": 2, "snapshot_every": 5, "tail": 0"#;
+    let config = Config::parse(&object(ORIGINAL, fields)).unwrap();
+    assert_eq!((config.cluster.as_str(), config.transport, config.options().window), ("c", Kind::Udp, 3));
+    assert_eq!((config.options().pipeline, config.options().snapshot_every, config.options().tail), (2, 5, 0));
+    assert_eq!(config.options().tail_bytes, replica::Options::default().tail_bytes);
+    let config = Config::parse(&object(ORIGINAL, r#", "store_max_mib": 8"#)).unwrap();
+    assert_eq!(config.options().tail_bytes, 1 << 20);
+}
+
+#[test]
+fn every_error_names_its_field() {
+    for (fields, name) in [
+        (r#", "windows": 1"#, "windows"),
+        (r#", "window": 0"#, "window"),
+        (r#", "window": 33"#, "window"),
+        (r#", "pipeline": 0"#, "pipeline"),
+        (r#", "window": "many""#, "window"),
+        (r#", "batch_max": -1"#, "batch_max"),
+        (r#", "request_timeout_ms": 1.5"#, "request_timeout_ms"),
+        (r#", "election_timeout_ms": [5]"#, "election_timeout_ms"),
+        (r#", "batch_max": 0"#, "batch_max"),
+        (r#", "snapshot_every": 0"#, "snapshot_every"),
+        (r#", "snapshot_every": 1048577"#, "snapshot_every"),
+        (r#", "snapshot_every": 65537, "store_max_mib": 64"#, "snapshot_every: must be at most 65536"),
+        (r#", "tail": -1"#, "tail"),
+        (r#", "tail": 1048577"#, "tail"),
+        (r#", "cluster": """#, "cluster"),
+        (r#", "election_timeout_ms": [5, 5]"#, "election_timeout_ms"),
+        (r#", "election_timeout_ms": [50, 90]"#, "election"),
+        (r#", "resend_ms": 0"#, "resend_ms"),
+        (r#", "request_timeout_ms": 0"#, "request_timeout_ms"),
+        (r#", "request_timeout_ms": 600001"#, "between 1 and 600000"),
+        (r#", "connections_max": 0"#, "connections_max"),
+        (r#", "session_timeout_ms": -1"#, "session_timeout_ms"),
+        (r#", "tombstones_max": null"#, "tombstones_max"),
+        (r#", "store_max_mib": 0"#, "store_max_mib"),
+        (r#", "store_max_mib": 4194305"#, "between 1 and 4194304"),
+        (r#", "transport": "ip""#, "transport"),
+    ] {
+        let why = refused(&object(ORIGINAL, fields));
+        assert!(why.contains(name), "{fields}: {why}");
+    }
+    let changed = |from: &str, to: &str| refused(&ORIGINAL.replace(from, to));
+    assert!(changed("localhost:4001", "localhost:3000").contains("nodes[1].store"));
+    assert!(changed("data/acceptor1", "data/acceptor0").contains("nodes[1].badger"));
+    assert!(changed("localhost:3001", "localhost").contains("nodes[1].rpc"));
+    assert!(changed("localhost:3001", ":3001").contains("nodes[1].rpc"));
+    assert!(
+        changed("localhost:4001", "http://localhost:4001")
+            .contains("nodes[1].store: \"http://localhost:4001\" is a URL")
+    );
+    let missing = changed("\"rpc\": \"localhost:3001\",", "");
+    assert!(missing.contains("nodes[1]") && missing.contains("`rpc`"), "{missing}");
+    let unknown = changed("\"rpc\": \"localhost:3001\"", "\"rcp\": \"localhost:3001\"");
+    assert!(unknown.contains("nodes[1]") && unknown.contains("`rcp`"), "{unknown}");
+    assert!(changed("\"localhost:3001\"", "3001").contains("nodes[1].rpc"));
+    let array = r#"[{"data": "a", "rpc": "b:1", "store": "b:2"}, ["d", "b:3", "b:4"]]"#;
+    for text in [array.to_owned(), object(array, "")] {
+        let why = refused(&text);
+        assert!(why.contains("nodes[1]") && why.contains("expected an object"), "{why}");
+    }
+    assert!(refused(&format!("{ORIGINAL} x")).contains("trailing"));
+    assert!(refused("[]").contains("nodes"));
+    assert!(Config::parse(ORIGINAL).unwrap().node(3).unwrap_err().to_string().contains("no node 3"));
+    assert!(Config::read(Path::new("does/not/exist")).unwrap_err().to_string().contains("does/not/exist"));
+}
+
+#[test]
+fn nodes_on_different_hosts_may_have_the_same_directory() {
+    let node = |rpc: &str| format!(r#"{{"data": "/var/lib/kv", "rpc": "{rpc}:1", "http": "{rpc}:2"}}"#);
+    let nodes = |hosts: [&str; 3]| format!("[{}]", hosts.map(node).join(","));
+    assert!(Config::parse(&nodes(["10.0.0.1", "10.0.0.2", "10.0.0.3"])).is_ok());
+    let same = nodes(["a", "b", "a"]).replacen("a:1", "a:3", 1).replacen("a:2", "a:4", 1);
+    let why = refused(&same);
+    assert!(why.contains("nodes[2].data: /var/lib/kv is also nodes[0].data, on the same host"), "{why}");
+}
+
+#[test]
+fn a_node_may_listen_elsewhere_than_it_is_reached() {
+    let listens = |listen: &str| {
+        let text =
+            format!(r#"[{{"data": "d", "rpc": "kv.example:3000", "http": "kv.example:4000", "listen": {listen}}}]"#);
+        let config = Config::parse(&text).map_err(|error| error.to_string())?;
+        assert_eq!((&*config.nodes[0].rpc, &*config.nodes[0].store), ("kv.example:3000", "kv.example:4000"));
+        Ok::<_, String>(["rpc", "store"].map(|name| Options::from(&config).listen(0, name).map(|(_, address)| address)))
+    };
+    let both = |rpc: &str, http: &str| Ok::<_, String>([Some(rpc.to_owned()), Some(http.to_owned())]);
+    assert_eq!(listens(r#""0.0.0.0""#), both("0.0.0.0:3000", "0.0.0.0:4000"));
+    assert_eq!(listens(r#""::""#), both("[::]:3000", "[::]:4000"));
+    assert_eq!(listens(r#""[::]""#), both("[::]:3000", "[::]:4000"));
+    assert_eq!(listens(r#"{"rpc": "0.0.0.0:1", "http": "eth0.local"}"#), both("0.0.0.0:1", "eth0.local:4000"));
+    assert_eq!(listens(r#"{"store": "[::1]:5"}"#), Ok([None, Some("[::1]:5".into())]));
+    assert_eq!(listens("{}"), Ok([None, None]));
+    for (wrong, words) in [
+        (r#""0.0.0.0:3000""#, "no host alone"),
+        (r#""""#, "no host alone"),
+        ("null", "a host, or an object"),
+        ("7", "a host, or an object"),
+        (r#"{"rcp": "a:1"}"#, "unknown field `rcp`"),
+        (r#"{"rpc": "a:b"}"#, "nodes[0].listen.rpc: \"a:b\" is neither a host nor host:port"),
+        (r#"{"http": ":80"}"#, "nodes[0].listen.http"),
+        (r#""http://0.0.0.0""#, "is a URL"),
+        (r#"{"http": "http://0.0.0.0:4000"}"#, "nodes[0].listen.http: \"http://0.0.0.0:4000\" is a URL"),
+        (r#"{"rpc": "0.0.0.0 "}"#, "nodes[0].listen.rpc: \"0.0.0.0 \" is no address"),
+    ] {
+        let why = listens(wrong).expect_err(wrong);
+        assert!(why.contains(words) && why.contains("nodes[0].listen"), "{wrong}: {why}");
+    }
+}
+
+#[test]
+fn what_people_write_by_hand_is_explained() {
+    for (from, to, words) in [
+        ("{\"badger\"", "// the first\n{\"badger\"", &["line 2", "JSON has no comments"][..]),
+        ("{\"badger\"", "# the first\n{\"badger\"", &["line 2", "JSON has no comments"]),
+        ("\"badger\"", "“badger”", &["line 2", "found “, and quotation marks are written \""]),
+        ("\"badger\"", "'badger'", &["line 2", "found ', and quotation marks"]),
+        ("{\"badger\"", "\u{a0}{\"badger\"", &["line 2", "found '\\u{a0}'"]),
+        ("}\n]", "},\n]", &["line 5", "trailing comma"]),
+    ] {
+        let why = refused(&ORIGINAL.replacen(from, to, 1));
+        assert!(words.iter().all(|word| why.contains(word)), "{to}: {why}");
+    }
+}
+
+#[test]
+fn a_file_is_read_as_windows_saves_it() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let expected = Config::parse(ORIGINAL).unwrap();
+    let lines = ORIGINAL.replace('\n', "\r\n");
+    let utf16: Vec<u8> = format!("\u{feff}{lines}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [format!("\u{feff}{lines}").into_bytes(), utf16] {
+        std::fs::write(file.path(), bytes).unwrap();
+        assert_eq!(Config::read(file.path()).unwrap(), expected);
+    }
+    std::fs::write(file.path(), b"{\"cluster\": \"Z\xfcrich\"}").unwrap();
+    let why = Config::read(file.path()).unwrap_err().to_string();
+    assert!(why.contains("line 1, column 15") && why.contains("Save the file with the encoding UTF-8"), "{why}");
+}
+
+#[test]
+fn options_without_a_released_field_pass_through_a_config() {
+    let options = Options { has_small_journal: true, tail: 7, ..Options::parse(ORIGINAL).unwrap() };
+    let edited = Config { window: 5, ..Config::of(options.clone()) };
+    assert_eq!(Options::from(&edited), Options { window: 5, ..options });
+}

@@ -1,0 +1,137 @@
+//! [`Order`] and [`Report`], with which programs run a [`ReplicaDriver`] themselves.
+//!
+//! They carry less than [`Job`] and [`Completion`]. So such a driver times a commit until its
+//! report, gives its store the applied state with every commit, and asks a full store only whether
+//! it has any room.
+
+use crate::machine::Hosted;
+use crate::memory::Gauge;
+use crate::node::driver::batch::Batch;
+use crate::node::driver::disk::{Completion, Job, Outcome};
+use crate::node::driver::timers::now;
+use crate::node::{self, NodeHandle, OutputRouter, Peers, ReplicaDriver, Settings};
+use crate::options::Options;
+use crate::storage::{Store, Usage};
+use crate::telemetry::trace::Trace;
+use crate::{MessageOf, StoredOf};
+use paxos_model::kv::Kv;
+use stateright::actor::Id;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Instant;
+use tokio::sync::watch;
+
+/// What the disk is told to do.
+#[derive(Debug)]
+pub enum Order<M: Hosted = Kv> {
+    /// Commit the save of this batch, and then release the messages after it.
+    Commit(Batch<M>),
+    /// Find out whether a store that was short of space has some again.
+    Probe,
+}
+
+/// The result of an [`Order`].
+#[derive(Debug)]
+pub enum Report<M: Hosted = Kv> {
+    /// The save is synced, and the messages that waited for it are released. Holds the messages
+    /// that the node sent to itself, the durable state that is now stored, and how full the store
+    /// is.
+    Committed(Vec<MessageOf<M>>, StoredOf<M>, Usage),
+    /// The store had no room for the save. No message was released.
+    Full {
+        /// The store's own message.
+        why: String,
+        /// The value that did not fit.
+        failed: StoredOf<M>,
+        /// The value that the store holds.
+        stored: Option<StoredOf<M>>,
+    },
+    /// The node must stop. Either a commit failed for a reason other than lack of space, so the
+    /// content of the disk is unknown, or the store cannot be read.
+    Failed(String),
+    /// Answers [`Order::Probe`]: whether the store has free space again, and how full it is.
+    Room(bool, Usage),
+}
+
+impl<M: Hosted> Order<M> {
+    /// The value that this order commits, if it is a commit.
+    pub fn saves(&self) -> Option<&StoredOf<M>> {
+        match self {
+            Order::Commit(batch) => batch.save.as_ref(),
+            Order::Probe => None,
+        }
+    }
+
+    /// Commits a batch to `store`, or probes `store` for free space. The messages that wait for the
+    /// commit leave through `router`, and only after `store` has synced it.
+    pub fn carry_out<S: Store<M> + ?Sized>(self, store: &mut S, router: &OutputRouter<M>) -> Report<M> {
+        let job = match self {
+            Order::Commit(batch) => Job::Commit(batch),
+            Order::Probe => Job::Probe(None),
+        };
+        match job.run(store, router, &now).outcome {
+            Outcome::Committed(to_self, stored) => Report::Committed(to_self, stored, store.usage()),
+            Outcome::Full { why, failed, stored } => Report::Full { why, failed, stored },
+            Outcome::Failed(failure) => Report::Failed(failure.into()),
+            Outcome::Probed { has_room } => Report::Room(has_room, store.usage()),
+        }
+    }
+}
+
+impl<M: Hosted> ReplicaDriver<M> {
+    /// Returns the next job for the disk, if any: a commit, or a probe for free space. Also sends
+    /// the pending messages that do not depend on unsaved state.
+    ///
+    /// While the disk is busy, this returns `None` and releases nothing, because any pending
+    /// message may depend on a commit that is still in progress.
+    pub fn next_order(&mut self, now: Instant) -> Option<Order<M>> {
+        Some(match self.next_job(now)? {
+            Job::Commit(batch) => Order::Commit(batch),
+            Job::Probe(_) => Order::Probe,
+        })
+    }
+
+    /// Takes the result of the order that the disk was given. An error says why the node must stop.
+    pub fn take_report(&mut self, report: Report<M>, now: Instant) -> Result<(), String> {
+        let (outcome, usage) = match report {
+            Report::Committed(to_self, stored, usage) => (Outcome::Committed(to_self, stored), Some(usage)),
+            Report::Full { why, failed, stored } => (Outcome::Full { why, failed, stored }, None),
+            Report::Failed(why) => (Outcome::Failed(why.into()), None),
+            Report::Room(has_room, usage) => (Outcome::Probed { has_room }, Some(usage)),
+        };
+        Ok(self.complete(Completion { outcome, usage, at: now, wants_applied: true }, now)?)
+    }
+}
+
+impl ReplicaDriver {
+    /// Now [`ReplicaDriver::take_request`].
+    #[deprecated(note = "now `take_request`")]
+    #[inline]
+    pub fn take_ask(&mut self, ask: node::Ask, now: Instant) {
+        self.take_request(ask, now);
+    }
+}
+
+impl<M: Hosted> OutputRouter<M> {
+    /// Creates a router for node `id` that reaches other nodes through `peers`. If `trace` is
+    /// given, the node's actions are recorded in it.
+    pub fn new(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>) -> Self {
+        OutputRouter::with_memory(id, peers, trace, Gauge::default())
+    }
+}
+
+/// How a node ended: an error says why it had to stop.
+pub type Ended = Result<(), String>;
+
+/// Starts a node on `store`, with its threads. The node runs until it is told to stop, or fails.
+/// Join the returned thread to learn how it ended.
+pub fn start<M: Hosted, S: Store<M>>(
+    settings: Settings,
+    mut store: S,
+    peers: Arc<dyn Peers<M>>,
+    trace: Option<Trace<M>>,
+) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
+    let stored = store.load().map_err(|error| error.to_string())?;
+    let admission = watch::channel(Default::default()).1;
+    node::launch(settings, (Box::new(store), stored), (peers, trace), admission, &Options::default())
+}

@@ -1,0 +1,147 @@
+//! The functions that start a node from a [`Config`], and return errors as text.
+
+use super::config::Config;
+use crate::Stored;
+use crate::addresses::{Listeners, NodeSockets};
+use crate::cluster::history;
+use crate::cluster::leases::{self, Timers};
+use crate::cluster::replacement::StoppedNode;
+use crate::errors::Failure;
+use crate::identity::pins::Pins;
+use crate::machine::Hosted;
+use crate::memory::Gauge;
+use crate::node::{NodeHandle, differing_state};
+use crate::options::Limits;
+use crate::options::Options;
+use crate::running::{self, NodeIdentity, Running};
+use crate::storage::Store;
+use crate::storage::disk::DiskStore;
+use crate::storage::identity::StoreId;
+use crate::telemetry::trace::Trace;
+use crate::transport::udp::{self, UdpSockets};
+use crate::transport::{AddressBook, PeerQueues, tcp};
+use futures_util::future::BoxFuture;
+use paxos_model::mvcc::Mvcc;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::OnceLock;
+use tokio::net::UdpSocket;
+
+impl NodeSockets {
+    /// Binds the sockets of node `index`. Waits for names that do not resolve yet, as happens when
+    /// a whole site boots. An error names the faulty option.
+    pub fn bind(config: &Config, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
+        Box::pin(async move { NodeSockets::of_node(&config.into(), index).await })
+    }
+}
+
+/// Returns the cluster name that a node sends when it connects to a peer, and records in its store.
+pub fn cluster_of<M: Hosted>(config: &Config) -> String {
+    Options::from(config).cluster_of::<M>()
+}
+
+/// Opens the store of node `number`, and the file in which the node records its peers' store IDs.
+/// The options come from `config.nodes[index]`. `joins` is true for a node that joins an existing
+/// cluster: its membership comes from the log instead of the configuration. Any other store that
+/// this call creates starts a new cluster at [`Config::initial_feature_level`], or at the highest
+/// level of `M` if that is lower.
+pub fn open_store<M: Hosted>(
+    config: &Config,
+    index: usize,
+    (number, joins): (u64, bool),
+    allow_network_disk: bool,
+) -> Result<(DiskStore<M>, Pins), String> {
+    Ok(running::open_directory(&config.into(), index, (number, joins), allow_network_disk)?)
+}
+
+/// Lowers `store_max_mib` if `nodes` stores of that size would exceed the process's resource
+/// limits.
+pub fn limit_store(config: &mut Config, nodes: usize) -> Result<(), String> {
+    let mut options = Options::from(&*config);
+    let result = options.limit_store(nodes);
+    config.store_max_mib = options.store_max_mib;
+    result
+}
+
+impl<M: Hosted> Running<M> {
+    /// Starts a node from the state in `store`, with the options in `config.nodes[index]`.
+    pub fn start(
+        (config, index): (&Config, usize),
+        identity: NodeIdentity,
+        store: (Box<dyn Store<M>>, Pins),
+        sockets: (Listeners, Vec<Arc<UdpSocket>>),
+        trace: Option<Trace<M>>,
+    ) -> Result<Running<M>, String> {
+        Ok(Running::launch((&config.into(), index), identity, store, sockets, trace)?)
+    }
+
+    /// Waits until the node stops with a fatal error, and returns the reason.
+    pub async fn failed(&mut self) -> String {
+        self.failure().await.into()
+    }
+}
+
+/// Checks that it is safe to tell the stopped node `index` that `peer` has a new store.
+/// `stored` is the node's durable state.
+pub fn check(
+    config: &Config,
+    index: usize,
+    peer: usize,
+    known: StoreId,
+    stored: Option<&Stored>,
+) -> Result<(), String> {
+    StoppedNode::new(&config.into(), (index, false), stored).check(peer, known)
+}
+
+impl From<Failure> for String {
+    fn from(failure: Failure) -> String {
+        failure.to_string()
+    }
+}
+
+/// Fails if the node with the data in `directory` must be replaced first.
+pub fn refuse(directory: &Path) -> Result<(), String> {
+    Ok(differing_state::check(directory)?)
+}
+
+impl Pins {
+    /// Reads the pins from `directory`. Without a directory, pins last as long as the process.
+    ///
+    /// Fails if the file belongs to a cluster with another number of nodes, if it is damaged, or if
+    /// it is missing although `used` says that this node's store already holds data.
+    pub fn open(directory: Option<&Path>, nodes: u64, used: bool) -> Result<Pins, String> {
+        Pins::read(directory, nodes, used, false).map_err(String::from)
+    }
+
+    /// Like [`Pins::open`], for a node that takes the cluster's members from the replicated log
+    /// instead of its configuration file. Does not check the number of nodes recorded in the pins
+    /// file.
+    pub fn open_in_log(directory: &Path, used: bool) -> Result<Pins, String> {
+        Pins::read(Some(directory), 0, used, true).map_err(String::from)
+    }
+}
+
+/// Starts the queue task of each peer, which connects to the peer and sends what is queued for it.
+pub fn connect_tcp(book: &Arc<AddressBook>, pins: &Arc<Pins>) -> PeerQueues {
+    tcp::queues(book, pins, Gauge::default())
+}
+
+/// Starts the queue task of each peer, which sends datagrams from `sockets`.
+pub fn connect_udp(book: &Arc<AddressBook>, sockets: impl Into<UdpSockets>) -> PeerQueues {
+    udp::queues(book, sockets.into(), Gauge::default())
+}
+
+/// Does what the store needs a clock for, from feature level 2 on, until the task is aborted:
+/// expires leases, frees history, and forgets idempotency keys.
+pub async fn maintain(node: NodeHandle<Mvcc>, timers: Timers, limits: Limits, store_bytes_max: u64) {
+    let policy = history::Policy::new(None, None, store_bytes_max);
+    tokio::join!(leases::expire(&node, &timers), history::run(&node, policy, limits));
+}
+
+/// For programs that pass no gauge. All their nodes share this one, which nothing measures.
+impl Default for Gauge {
+    fn default() -> Gauge {
+        static SHARED: OnceLock<Gauge> = OnceLock::new();
+        *SHARED.get_or_init(|| Gauge::new(None))
+    }
+}

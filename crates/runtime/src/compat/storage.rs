@@ -1,0 +1,36 @@
+//! The error of [`Store::commit`](crate::storage::Store::commit), which tells damage only by its
+//! text.
+
+use crate::storage::SaveError;
+
+/// Why a commit failed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CommitError {
+    /// There is no room. The store normally still holds the previously committed state, but after a
+    /// failed sync it may hold the new one. [`Store::load`](crate::storage::Store::load) tells
+    /// which.
+    #[error("no space in the store: {0}")]
+    Full(String),
+    /// Any other failure. It is unknown whether the disk holds the new state or the previous one,
+    /// so nothing more may be committed.
+    #[error("a commit failed: {0}")]
+    Failed(String),
+}
+
+impl From<SaveError> for CommitError {
+    fn from(error: SaveError) -> CommitError {
+        match error {
+            SaveError::Full(why) => CommitError::Full(why),
+            SaveError::Fatal(failure) => CommitError::Failed(failure.into()),
+        }
+    }
+}
+
+impl From<CommitError> for SaveError {
+    fn from(error: CommitError) -> SaveError {
+        match error {
+            CommitError::Full(why) => SaveError::Full(why),
+            CommitError::Failed(why) => SaveError::Fatal(why.into()),
+        }
+    }
+}

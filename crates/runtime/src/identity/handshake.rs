@@ -1,0 +1,215 @@
+//! The bytes of a handshake.
+//!
+//! Each release appends to what the one before sends, and ignores what it does not know:
+//!
+//! | part | since |
+//! |---|---|
+//! | [`Hello`] | the first release |
+//! | [`Versions`], [`Told`] | protocol 4 |
+//! | [`Addendum`] | the rules of [`paxos_model::identity`] |
+//! | [`Hosts`] | certificates that name only hosts |
+//! | the draft of the highest feature level, the request for a repair | feature level 3 |
+//! | whether it reads reports of space, its cluster's [`Predecessors`] | the same |
+//! | the digest of its founders | the same |
+//! | whether it reads probes | flow control |
+//! | whether it lacks a quorum, and how much data it has | feature level 4 |
+//! | whether it reads delegations | release 0.5.0 |
+//!
+//! An answer has `Ok` before its `Hello`, or else is a [`Rejection`]. A caller that sent an
+//! addendum, and is refused for a store, gets a whole handshake after the rejection: it may be
+//! evidence. So does one that is refused by a recovered cluster, or by a namesake.
+
+use crate::identity::pins::id;
+use crate::identity::roster::{Hosts, Told};
+use crate::machine::Extent;
+use crate::wire::codec::Hello;
+use crate::wire::rejection::Rejection;
+use crate::wire::tcp_frames::HELLO_MAX;
+use crate::wire::versions::Versions;
+use paxos_model::identity::succession::Predecessors;
+use paxos_model::identity::{Abandoned, Greeting, Refusal, Testimony};
+use paxos_model::replica::registration::TEXT_MAX;
+use serde::{Deserialize, Serialize};
+
+/// The part of a handshake that the rules of identity add.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Addendum {
+    pub(crate) testimony: Testimony,
+    /// Whether the caller only wants to know who answers. No messages follow.
+    pub(crate) is_probe: bool,
+    /// In an answer: why the caller is refused.
+    pub(crate) refusal: Option<Refusal>,
+    /// The addresses that the sender does not call: see [`paxos_model::identity::Calling`].
+    pub(crate) abandoned: Abandoned,
+}
+
+/// What one side says in a handshake.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Handshake {
+    pub(crate) hello: Hello,
+    pub(crate) versions: Versions,
+    pub(crate) told: Told,
+    pub(crate) addendum: Option<Addendum>,
+    /// The hosts of the members, as far as the sender knows them. Only nodes with TLS send any.
+    pub(crate) hosts: Hosts,
+    /// The draft of the sender's highest feature level; 0 if that is released.
+    pub(crate) draft: u32,
+    /// See [`Greeting::successor`].
+    pub(crate) successor: Option<u128>,
+    /// Whether the sender reads a report after a message: see [`paxos_model::replica::room`].
+    pub(crate) reads_reports: bool,
+    pub(crate) predecessors: Predecessors,
+    /// See [`Serving::founders`](crate::options::Serving::founders).
+    pub(crate) founders: u64,
+    /// Whether the sender reads the frames that measure a link: see `node/flow/probe.rs`.
+    pub(crate) reads_probes: bool,
+    /// See [`Greeting::lacks_quorum`].
+    pub(crate) lacks_quorum: bool,
+    pub(crate) extent: Option<Extent>,
+    /// Whether the sender reads the frames of `node/requests/delegation.rs`.
+    pub(crate) reads_delegations: bool,
+}
+
+fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
+    postcard::to_extend(part, bytes).expect("a handshake has a form in bytes")
+}
+
+impl Handshake {
+    /// `None` if the `Hello` or the versions are malformed.
+    pub(crate) fn read(bytes: &[u8]) -> Option<Handshake> {
+        let (hello, rest) = postcard::take_from_bytes(bytes).ok()?;
+        let mut read = Handshake {
+            hello,
+            versions: Versions::RELEASED,
+            told: Told::default(),
+            addendum: None,
+            hosts: Hosts::new(),
+            draft: 0,
+            successor: None,
+            reads_reports: false,
+            predecessors: Predecessors::default(),
+            founders: 0,
+            reads_probes: false,
+            lacks_quorum: false,
+            extent: None,
+            reads_delegations: false,
+        };
+        if rest.is_empty() {
+            return Some(read);
+        }
+        let (versions, rest) = postcard::take_from_bytes(rest).ok()?;
+        read.versions = versions;
+        if let Ok((told, rest)) = postcard::take_from_bytes::<Told>(rest)
+            && told.address.len() <= TEXT_MAX
+        {
+            read.told = told;
+            if let Ok((addendum, rest)) = postcard::take_from_bytes(rest) {
+                read.addendum = Some(addendum);
+                let (hosts, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                let (draft, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                let (successor, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                (read.hosts, read.draft, read.successor) = (hosts, draft, successor);
+                let (of_level_3, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                (read.reads_reports, read.predecessors) = of_level_3;
+                let (founders, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                read.founders = founders;
+                let (of_level_4, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                (read.reads_probes, read.lacks_quorum, read.extent) = of_level_4;
+                read.reads_delegations = postcard::from_bytes(rest).unwrap_or_default();
+            }
+        }
+        Some(read)
+    }
+
+    /// Appends the handshake to `bytes`.
+    pub(crate) fn write(&self, bytes: Vec<u8>) -> Vec<u8> {
+        let bytes = append(bytes, &(&self.hello, self.versions, &self.told));
+        let Some(addendum) = &self.addendum else { return bytes };
+        let bytes = append(bytes, addendum);
+        // A handshake that is too long is refused. The newest members are the least known.
+        let mut hosts = self.hosts.clone();
+        loop {
+            let whole = append(
+                bytes.clone(),
+                &(&hosts, self.draft, self.successor, self.reads_reports, &self.predecessors, self.founders),
+            );
+            let whole = append(whole, &(self.reads_probes, self.lacks_quorum, self.extent, self.reads_delegations));
+            if whole.len() <= HELLO_MAX || hosts.pop_first().is_none() {
+                return whole;
+            }
+        }
+    }
+
+    /// Reads an answer: the callee's verdict, and its handshake if it sent one.
+    pub(crate) fn read_answer(bytes: &[u8]) -> Option<(Result<(), Rejection>, Option<Handshake>)> {
+        let (verdict, rest) = postcard::take_from_bytes::<Result<(), Rejection>>(bytes).ok()?;
+        Some((verdict, Handshake::read(rest)))
+    }
+
+    /// The opposite of [`Handshake::read_answer`].
+    pub(crate) fn write_answer(verdict: &Result<(), Rejection>, own: Option<&Handshake>) -> Vec<u8> {
+        own.into_iter().fold(append(Vec::new(), verdict), |bytes, own| own.write(bytes))
+    }
+
+    /// The part that the rules of identity read.
+    pub(crate) fn greeting(&self) -> Greeting {
+        let cluster = Some(self.told.cluster_id).filter(|cluster| *cluster != 0);
+        let testimony = self.addendum.as_ref().map(|addendum| addendum.testimony.clone());
+        let mut greeting = Greeting::new(id(self.hello.from), self.hello.store.0, cluster, testimony);
+        (greeting.successor, greeting.lacks_quorum) = (self.successor, self.lacks_quorum);
+        greeting
+    }
+
+    pub(crate) fn is_probe(&self) -> bool {
+        self.addendum.as_ref().is_some_and(|addendum| addendum.is_probe)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::pins::Pins;
+    use crate::storage::identity::StoreId;
+    use crate::transport::AddressBook;
+    use crate::wire::codec::PROTOCOL;
+    use paxos_model::identity::Contact;
+
+    #[test]
+    fn each_release_reads_its_own_part_of_a_handshake() {
+        let me = Hello { protocol: PROTOCOL, cluster: "c".into(), nodes: 3, from: 0, to: 1, store: StoreId(1) };
+        let book = AddressBook { me: me.clone(), addresses: Default::default() };
+        let own = book.handshake(1, Contact::default(), &Pins::open(None, 3, false).unwrap());
+        let mut bytes = own.write(Vec::new());
+        bytes.push(9);
+        assert_eq!(Handshake::read(&bytes).as_ref(), Some(&own), "a later version may append more");
+        let of_0_4 = Handshake::read(&bytes[..bytes.len() - 2]);
+        assert_eq!(of_0_4, Some(Handshake { reads_delegations: false, ..own.clone() }));
+        let (released, _) = postcard::take_from_bytes::<(Hello, Versions, Told)>(&bytes).unwrap();
+        assert_eq!(released, (me.clone(), Versions::OWN, own.told.clone()));
+        assert_eq!(
+            Handshake::read(&append(Vec::new(), &released)),
+            Some(Handshake {
+                addendum: None,
+                reads_reports: false,
+                reads_probes: false,
+                reads_delegations: false,
+                ..own.clone()
+            })
+        );
+        let first = append(Vec::new(), &me);
+        assert_eq!(Handshake::read(&first).map(|read| read.versions), Some(Versions::RELEASED));
+        assert_eq!(Handshake::read(&[first.as_slice(), &[0x80]].concat()), None);
+        let with_hosts = |count| Handshake { hosts: (0..count).map(|n| (n, "h".repeat(250))).collect(), ..own.clone() };
+        assert_eq!(Handshake::read(&with_hosts(3).write(Vec::new())), Some(with_hosts(3)));
+        let drafted = Handshake { draft: 7, founders: 9, successor: Some(u128::MAX), ..with_hosts(1) };
+        assert_eq!(Handshake::read(&drafted.write(Vec::new())), Some(drafted));
+        let crowded = with_hosts(64).write(Vec::new());
+        assert!(crowded.len() <= HELLO_MAX && Handshake::read(&crowded).unwrap().hosts.contains_key(&63));
+        for verdict in [Ok(()), Err(Rejection::Store(1))] {
+            let answer = Handshake::write_answer(&verdict, Some(&own));
+            let (released, _) = postcard::take_from_bytes::<Result<Hello, Rejection>>(&answer).unwrap();
+            assert_eq!(released, verdict.clone().map(|()| me.clone()));
+            assert_eq!(Handshake::read_answer(&answer), Some((verdict, Some(own.clone()))));
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! Decides which peers may talk to this node.
+//!
+//! Two nodes introduce themselves to each other before they exchange messages. This file checks the
+//! names and versions in a handshake, and leaves all that concerns stores to
+//! [`paxos_model::identity`]. While neither node has the members from the log, their files must
+//! also list the same number of nodes.
+
+use super::explanation;
+use super::other_clusters::ClusterSketch;
+use super::pins::RECORD_FILE;
+use super::pins::{Pins, id, now_ms};
+use super::refused_stores::Reason;
+use crate::identity::address_book::AddressBook;
+use crate::identity::handshake::{Addendum, Handshake};
+use crate::machine::Extent;
+use crate::storage::identity::StoreId;
+use crate::wire::codec::{Hello, PROTOCOL};
+use crate::wire::rejection::Rejection;
+use crate::wire::versions::Versions;
+use paxos_model::identity::Abandoned;
+use paxos_model::identity::{Contact, Greeting, History, Refusal};
+use stateright::actor::Id;
+
+/// The most admitted peers that are remembered. Anybody can claim a number that is not given out.
+const SESSIONS_MAX: usize = 128;
+
+/// Why a handshake is refused.
+#[derive(Clone, Debug)]
+pub(crate) enum Refused {
+    /// For its names or versions. The peer learns nothing more.
+    Outright(Rejection),
+    /// For its store, or for that of this node.
+    Store(Refusal),
+}
+
+impl Refused {
+    /// Whether the peer has a wrong disk, as opposed to a new one that awaits its admission.
+    pub(crate) fn is_for_wrong_disk(&self) -> bool {
+        matches!(self, Refused::Store(Refusal::OtherCluster | Refusal::OtherStore | Refusal::Copy | Refusal::Displaced))
+    }
+
+    /// The reason as every release reads it. `hello` is that of the peer.
+    pub(crate) fn rejection(&self, hello: &Hello) -> Rejection {
+        match self {
+            Refused::Outright(rejection) => rejection.clone(),
+            Refused::Store(Refusal::OtherCluster) => Rejection::Namesake(hello.cluster.clone()),
+            Refused::Store(Refusal::Stranger) => Rejection::Sender(hello.from),
+            Refused::Store(Refusal::Removed) => Rejection::Removed(hello.from),
+            Refused::Store(Refusal::OtherStore | Refusal::NotAdmittedYet | Refusal::Copy | Refusal::Displaced) => {
+                Rejection::Store(hello.from)
+            }
+            // This node is not the one that the peer wants, or not yet.
+            Refused::Store(_) => Rejection::Recipient(hello.to),
+        }
+    }
+}
+
+impl AddressBook {
+    /// This node's side of a handshake with `peer`.
+    pub(crate) fn handshake(&self, peer: u64, contact: Contact, pins: &Pins) -> Handshake {
+        pins.name(self.me.from, self.me.store);
+        let connected = pins.versions.levels().into_keys().map(id);
+        let (greeting, lacks_quorum) = pins.apply_in(self.me.nodes, |identity, view| {
+            (identity.greet(id(peer), contact, view), identity.lacks_quorum(id(peer), connected, view))
+        });
+        let abandoned = pins.roster.known.borrow().calling.told();
+        Handshake {
+            hello: Hello { to: peer, ..self.me.clone() },
+            versions: pins.versions.own(),
+            told: pins.roster.own(greeting.cluster.unwrap_or(0)),
+            addendum: greeting.testimony.map(|testimony| Addendum {
+                testimony,
+                is_probe: false,
+                refusal: None,
+                abandoned,
+            }),
+            hosts: pins.tls.as_ref().map(|_| pins.roster.hosts(self)).unwrap_or_default(),
+            draft: pins.versions.own_draft(),
+            successor: greeting.successor,
+            reads_reports: true,
+            reads_probes: true,
+            reads_delegations: true,
+            lacks_quorum,
+            extent: pins.extent(),
+            predecessors: pins.predecessors(),
+            founders: pins.roster.founders(),
+        }
+    }
+
+    /// Checks all of a `Hello` but its store. `knows_cluster` says whether the peer has a cluster
+    /// ID.
+    pub(crate) fn check_names(&self, hello: &Hello, knows_cluster: bool, pins: &Pins) -> Result<(), Rejection> {
+        if hello.protocol != PROTOCOL {
+            return Err(Rejection::Protocol(hello.protocol));
+        }
+        if hello.cluster != self.me.cluster {
+            return Err(Rejection::Cluster(hello.cluster.clone()));
+        }
+        if hello.nodes != self.me.nodes && !pins.roster.is_in_log() && !knows_cluster {
+            return Err(Rejection::Members(hello.nodes, self.me.nodes));
+        }
+        if hello.to != self.me.from {
+            return Err(Rejection::Recipient(hello.to));
+        }
+        if hello.from == self.me.from {
+            return Err(Rejection::Sender(hello.from));
+        }
+        pins.name(self.me.from, self.me.store);
+        Ok(())
+    }
+
+    /// Checks a peer's handshake, and notes what it tells. `verdict` is the peer's own, if this
+    /// node has called it.
+    pub(crate) fn check_all(
+        &self,
+        peer: &Handshake,
+        verdict: Option<Result<(), Refusal>>,
+        contact: Contact,
+        pins: &Pins,
+    ) -> Result<(), Refused> {
+        let (Handshake { hello, versions, told, .. }, greeting) = (peer, peer.greeting());
+        self.check_names(hello, greeting.cluster.is_some(), pins).map_err(Refused::Outright)?;
+        let judged = pins.apply_in(self.me.nodes, |identity, view| match verdict {
+            None => identity.meet(&greeting, contact, view),
+            Some(verdict) => identity.answered((&greeting, verdict), contact, view),
+        });
+        if let Some(record) = pins.lock().identity.successor(&greeting, now_ms()) {
+            pins.successor.send_replace(Some(record));
+        }
+        pins.conclude(&greeting, judged)?;
+        pins.refused.other_clusters.forget(&told.address);
+        pins.versions.note_draft(hello.from, peer.draft);
+        pins.versions.note_reads_reports(hello.from, peer.reads_reports);
+        pins.predecessors.adopt(&peer.predecessors);
+        pins.versions.admit(hello.from, *versions).map_err(Refused::Outright)?;
+        let mut state = pins.lock();
+        let has_room = state.sessions.len() < SESSIONS_MAX || state.identity.record().pins.contains_key(&greeting.node);
+        let before = has_room.then(|| state.sessions.insert(hello.from, (greeting, Ok(())))).flatten();
+        drop(state);
+        if before.is_some() {
+            // An earlier run of the peer may still be connected.
+            pins.admission.send_modify(|_| ());
+        }
+        peer.addendum
+            .iter()
+            .for_each(|addendum| abandon_with_peer((hello.from, &told.address), &addendum.abandoned, pins));
+        pins.roster.vouched(told.since, &peer.hosts);
+        pins.roster.told(hello.from, told, self);
+        if *versions != Versions::RELEASED {
+            pins.versions.note_snapshot_every_max(hello.from, told.snapshot_every_max);
+        }
+        Ok(())
+    }
+
+    /// Whether this node would admit `peer` now. Nothing is remembered of it.
+    pub(crate) fn would_admit(&self, peer: &Greeting, pins: &Pins) -> Result<(), Refused> {
+        let judged =
+            pins.apply_in(self.me.nodes, |identity, view| identity.clone().admit(peer, Contact::default(), view));
+        judged.map_err(Refused::Store)
+    }
+
+    /// Waits until this node refuses the `peer` that it has admitted.
+    pub(crate) async fn until_refused(&self, peer: &Handshake, pins: &Pins) -> Refused {
+        let (mut changes, greeting) = (pins.admission.subscribe(), peer.greeting());
+        loop {
+            if let Err(refused) = self.would_admit(&greeting, pins) {
+                return refused;
+            }
+            if let Err(rejection) = pins.versions.check_level(peer.versions) {
+                return Refused::Outright(rejection);
+            }
+            // The sender is in `pins`.
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// Checks a peer's `Hello`, and returns the peer's node number. At first contact, this also
+    /// pins (remembers) the identity of the peer's store.
+    pub fn check(&self, hello: &Hello, pins: &Pins) -> Result<Id, Rejection> {
+        // A datagram has only a `Hello`. The peer has said the rest in its last handshake.
+        let session = pins.lock().sessions.get(&hello.from).and_then(|(greeting, verdict)| {
+            (greeting.store == hello.store.0).then_some((greeting.cluster.is_some(), *verdict))
+        });
+        self.check_names(hello, session.is_some_and(|(knows_cluster, _)| knows_cluster), pins)?;
+        let judged = match session.filter(|_| pins.follows()) {
+            Some((_, verdict)) => verdict.map_err(Refused::Store),
+            None => {
+                let greeting = Greeting::new(id(hello.from), hello.store.0, None, None);
+                let contact = Contact::default();
+                let verdict = pins.apply_in(self.me.nodes, |identity, view| identity.admit(&greeting, contact, view));
+                pins.conclude(&greeting, verdict)
+            }
+        };
+        judged.map(|()| id(hello.from)).map_err(|refused| refused.rejection(hello))
+    }
+
+    /// Explains why this node refused the sender of `hello`. For a refused store, includes the
+    /// remedy.
+    pub(crate) fn explain(&self, refused: &Refused, hello: &Hello, pins: &Pins) -> String {
+        let rejection = refused.rejection(hello);
+        let advice =
+            pins.refused.of_peers(self.me.from).into_iter().find(|(node, _)| rejection == Rejection::Store(*node));
+        let in_words = match refused {
+            Refused::Store(refusal) => explanation::of_refusal(*refusal, (self.me.from, hello.from)),
+            Refused::Outright(_) => None,
+        };
+        advice.map(|(_, why)| why).or(in_words).unwrap_or_else(|| rejection.to_string())
+    }
+}
+
+impl Pins {
+    fn extent(&self) -> Option<Extent> {
+        self.refused.other_clusters.own_extent()
+    }
+
+    /// Tells the operator of `peer`, which is refused, if it has the data of another cluster.
+    pub(crate) fn note_if_foreign(&self, peer: &Handshake) {
+        let (greeting, record) = (peer.greeting(), self.lock().identity.record().clone());
+        let has_data = greeting.testimony.as_ref().is_some_and(|told| told.history != History::Blank);
+        let is_foreign = match record.cluster.zip(greeting.cluster) {
+            Some((own, other)) => own != other,
+            None => {
+                has_data
+                    && record
+                        .pins
+                        .get(&greeting.node)
+                        .is_none_or(|pin| pin.holder.store().is_some_and(|it| it != greeting.store))
+            }
+        };
+        // An empty node that this one fences shows it to the operator, too.
+        if is_foreign || !has_data {
+            self.refused.other_clusters.want_extent();
+        }
+        if is_foreign {
+            self.refused.other_clusters.note(
+                ClusterSketch { address: self.roster.own_address(), cluster_id: record.cluster, extent: self.extent() },
+                ClusterSketch { address: peer.told.address.clone(), cluster_id: greeting.cluster, extent: peer.extent },
+            );
+        }
+    }
+
+    /// Carries out the `verdict` on `peer`: tells the operator, and the task that admits new
+    /// stores.
+    pub(crate) fn conclude(&self, peer: &Greeting, verdict: Result<(), Refusal>) -> Result<(), Refused> {
+        let node = usize::from(peer.node) as u64;
+        if peer.testimony.as_ref().is_some_and(|told| told.floor > 0) {
+            self.awaited.notify_one();
+        }
+        let is_awaited =
+            || self.lock().identity.record().pins.get(&peer.node).is_some_and(|pin| pin.holder.store().is_none());
+        match verdict {
+            Ok(()) if self.lock().is_unsaved_for(peer.node) => {
+                self.refused.refuse(node, Reason::NotSaved);
+                return Err(Refused::Outright(Rejection::Store(node)));
+            }
+            Err(Refusal::NotAdmittedYet) => {
+                let store = StoreId(peer.store);
+                self.newcomers.send_if_modified(|newcomers| newcomers.insert(node, store) != Some(store));
+                self.awaited.notify_one();
+                self.refused.refuse(node, Reason::NotSafeYet);
+            }
+            Err(Refusal::OtherCluster) if is_awaited() => self.refused.refuse(node, Reason::NotEmpty),
+            Err(Refusal::OtherStore) => self.refused.refuse(node, Reason::Unexpected),
+            Err(Refusal::Copy | Refusal::Displaced) => self.refused.refuse(node, Reason::Copy),
+            Err(Refusal::Removed) => self.refused.admit(node),
+            Ok(()) | Err(_) => {}
+        }
+        verdict.map_err(Refused::Store)
+    }
+}
+
+/// Abandons the addresses that the admitted peer `node` has `abandoned`, if this node cannot tell
+/// by itself. The peer's own `address` is called in any case.
+fn abandon_with_peer((node, address): (u64, &str), abandoned: &Abandoned, pins: &Pins) {
+    let known = &pins.roster.known;
+    if known.send_if_modified(|known| known.calling.follow(abandoned) | known.calling.met_at(node, address)) {
+        warn_unless(pins.save_with(|content| content.abandoned.clone_from(known.borrow().calling.abandoned())));
+    }
+    if known.send_if_modified(|known| known.calling.was_called()) {
+        let (number, address) = (pins.roster.own_number(), pins.roster.own_address());
+        warn_unless(pins.save_with(|content| drop(content.addresses.insert(number, address))));
+    }
+}
+
+pub(crate) fn warn_unless(saved: std::io::Result<()>) {
+    if let Err(error) = saved {
+        tracing::warn!(%error, "{RECORD_FILE} cannot be written");
+    }
+}

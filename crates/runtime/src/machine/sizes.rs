@@ -1,0 +1,81 @@
+//! Estimates the memory that requests and messages take. Queues use these estimates to limit their
+//! size in bytes.
+//!
+//! The size of a message follows from its [`Payload`]. The size of a command comes from the state
+//! machine: see [`Hosted::memory`].
+
+use crate::RequestOf;
+use crate::machine::Hosted;
+use paxos_model::replica::configuration::Role;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Entry, MessageOf, Operation, Payload, Request};
+use paxos_model::replica::registration::Registration;
+use paxos_model::replica::settings::Change;
+use stateright::actor::Id;
+
+/// What a request, operation or message takes beside its keys and values.
+pub(crate) const OVERHEAD_BYTES: usize = 128;
+
+/// About how many bytes of memory `request` takes.
+pub(crate) fn of_request<M: Hosted>(request: &RequestOf<M>) -> usize {
+    match request {
+        Request::Write { act, .. } => of_act::<M>(act),
+        Request::Read(_) | Request::LocalRead(_) => OVERHEAD_BYTES,
+    }
+}
+
+/// About how many bytes of memory `message` takes.
+pub(crate) fn of_message<M: Hosted>(message: &MessageOf<M>) -> usize {
+    match message.properties().payload {
+        Payload::Request(request) => of_request::<M>(request),
+        Payload::Operations(operations) => of_operations::<M>(operations),
+        Payload::Entries(entries) => entries.iter().map(of_entry::<M>).sum(),
+        Payload::Votes(votes) => OVERHEAD_BYTES + votes.iter().map(|vote| of_entry::<M>(&vote.entry)).sum::<usize>(),
+        Payload::Chunk(_, pieces) => {
+            let bytes = |(key, item): &(_, _)| Executor::<M>::piece_bytes(key, item);
+            OVERHEAD_BYTES + pieces.iter().map(bytes).sum::<usize>()
+        }
+        _ => OVERHEAD_BYTES,
+    }
+}
+
+fn of_entry<M: Hosted>(entry: &Entry<M::Command>) -> usize {
+    of_operations::<M>(entry.operations())
+}
+
+fn of_operations<M: Hosted>(operations: &[Operation<M::Command>]) -> usize {
+    let bytes = |operation: &_| match operation {
+        Operation::InSession { act, .. } => of_act::<M>(act),
+        Operation::Open { .. } => OVERHEAD_BYTES,
+    };
+    OVERHEAD_BYTES + operations.iter().map(bytes).sum::<usize>()
+}
+
+fn of_act<M: Hosted>(act: &Act<M::Command>) -> usize {
+    match act {
+        Act::Apply(command) => OVERHEAD_BYTES + M::memory(command),
+        Act::ChangeSettings(changes) => OVERHEAD_BYTES + changes.len() * size_of::<Change>(),
+        Act::ChangeMembers { members, .. } => OVERHEAD_BYTES + members.len() * size_of::<(Id, Role)>(),
+        Act::Register { registration, .. } => {
+            let Registration { rpc, http, store, promotion: _ } = &**registration;
+            OVERHEAD_BYTES + rpc.len() + http.len() + store.len()
+        }
+        Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) | Act::RaiseLevel(_) => OVERHEAD_BYTES,
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::Command;
+    use paxos_model::kv::Put;
+    use paxos_model::replica::message::{OperationId, SessionId};
+
+    /// An operation with a value of 1 MiB.
+    pub(crate) fn large() -> Operation<Command> {
+        let put = Put { key: "k".into(), val: "v".repeat(1 << 20).into(), ver: None };
+        let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
+        let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 };
+        Operation::InSession { id, by_node: true, acknowledged_below: 1, act }
+    }
+}

@@ -1,0 +1,132 @@
+//! What passes between the node loop and other threads, and the loop's ends of the channels.
+
+use super::driver::{disk::Completion, output_router::Envelope};
+use super::notifier::Notifier;
+use super::requests::applied_state::StatePublisher;
+use crate::RequestOf;
+use crate::machine::{Hosted, PermissionsRecord};
+use crate::memory::TOO_SMALL;
+use crossbeam_channel::Receiver;
+use paxos_model::identity::{Participation, View};
+use paxos_model::kv::Kv;
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::{executor::Executor, settings::Settings};
+use stateright::actor::Id;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use tokio::sync::watch;
+
+/// What a node reports about itself, as of its latest step.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// The node's role: `leader`, `candidate` or `follower`.
+    pub role: &'static str,
+    /// The leader that this node follows, which may be itself.
+    pub leader: Option<Id>,
+    /// The highest ballot that this node has promised.
+    pub ballot: Ballot,
+    /// This node knows the decision of every slot below this one.
+    pub decided: Slot,
+    /// This node has applied every slot below this one.
+    pub applied: Slot,
+    /// The feature level of the cluster, as this node has applied it.
+    pub level: u32,
+    /// The latest snapshot holds the effect of every slot below this one.
+    pub snapshot: Slot,
+    /// The first decided slot whose entry is still in the log. Equals `decided` if there is none.
+    pub first: Slot,
+    /// The number of slots in the log.
+    pub log_slots: usize,
+    /// The number of open sessions.
+    pub sessions: usize,
+    /// The number of deleted keys whose version is remembered.
+    pub tombstones: usize,
+    /// The number of clients' requests that the replica has not answered yet.
+    pub requests: usize,
+    /// The slot at which this node's state was found to differ from that of a majority. If this is
+    /// set, the node stops with an error.
+    pub differs: Option<Slot>,
+    /// Whether this node was removed from the cluster, and the others need it no more.
+    pub removed: bool,
+    /// Whether the store is full or nearly full. The node then refuses client writes that add data.
+    pub full: bool,
+}
+
+/// What all nodes have in common, as this node has applied it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Common {
+    /// The settings in the log; `None` at feature level 0.
+    pub settings: Option<Arc<Settings>>,
+    /// Whether the latest change of the members is complete.
+    pub is_complete: bool,
+}
+
+impl Common {
+    /// As `executor` has it.
+    #[doc(hidden)]
+    pub fn of<M: Hosted>(executor: &Executor<M>) -> Common {
+        let settings = executor.settings.clone();
+        let is_complete = settings.as_ref().is_none_or(|settings| settings.complete_at() <= executor.applied);
+        Common { settings, is_complete }
+    }
+}
+
+/// How far the rules of identity let a node take part.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Admission {
+    pub(crate) participation: Participation,
+    /// Why it neither votes nor serves, with the remedy.
+    pub(crate) fenced: Option<Arc<str>>,
+    /// Whether the reason is that it was removed from the cluster.
+    pub(crate) is_removed: bool,
+    /// Or that its data did not fit into its memory.
+    pub(crate) is_too_small: bool,
+}
+
+impl Admission {
+    /// That of a node which could not load its data.
+    pub(crate) fn too_small() -> Admission {
+        let fenced = Some(TOO_SMALL.into());
+        Admission { participation: Participation::Excluded, fenced, is_removed: false, is_too_small: true }
+    }
+}
+
+/// A message from a peer, and an estimate of its size in bytes.
+pub(super) type Delivered<M = Kv> = (Id, Envelope<M>, usize);
+/// A client's request, and the number under which the client waits for the answer.
+pub type NumberedRequest<M = Kv> = (u64, RequestOf<M>);
+
+pub(super) enum Input<M: Hosted> {
+    Message(Delivered<M>),
+    Request(NumberedRequest<M>),
+    Committed(Completion<M>),
+}
+
+pub(super) struct Inbox<M: Hosted> {
+    pub(super) peers: Receiver<Delivered<M>>,
+    pub(super) requests: Receiver<NumberedRequest<M>>,
+    /// Reads and what keeps the cluster alive. They are taken even when no write is admitted.
+    pub(super) urgent: Receiver<NumberedRequest<M>>,
+    pub(super) hand_overs: Receiver<Option<Id>>,
+    pub(super) stop: Receiver<()>,
+    pub(super) admission: watch::Receiver<Admission>,
+}
+
+pub(super) struct Publishers<M: Hosted> {
+    pub(super) status: watch::Sender<Status>,
+    pub(super) state: StatePublisher<M>,
+    pub(super) common: watch::Sender<Common>,
+    pub(super) permissions: watch::Sender<Option<PermissionsRecord>>,
+    pub(super) view: watch::Sender<View>,
+}
+
+#[derive(Default)]
+pub(super) struct Signals {
+    pub(super) actor: Notifier,
+    pub(super) disk: Notifier,
+    /// Whether outputs wait for the commit in flight. If not, its end need not wake the loop.
+    pub(super) awaits_completion: AtomicBool,
+    pub(super) inbox_bytes: AtomicUsize,
+    /// See `memory_guard.rs`.
+    pub(super) stays_out: AtomicBool,
+}

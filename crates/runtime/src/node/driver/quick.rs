@@ -1,0 +1,84 @@
+//! Which steps take only microseconds. A small message can decide a large delete, so that depends
+//! on the undecided entries, too.
+
+use super::ReplicaDriver;
+use crate::machine::Hosted;
+use crate::{MessageOf, RequestOf};
+use paxos_model::replica::Role;
+use paxos_model::replica::message::{Act, Entry, Message, Operation, Payload, Request};
+
+/// With more operations, entries or requests than this, it pays to collect inputs in a queue.
+const FEW: usize = 2;
+
+fn are_quick<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
+    let is_quick = |it: &_| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::is_quick(it));
+    (1..=FEW).contains(&operations.len()) && operations.iter().all(is_quick)
+}
+
+pub(in crate::node) fn is_quick_request<M: Hosted>(request: &RequestOf<M>) -> bool {
+    let Request::Write { act, .. } = request else { return true };
+    matches!(act, Act::Apply(command) if M::is_quick(command))
+}
+
+pub(in crate::node) fn is_quick_message<M: Hosted>(message: &MessageOf<M>) -> bool {
+    match message {
+        Message::Accept { entry, .. } => are_quick::<M>(entry.operations()),
+        Message::Forward { operations, .. } => are_quick::<M>(operations),
+        Message::Fetch { .. } | Message::Prepare { .. } => false,
+        _ => matches!(message.properties().payload, Payload::Numbers),
+    }
+}
+
+impl<M: Hosted> ReplicaDriver<M> {
+    /// Whether a quick input would be admitted, and could start no long work.
+    pub(in crate::node) fn has_only_quick_work(&self) -> bool {
+        let (state, is_quick) = (self.state(), |entry: &Entry<_>| are_quick::<M>(entry.operations()));
+        let is_settled = match &state.role {
+            Role::Leading(it) => it.proposals.len() <= FEW && it.proposals.values().all(|it| is_quick(&it.entry)),
+            _ => state.following.is_some() && state.durable.arriving.is_none(),
+        };
+        let unapplied = state.executor.applied..state.durable.log.get_max().map_or(0, |(slot, _)| slot + 1);
+        M::HAS_QUICK_QUERIES
+            && is_settled
+            && state.gateway.writes.len() + state.gateway.reads.len() <= FEW
+            && unapplied
+                .enumerate()
+                .all(|(count, slot)| count < FEW && state.durable.log.get(&slot).is_some_and(is_quick))
+            && !(self.space.is_full() || self.is_stalled() || state.differs.is_some())
+            && self.admits()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::{OutputRouter, Settings, driver::timers::now, fake::NoPeers};
+    use crate::storage::Usage;
+    use paxos_model::mvcc::{self, Delete, KeyRange, Mvcc, Txn};
+    use paxos_model::replica::message::{OperationId, SessionId};
+    use paxos_model::replica::{ballot::Ballot, configuration::Configuration};
+    use std::sync::Arc;
+
+    #[test]
+    fn after_a_vote_for_a_large_delete_no_step_is_quick() {
+        let (id, configuration) = (0.into(), Configuration::of_voters(3));
+        let settings = Settings { id, configuration, options: Default::default(), inputs_max: 1 };
+        let router = Arc::new(OutputRouter::<Mvcc>::new(id, Arc::new(NoPeers), None));
+        let mut driver = ReplicaDriver::new(&settings, None, Usage { used: 0, limit: 1 << 30 }, router, 1, now());
+        let ballot = Ballot { round: 1, node: 1.into() };
+        driver.take_message(ballot.node, Message::Heartbeat { ballot, decided: 0, round: 0 }, now());
+        for (slot, keys) in [(0, KeyRange::one("k".into())), (1, KeyRange::all())] {
+            let txn =
+                Txn { success: vec![mvcc::Operation::Delete(Delete { keys, previous: false })], ..Txn::default() };
+            let (caller, attempt, idempotency_key) = Default::default();
+            let act =
+                Act::Apply(mvcc::Call { caller, attempt, idempotency_key, request: mvcc::Request::Txn(txn) }.into());
+            let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: slot };
+            let entry = Entry::Batch([Operation::InSession { id, acknowledged_below: 0, by_node: true, act }].into());
+            let accept = Message::Accept { ballot, slot, entry };
+            assert_eq!(is_quick_message::<Mvcc>(&accept), slot == 0);
+            driver.take_message(ballot.node, accept, now());
+            assert_eq!(driver.has_only_quick_work(), slot == 0);
+        }
+    }
+}

@@ -1,0 +1,381 @@
+//! One iteration of the node loop: it takes the inputs, steps the replica, gives the disk its next
+//! job, and publishes the results. `run.rs` has the threads that run it.
+
+use super::channels::{Admission, Common, Delivered, Inbox, Input, Publishers, Signals, Status};
+use super::driver::disk::{Completion, Job, Outcome};
+use super::driver::output_router::OutputRouter;
+use super::driver::timers::now;
+use super::driver::{ReplicaDriver, Settings};
+use super::health::cluster_settings::DifferenceLog;
+use super::health::differing_state;
+use super::health::leadership::Leadership;
+use super::health::member_events;
+use super::health::peer_contact::PeerContact;
+use super::health::vitals::{EventKind, OfLoop};
+use super::memory_guard::MemoryGuard;
+use super::stale_snapshot::StaleSnapshot;
+use crate::errors::Failure;
+use crate::machine::Hosted;
+use crate::memory::Pressure;
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError};
+use paxos_model::identity::Participation;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::message::Message;
+use paxos_model::replica::settings::Settings as CommonSettings;
+use paxos_model::replica::snapshot_items::SnapshotItem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// The most rounds of inputs between two checks of the timers. A round takes at most one input from
+/// each queue.
+const DRAIN_MAX: usize = 1024;
+/// How often a thread other than the actor takes the messages that the node has sent to itself.
+const OWN_ROUNDS_MAX: usize = 4;
+/// The loop looks at least this often at what does not wake it: its memory, its admission, and
+/// whether its handles or its disk thread are gone.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The time between two early snapshots while memory is only tight, as it may be for good.
+const TIGHT_INTERVAL: Duration = Duration::from_millis(150);
+/// How long a node that stops waits for its last commits, at least.
+const STOP_TIME: Duration = Duration::from_secs(5);
+
+pub(super) struct EventLoop<M: Hosted> {
+    driver: ReplicaDriver<M>,
+    router: Arc<OutputRouter<M>>,
+    inbox: Inbox<M>,
+    publish: Publishers<M>,
+    signals: Arc<Signals>,
+    jobs: Sender<Job<M>>,
+    completions: Receiver<Completion<M>>,
+    iterations: u64,
+    /// When the actor thread wakes by itself.
+    wakes_at: Instant,
+    /// Copies of what is in channels, which the loop reads without a lock.
+    admitted: Admission,
+    status: Status,
+    leadership: Leadership,
+    contact: PeerContact,
+    differences: DifferenceLog,
+    vitals_due: Instant,
+    memory_due: Instant,
+    memory_guard: MemoryGuard,
+    stale_snapshot: StaleSnapshot,
+    resend: Duration,
+}
+
+impl<M: Hosted> EventLoop<M> {
+    pub(super) fn new(
+        (driver, router): (ReplicaDriver<M>, Arc<OutputRouter<M>>),
+        Settings { id, configuration, options, .. }: &Settings,
+        (inbox, publish, signals): (Inbox<M>, Publishers<M>, Arc<Signals>),
+        (jobs, completions): (Sender<Job<M>>, Receiver<Completion<M>>),
+    ) -> Self {
+        let begin = now();
+        let mut new = EventLoop {
+            memory_guard: MemoryGuard::new(router.memory),
+            driver,
+            router,
+            inbox,
+            publish,
+            signals,
+            jobs,
+            completions,
+            iterations: 0,
+            wakes_at: begin,
+            admitted: Admission::default(),
+            status: Status::default(),
+            leadership: Leadership::new(*id, begin),
+            contact: PeerContact::new(*id, configuration.members.keys().copied(), options.election.end, begin),
+            differences: DifferenceLog::new(CommonSettings::of_file(configuration, options)),
+            vitals_due: begin,
+            memory_due: begin,
+            stale_snapshot: StaleSnapshot::new(begin),
+            resend: options.resend,
+        };
+        new.follow_admission();
+        new
+    }
+
+    /// Runs until nothing is left to do. Returns when to run again, or `None` if the node stopped.
+    pub(super) fn run(&mut self) -> Result<Option<Instant>, Failure> {
+        // If the node ends, no other thread runs the loop any more.
+        self.wakes_at = now();
+        loop {
+            self.iterations += 1;
+            self.router.keepalive.begin_iteration(self.iterations);
+            if self.inbox.admission.has_changed().unwrap_or(false) {
+                self.follow_admission();
+            }
+            match self.completions.try_recv() {
+                Ok(completion) => self.complete(completion)?,
+                Err(TryRecvError::Empty) => {}
+                Err(TryRecvError::Disconnected) => return Err(Failure::Other("the disk thread ended".into())),
+            }
+            if self.inbox.stop.try_recv() != Err(TryRecvError::Empty) {
+                return self.finish().map(|()| None);
+            }
+            while let Ok(to) = self.inbox.hand_overs.try_recv() {
+                self.driver.hand_over(to, now());
+            }
+            self.follow_memory();
+            self.drain();
+            self.driver.run_timers(now());
+            self.order_disk();
+            if let Some(slot) = self.publish_status() {
+                return Err(Failure::Lost(differing_state::why(slot)));
+            }
+            self.log_changes();
+            if self.may_sleep() {
+                let check = now() + CHECK_INTERVAL;
+                self.wakes_at = self.driver.next_wake().map_or(check, |at| at.min(check));
+                return Ok(Some(self.wakes_at));
+            }
+        }
+    }
+
+    /// Whether any thread may handle a quick input now: nothing waits before it, and it can start
+    /// no long work.
+    pub(super) fn is_quiet(&self, now: Instant) -> bool {
+        let Inbox { peers, requests, urgent, admission, .. } = &self.inbox;
+        let is_idle = peers.is_empty() && requests.is_empty() && urgent.is_empty() && self.completions.is_empty();
+        let is_usual = self.router.memory.pressure() == Pressure::Low && !admission.has_changed().unwrap_or(false);
+        is_idle && is_usual && now < self.wakes_at && self.driver.has_only_quick_work()
+    }
+
+    /// Handles `input` in place of the actor thread. Returns whether that must be woken.
+    pub(super) fn run_one(&mut self, input: Input<M>, now: Instant) -> bool {
+        self.iterations += 1;
+        self.router.keepalive.begin_iteration(self.iterations);
+        match input {
+            Input::Message(delivered) => self.take_delivered(delivered, now),
+            Input::Request(request) => self.driver.take_request(request, now),
+            Input::Committed(completion) => self.driver.complete(completion, now).expect("the save is committed"),
+        }
+        for _ in 0..OWN_ROUNDS_MAX {
+            while self.driver.take_own(now) {}
+            self.driver.run_timers(now);
+            self.order_disk();
+            let has_more = self.driver.has_own() || self.driver.next_wake().is_some_and(|at| at <= now);
+            if !has_more || !self.driver.has_only_quick_work() {
+                break;
+            }
+        }
+        let leader = self.status.leader;
+        let is_news = self.publish_status().is_some() || self.status.leader != leader;
+        !self.may_sleep() || is_news || self.driver.next_wake().is_some_and(|at| at < self.wakes_at)
+    }
+
+    pub(super) fn awaits_disk(&self) -> bool {
+        self.driver.awaits_disk()
+    }
+
+    fn follow_admission(&mut self) {
+        self.admitted = self.inbox.admission.borrow_and_update().clone();
+        self.driver.set_participation(self.admitted.participation);
+    }
+
+    fn follow_memory(&mut self) {
+        let (now, pressure) = (now(), self.router.memory.pressure());
+        self.driver.set_pressure(pressure);
+        if now >= self.memory_due {
+            self.memory_due = now + if pressure == Pressure::Tight { TIGHT_INTERVAL } else { CHECK_INTERVAL };
+            self.memory_guard.follow(&self.signals.stays_out, now);
+            if pressure >= Pressure::Tight || self.stale_snapshot.is_due(self.driver.state(), now) {
+                self.driver.free_log();
+            }
+        }
+    }
+
+    /// Whether there is an input that no signal will announce again.
+    fn has_more(&self) -> bool {
+        let asked = || !self.inbox.urgent.is_empty() || self.driver.admits() && !self.inbox.requests.is_empty();
+        !self.driver.is_stalled() && (self.driver.has_own() || !self.inbox.peers.is_empty() || asked())
+    }
+
+    /// Hands the waiting inputs to the driver.
+    fn drain(&mut self) {
+        while self.driver.take_own(now()) {}
+        for _ in 0..DRAIN_MAX {
+            if self.driver.is_stalled() {
+                return;
+            }
+            let peer = self.inbox.peers.try_recv();
+            let urgent = self.inbox.urgent.try_recv();
+            let request = if self.driver.admits() { self.inbox.requests.try_recv().ok() } else { None };
+            if peer.is_err() && urgent.is_err() && request.is_none() {
+                return;
+            }
+            if let Ok(delivered) = peer {
+                self.take_delivered(delivered, now());
+            }
+            for request in urgent.into_iter().chain(request) {
+                self.driver.take_request(request, now());
+            }
+        }
+    }
+
+    fn take_delivered(&mut self, (src, mut envelope, bytes): Delivered<M>, now: Instant) {
+        self.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.contact.heard(src, now);
+        if !self.memory_guard.admits::<M>(&envelope.0, bytes, now) {
+            return;
+        }
+        // The old state stays until the whole snapshot is here.
+        if let Message::Part { pieces, .. } = &mut envelope.0 {
+            for (_, piece) in pieces {
+                if let SnapshotItem::Item(item) = piece {
+                    self.driver.applied().machine.share_memory(item);
+                }
+            }
+        }
+        self.driver.take_with_report(src, envelope, now);
+    }
+
+    fn complete(&mut self, completion: Completion<M>) -> Result<(), Failure> {
+        if matches!(completion, Completion { outcome: Outcome::Full { .. }, .. }) {
+            self.leadership.restarted();
+        }
+        self.driver.complete(completion, now())
+    }
+
+    /// Gives the disk thread its next job, if it is idle and there is one.
+    fn order_disk(&mut self) {
+        // The state comes first: whoever sees an answer or a status may ask for it at once.
+        self.publish.state.update(self.driver.applied());
+        if self.driver.take_progress() {
+            self.publish_progress();
+        }
+        if let Some(job) = self.driver.next_job(now()) {
+            self.jobs.send(job).expect("the disk thread lives as long as this one");
+            self.signals.disk.ring();
+        }
+    }
+
+    /// Publishes what other threads must know before the outputs of the latest steps leave.
+    fn publish_progress(&mut self) {
+        // Answers depend on these: see `NodeHandle::permissions`.
+        let permissions = self.driver.applied().machine.permissions();
+        if self.publish.permissions.borrow().as_ref().is_none_or(|(version, _)| *version != permissions.0) {
+            self.publish.permissions.send_replace(Some(permissions));
+        }
+        // The rules of identity must know of votes and new ballots before a peer does.
+        let view = self.driver.view();
+        self.publish.view.send_if_modified(|known| {
+            *known = view;
+            false
+        });
+        self.publish_common();
+    }
+
+    /// Whether every further input will wake the loop.
+    fn may_sleep(&self) -> bool {
+        self.router.keepalive.begin_iteration(0);
+        // The disk thread sends its completion before it swaps the flag, so one sees the other.
+        self.signals.awaits_completion.swap(self.driver.has_outputs(), Ordering::SeqCst);
+        self.completions.is_empty() && !self.has_more()
+    }
+
+    /// Commits and releases the outputs of all steps so far, and ends.
+    fn finish(&mut self) -> Result<(), Failure> {
+        let time = STOP_TIME.max(self.driver.hang_time());
+        let end = now() + time;
+        self.router.keepalive.begin_iteration(0);
+        self.driver.save_learned(now());
+        loop {
+            self.order_disk();
+            self.driver.drop_own();
+            if !self.driver.awaits_disk() {
+                self.router.release(&mut Default::default(), end);
+                return Ok(());
+            }
+            // Requests that arrive meanwhile do not wake this thread, but have deadlines, too.
+            let next = end.min(now() + CHECK_INTERVAL);
+            match self.completions.recv_deadline(next) {
+                // The store had no room for the last batch, so its messages are never sent. A
+                // running node would now restart its replica, but this node is stopping anyway.
+                Ok(Completion { outcome: Outcome::Full { .. }, .. }) => return Ok(()),
+                Ok(completion) => self.driver.complete(completion, now())?,
+                Err(RecvTimeoutError::Disconnected) => return Err(Failure::Other("the disk thread ended".into())),
+                Err(RecvTimeoutError::Timeout) if now() >= end => {
+                    return Err(format!(
+                        "the disk did not answer for {time:.0?}, and the node ended without it; no answered write is lost"
+).into());
+                }
+                Err(RecvTimeoutError::Timeout) => self.router.clients().end_overdue(now()),
+            }
+        }
+    }
+
+    /// Logs a change of the leader, and peers that have fallen silent.
+    fn log_changes(&mut self) {
+        let now = now();
+        self.publish_vitals(now);
+        // A fenced node hears nobody, which says nothing about the leader or the peers.
+        if self.admitted.participation == Participation::Excluded {
+            self.leadership.pause(now);
+            self.contact.look(false, now);
+            return;
+        }
+        self.leadership.observe(self.driver.leadership(), &self.router.vitals, now);
+        self.contact.look(self.leadership.hears_all(), now);
+    }
+
+    fn publish_vitals(&mut self, now: Instant) {
+        if now >= self.vitals_due {
+            self.vitals_due = now + CHECK_INTERVAL;
+            if self.driver.state().following.is_some() {
+                self.router.vitals.leader_known_at.store(Some(now));
+            }
+            self.contact.silent_time = self.driver.timeouts().leaderless();
+            let (durable, heard, silent_time) =
+                (&self.driver.state().durable, self.contact.last_heard(), self.contact.silent_time);
+            let votes = durable.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
+            self.router
+                .vitals
+                .publish(OfLoop { heard, silent_time, resend: self.resend, decided: durable.decided, votes }, now);
+        }
+    }
+
+    /// Publishes what all nodes have in common, if it has changed.
+    fn publish_common(&mut self) {
+        let common = Common::of(self.driver.applied());
+        if *self.publish.common.borrow() == common {
+            return;
+        }
+        if let Some(settings) = &common.settings {
+            let before = self.publish.common.borrow().settings.as_ref().map_or(0, |before| before.level);
+            if before < settings.level {
+                tracing::info!(level = settings.level, "the cluster has this feature level");
+            }
+            if let Some(before) = &self.publish.common.borrow().settings {
+                member_events::between(before, settings)
+                    .into_iter()
+                    .for_each(|text| self.router.vitals.note_event(EventKind::Other, text));
+            }
+            self.differences.look(settings);
+            self.contact.follow(settings.latest().members.keys().copied(), now());
+        }
+        self.publish.common.send_replace(common);
+    }
+
+    /// Publishes the node's status, if it has changed. If this node's state was found to differ
+    /// from that of a majority, returns the slot at which the states were compared.
+    fn publish_status(&mut self) -> Option<Slot> {
+        let mut node = self.driver.status();
+        node.removed |= self.admitted.is_removed;
+        let differs = node.differs;
+        if node.removed && !self.status.removed {
+            tracing::warn!("this node was removed from the cluster, and can be switched off");
+            self.router.clients().interrupt_admitted();
+        }
+        if node != self.status {
+            self.publish.status.send_replace(node.clone());
+            if (node.leader, node.ballot) != (self.status.leader, self.status.ballot) {
+                self.router.vitals.leader_changed.notify_one();
+            }
+            self.status = node;
+        }
+        differs
+    }
+}

@@ -1,0 +1,51 @@
+//! Parses JSON. Errors say where the file is wrong, in words that help somebody who wrote it by
+//! hand.
+
+use super::ConfigError;
+use crate::typed::{MILLISECONDS, duration_in_json};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
+
+/// Parses JSON. An error begins with the path of the value that is wrong, after `root`.
+pub(super) fn parse<T: DeserializeOwned>(root: &str, text: &str) -> Result<T, ConfigError> {
+    let told = |why: serde_json::Error| match hint(text, &why) {
+        Some(hint) => format!("{why}: {hint}"),
+        None => why.to_string(),
+    };
+    let at = |path: &str, why| match format!("{root}{}", if matches!(path, "." | "?") { "" } else { path }) {
+        path if path.is_empty() => ConfigError(told(why)),
+        path => ConfigError(format!("{path}: {}", told(why))),
+    };
+    let mut json = serde_json::Deserializer::from_str(text);
+    let parsed =
+        serde_path_to_error::deserialize(&mut json).map_err(|why| at(&why.path().to_string(), why.into_inner()))?;
+    json.end().map_err(|why| at("", why))?;
+    Ok(parsed)
+}
+
+pub(super) fn milliseconds<'de, D: Deserializer<'de>, T: TryFrom<u64>>(json: D) -> Result<T, D::Error> {
+    duration_in_json(MILLISECONDS, json)
+}
+
+pub(super) fn range_of_milliseconds<'de, D: Deserializer<'de>>(json: D) -> Result<[u64; 2], D::Error> {
+    #[derive(Deserialize)]
+    struct End(#[serde(deserialize_with = "milliseconds")] u64);
+    <[End; 2]>::deserialize(json).map(|ends| ends.map(|End(ms)| ms))
+}
+
+/// What somebody probably meant by a character that JSON does not have at this place.
+fn hint(text: &str, why: &serde_json::Error) -> Option<String> {
+    if !why.is_syntax() {
+        return None;
+    }
+    let line = text.lines().nth(why.line().checked_sub(1)?)?;
+    // Columns are counted in bytes, from 1 on.
+    match line.get(why.column().checked_sub(1)?..)?.chars().next()? {
+        '/' | '#' => Some("JSON has no comments; remove this one".into()),
+        quote @ ('\'' | '‘' | '’' | '“' | '”' | '„' | '«' | '»') => {
+            Some(format!("found {quote}, and quotation marks are written \" here"))
+        }
+        other if !other.is_ascii() => Some(format!("found {other:?}")),
+        _ => None,
+    }
+}

@@ -1,0 +1,256 @@
+//! The options of one node: their names in the file, and the checks of their values.
+
+use super::Kind;
+use super::address::{self, is_host, split};
+use super::{ConfigError, Options, error};
+use crate::util::strict_json::{Object, present};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{self, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::Ipv6Addr;
+use std::path::{Path, PathBuf};
+
+/// The options of one node that the first release had.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "NodeInFile")]
+pub struct NodeConfig {
+    /// The node's data directory. No two nodes of a host share one. The file may also call this
+    /// option `badger`, its name in the Go program that this one reimplements.
+    pub data: PathBuf,
+    /// The address at which other nodes reach it: `host:port`.
+    pub rpc: String,
+    /// The address at which clients reach it: `host:port`. It may also be written `http`.
+    pub store: String,
+    /// How this node sends messages to the others, if not as the option `transport` says.
+    pub transport: Option<Kind>,
+}
+
+/// Node options added after [`NodeConfig`] was released. They are separate so that code that
+/// constructs a `NodeConfig` still compiles.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeOptions {
+    /// Where the node listens.
+    pub listen: Listen,
+    /// Where peers are reached if the log has old addresses: `host:port` by the number of the node.
+    pub peers: BTreeMap<u64, String>,
+    pub(crate) spelling: Spelling,
+}
+
+impl NodeOptions {
+    /// Whether the first release had a name for everything that the file says of the node.
+    pub(super) fn are_of_first_release(&self) -> bool {
+        self.listen == Listen::default() && !self.spelling.http
+    }
+
+    /// The details of a node that listens there.
+    pub(super) fn listening(listen: Listen) -> NodeOptions {
+        NodeOptions { listen, spelling: Spelling { badger: false, http: true }, ..NodeOptions::default() }
+    }
+}
+
+/// A node's listen addresses, if they differ from its advertised ones. Each is a host, or
+/// `host:port`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listen {
+    /// For other nodes.
+    pub rpc: Option<String>,
+    /// For clients.
+    pub http: Option<String>,
+}
+
+/// Which of its two names the file uses for an option.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Spelling {
+    badger: bool,
+    http: bool,
+}
+
+/// Two configurations are equal if they mean the same.
+impl PartialEq for Spelling {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Spelling {}
+
+/// The options of one node under all names that the file may use.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NodeInFile {
+    #[serde(default, deserialize_with = "present")]
+    data: Option<PathBuf>,
+    #[serde(default, deserialize_with = "present")]
+    badger: Option<PathBuf>,
+    rpc: String,
+    #[serde(default, deserialize_with = "present")]
+    store: Option<String>,
+    #[serde(default, deserialize_with = "present")]
+    http: Option<String>,
+    #[serde(default)]
+    transport: Option<Kind>,
+    #[serde(default)]
+    listen: Listen,
+}
+
+impl TryFrom<NodeInFile> for NodeConfig {
+    type Error = String;
+
+    fn try_from(options: NodeInFile) -> Result<Self, String> {
+        let NodeInFile { data, badger, rpc, store, http, transport, listen: _ } = options;
+        let data = either(("data", data), ("badger", badger))?;
+        let store = either(("http", http), ("store", store))?;
+        Ok(NodeConfig { data, rpc, store, transport })
+    }
+}
+
+impl From<NodeInFile> for NodeOptions {
+    fn from(options: NodeInFile) -> Self {
+        let spelling = Spelling { badger: options.badger.is_some(), http: options.http.is_some() };
+        NodeOptions { listen: options.listen, spelling, ..NodeOptions::default() }
+    }
+}
+
+/// The value of an option that has two names. The second one is the older name.
+fn either<T>(first: (&str, Option<T>), second: (&str, Option<T>)) -> Result<T, String> {
+    match (first.1, second.1) {
+        (Some(value), None) | (None, Some(value)) => Ok(value),
+        (None, None) => Err(format!("missing field `{}`, which may also be written `{}`", first.0, second.0)),
+        (Some(_), Some(_)) => {
+            Err(format!("`{}` and `{}` are two names of the same option, and both are given", first.0, second.0))
+        }
+    }
+}
+
+/// A host for both, or an object.
+impl<'de> Deserialize<'de> for Listen {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Addresses {
+            #[serde(default, deserialize_with = "present")]
+            rpc: Option<String>,
+            #[serde(default, deserialize_with = "present", alias = "store")]
+            http: Option<String>,
+        }
+
+        struct HostOrAddresses;
+
+        impl<'de> Visitor<'de> for HostOrAddresses {
+            type Value = Listen;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a host, or an object with `rpc` and `http`")
+            }
+
+            fn visit_str<E: de::Error>(self, host: &str) -> Result<Listen, E> {
+                address::check_text(host).map_err(E::custom)?;
+                if !is_host(host) {
+                    return Err(E::custom(format!(
+                        "{host:?} is no host alone; with ports, write {{\"rpc\": \"HOST:PORT\", \"http\": \"HOST:PORT\"}}"
+                    )));
+                }
+                Ok(Listen { rpc: Some(host.to_owned()), http: Some(host.to_owned()) })
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Listen, A::Error> {
+                let Addresses { rpc, http } = Addresses::deserialize(MapAccessDeserializer::new(map))?;
+                Ok(Listen { rpc, http })
+            }
+        }
+
+        deserializer.deserialize_any(HostOrAddresses)
+    }
+}
+
+impl Options {
+    /// What the file says of node `index` beyond [`NodeConfig`].
+    pub fn details(&self, index: usize) -> NodeOptions {
+        self.details.get(index).cloned().unwrap_or_default()
+    }
+
+    /// The path of a node's option as spelled in the file, such as `nodes[0].http`. `name` is the
+    /// field's name in [`NodeConfig`].
+    pub fn field(&self, index: usize, name: &str) -> String {
+        let Spelling { badger, http, .. } = self.details(index).spelling;
+        let name = match name {
+            "data" if badger => "badger",
+            "store" if http => "http",
+            other => other,
+        };
+        format!("nodes[{index}].{name}")
+    }
+
+    /// Looks up the `listen` option of node `index`. `name` is `rpc` for the peer address, or
+    /// `store` for the client address. Returns the option's path in the file and its value as
+    /// `host:port`. Returns `None` if the option is not set: the node then listens on its
+    /// advertised address.
+    pub(crate) fn listen(&self, index: usize, name: &str) -> Option<(String, String)> {
+        let (Listen { rpc, http }, node) = (self.details(index).listen, self.nodes.get(index)?);
+        let (name, listen, told) = if name == "rpc" { ("rpc", rpc, &node.rpc) } else { ("http", http, &node.store) };
+        let listen = listen?;
+        let address = if is_host(&listen) {
+            let host = if listen.parse::<Ipv6Addr>().is_ok() { format!("[{listen}]") } else { listen };
+            format!("{host}:{}", split(told)?.1)
+        } else {
+            listen
+        };
+        Some((format!("nodes[{index}].listen.{name}"), address))
+    }
+}
+
+/// Checks the options of all nodes.
+pub(super) fn check_nodes(config: &Options) -> Result<(), ConfigError> {
+    // Port 0 means any free port. It is allowed in `store`, the client address, because the node
+    // prints that address at startup. A node with peers may not use port 0 in `rpc` or `listen`,
+    // because others cannot learn the chosen port.
+    let any_port = |here: &str| {
+        error(format!("{here}: port 0 stands for any free port, but others must know the port. Write one from 1 on"))
+    };
+    let has_peers = config.nodes.len() > 1;
+    let mut addresses: BTreeMap<&str, String> = BTreeMap::new();
+    let mut directories: BTreeMap<(&str, &Path), String> = BTreeMap::new();
+    for (index, node) in config.nodes.iter().enumerate() {
+        for (name, address) in [("rpc", &node.rpc), ("store", &node.store)] {
+            let here = config.field(index, name);
+            let port = address::check(address).or_else(|why| error(format!("{here}: {why}")))?;
+            if port == 0 && has_peers && name == "rpc" {
+                return any_port(&here);
+            }
+            if port != 0
+                && let Some(other) = addresses.insert(address, here.clone())
+            {
+                return error(format!("{here}: {address:?} is also {other}"));
+            }
+        }
+        let Listen { rpc, http } = &config.details(index).listen;
+        for (name, address) in [("rpc", rpc), ("http", http)] {
+            let Some(address) = address else { continue };
+            let here = format!("nodes[{index}].listen.{name}");
+            address::check_text(address).or_else(|why| error(format!("{here}: {why}")))?;
+            match split(address) {
+                _ if is_host(address) => {}
+                Some((_, 0)) if has_peers => return any_port(&here),
+                Some(_) => {}
+                None => return error(format!("{here}: {address:?} is neither a host nor host:port")),
+            }
+        }
+        let here = config.field(index, "data");
+        if node.data.as_os_str().is_empty() {
+            return error(format!("{here}: is empty"));
+        }
+        // Hosts may use the same path. If two names mean the same host, the store's lock shows it.
+        let host = split(&node.rpc).map_or("", |(host, _)| host);
+        if let Some(other) = directories.insert((host, &node.data), here.clone()) {
+            return error(format!("{here}: {} is also {other}, on the same host", node.data.display()));
+        }
+    }
+    Ok(())
+}
+
+/// Reads the nodes, each of which must be an object with named options.
+pub(super) fn objects<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<NodeConfig>, D::Error> {
+    Vec::deserialize(deserializer).map(|nodes| nodes.into_iter().map(|Object(node)| node).collect())
+}

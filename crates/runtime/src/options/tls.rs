@@ -1,0 +1,103 @@
+//! The options for TLS: which connections are encrypted, and with which files.
+
+use super::Kind;
+use super::Options;
+use crate::util::strict_json::{Object, present};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::path::{Path, PathBuf};
+
+/// Stands for the node's number in the names of files, so that one configuration suits all nodes.
+const NODE: &str = "{node}";
+
+/// Whether connections of one kind are encrypted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TlsMode {
+    /// No connection is encrypted.
+    Off,
+    /// Connections are encrypted if the other side supports TLS. Use this while migrating to or
+    /// from TLS.
+    Optional,
+    /// Unencrypted connections are refused.
+    #[default]
+    Required,
+}
+
+/// The options for TLS.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TlsOptions {
+    /// The certificate of the node, with those between it and the authority.
+    pub certificate: PathBuf,
+    /// The private key of that certificate.
+    pub key: PathBuf,
+    /// The certificates of the authorities whose nodes are believed.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub ca: Option<PathBuf>,
+    /// The same for clients that have certificates.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub client_ca: Option<PathBuf>,
+    /// Lists of certificates that were revoked.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub revoked: Option<PathBuf>,
+    /// Whether connections between nodes are encrypted.
+    #[serde(default)]
+    pub peers: TlsMode,
+    /// Whether connections of clients are encrypted.
+    #[serde(default)]
+    pub clients: TlsMode,
+}
+
+impl TlsOptions {
+    /// Whether neither peers nor clients can connect without TLS.
+    pub fn is_required(&self) -> bool {
+        self.peers == TlsMode::Required && self.clients == TlsMode::Required
+    }
+
+    /// The options of node `number`.
+    pub(crate) fn of_node(&self, number: u64) -> TlsOptions {
+        let own = |path: &PathBuf| match path.to_str() {
+            Some(text) => text.replace(NODE, &number.to_string()).into(),
+            None => path.clone(),
+        };
+        TlsOptions {
+            certificate: own(&self.certificate),
+            key: own(&self.key),
+            ca: self.ca.as_ref().map(own),
+            client_ca: self.client_ca.as_ref().map(own),
+            revoked: self.revoked.as_ref().map(own),
+            ..*self
+        }
+    }
+
+    /// All files, with the names of their options.
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&'static str, &Path)> {
+        let optional = [("ca", &self.ca), ("client_ca", &self.client_ca), ("revoked", &self.revoked)];
+        let needed = [("certificate", &*self.certificate), ("key", &*self.key)];
+        needed.into_iter().chain(optional.into_iter().filter_map(|(name, file)| Some((name, file.as_deref()?))))
+    }
+}
+
+/// Reads the options, which must be an object.
+pub(super) fn object<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<TlsOptions>, D::Error> {
+    Ok(Option::deserialize(deserializer)?.map(|Object(options)| options))
+}
+
+/// Checks the options for TLS.
+pub(super) fn check(config: &Options) -> Result<(), String> {
+    let Some(tls) = &config.tls else { return Ok(()) };
+    if let Some((name, _)) = tls.files().find(|(_, file)| file.as_os_str().is_empty()) {
+        return Err(format!("{name} is empty, and must name a file"));
+    }
+    if tls.peers == TlsMode::Off {
+        return Ok(());
+    }
+    if tls.ca.is_none() {
+        return Err("ca is missing: it names the file with the CAs that are trusted for nodes".into());
+    }
+    let has_datagrams = config.transport == Kind::Udp || config.nodes.iter().any(|n| n.transport == Some(Kind::Udp));
+    if has_datagrams {
+        return Err("TLS does not cover datagrams: write \"transport\": \"tcp\", or \"peers\": \"off\" here".into());
+    }
+    Ok(())
+}

@@ -1,0 +1,67 @@
+//! Asks whether a peer is alive. An open connection is no sign of life, but a new handshake is.
+
+use crate::addresses::Name;
+use crate::identity::address_book::AddressBook;
+use crate::identity::handshake::Handshake;
+use crate::identity::pins::{Pins, id};
+use crate::transport::peers::reach::{Call, reach};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use paxos_model::replica::configuration::{Configuration, Role};
+use stateright::actor::Id;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a peer may take to accept a connection, and again to answer. It allows for one lost
+/// SYN.
+const PROBE_TIME: Duration = Duration::from_millis(1500);
+
+async fn probe(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<Handshake, String> {
+    let call = Call { node, address: &address, is_probe: true };
+    // A probe may be part of a handshake, and must end before that is given up.
+    let time = pins.timeouts.get().extend(PROBE_TIME).min(2 * PROBE_TIME);
+    let reached = reach(call, &mut Name::new(address.clone()), None, time, book, pins).await;
+    reached.map(|reached| reached.peer).map_err(|not| not.why)
+}
+
+/// Whether `node` answers at `address`. An error says why not.
+pub async fn answers(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<(), String> {
+    probe(node, address, book, pins).await.map(drop)
+}
+
+/// Whether most voters among `members` answer now, this node included.
+pub async fn has_quorum(members: &[(Id, Role)], book: &AddressBook, pins: &Pins) -> bool {
+    let configuration = Configuration { members: members.iter().copied().collect(), ..Configuration::of_voters(0) };
+    let mut alive = BTreeSet::from([id(book.me.from)]);
+    let mut probes = FuturesUnordered::new();
+    for node in configuration.voters().filter(|node| !alive.contains(node)) {
+        let number = usize::from(node) as u64;
+        for address in pins.roster.addresses_of(number, book) {
+            probes.push(async move {
+                let answer = probe(number, address, book, pins).await;
+                answer
+                    .inspect_err(|why| tracing::debug!(node = number, why, "a voter does not answer"))
+                    .ok()
+                    .map(|_| node)
+            });
+        }
+    }
+    while !configuration.is_quorum(&alive) {
+        let Some(answered) = probes.next().await else { return false };
+        alive.extend(answered);
+    }
+    true
+}
+
+/// Whether the run that the calling `peer` would displace still answers.
+pub(crate) async fn rival_answers(peer: &Handshake, book: &AddressBook, pins: &Pins) -> bool {
+    let (node, greeting) = (peer.hello.from, peer.greeting());
+    let Some(rival) = pins.lock().identity.rival_of(&greeting) else { return false };
+    let Some(address) = pins.roster.addresses_of(node, book).into_iter().next() else { return false };
+    // A plain restart has closed its connection, and has the same address.
+    if address == peer.told.address && !pins.versions.is_connected(node) {
+        return false;
+    }
+    let answer = probe(node, address, book, pins).await.ok().and_then(|answer| answer.addendum);
+    answer.is_some_and(|answer| answer.testimony.runs.latest() == Some(rival))
+}

@@ -1,9 +1,0 @@
-//! The wire protocol: frames, handshakes and messages, their versions, and the limits on decoding.
-
-pub(crate) mod client_limits;
-pub mod codec;
-pub(crate) mod element_limit;
-pub(crate) mod handshake;
-pub(crate) mod rejection;
-pub(crate) mod tcp_frames;
-pub mod versions;

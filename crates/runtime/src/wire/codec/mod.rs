@@ -1,0 +1,158 @@
+//! The byte format of messages between nodes, and of the frames around them.
+//!
+//! Decoding accepts any bytes: the result is a message, or none. It never panics, and the memory
+//! that it takes is bounded.
+
+use super::client_limits;
+use crate::Msg;
+use crate::machine::Hosted;
+use crate::machine::mvcc::COMMAND_BYTES_MAX;
+use crate::machine::sizes;
+use crate::node::Envelope;
+use crate::storage::identity::StoreId;
+use crate::util::element_limit;
+use paxos_model::kv::Kv;
+use paxos_model::replica::acceptor::VOTES_BYTES_MAX;
+use paxos_model::replica::message::MessageOf;
+use paxos_model::replica::room::Report;
+use paxos_model::replica::settings::WINDOW_MAX;
+use serde::{Deserialize, Serialize};
+
+/// The bytes of a message. An `Arc<[u8]>` would copy them once more.
+pub(crate) type Encoded = bytes::Bytes;
+
+/// The protocol version that a node states in its handshake (`Hello`). It stays fixed, because
+/// nodes of the first release refuse any other. [`super::versions`] explains how nodes agree on a
+/// later version.
+pub const PROTOCOL: u16 = 3;
+/// The largest message, in bytes. This is enough for the largest possible promise. That reports a
+/// vote for a full batch in every slot in which an acceptor may vote, and some larger entries.
+pub const MESSAGE_MAX: usize = 104 << 20;
+const _: () = assert!(2 * WINDOW_MAX as usize * ((1 << 20) + 4096) + VOTES_BYTES_MAX + COMMAND_BYTES_MAX < MESSAGE_MAX);
+/// The most bytes of entries in a promise that consist of many small parts. The parts of a request
+/// that makes an entry larger than 1 MiB count as 80 bytes each.
+const BATCHED_MAX: usize = 72 << 20;
+/// The most elements that all sequences in a message may have together. A valid message stays
+/// within this limit, because log entries are limited by their computed size, and each write in an
+/// entry (an element of a sequence) adds more than 16 bytes to that size. An element that is large
+/// in memory counts as several, so a decoded message takes a few hundred MiB at most.
+pub const ELEMENTS_MAX: usize = BATCHED_MAX / 16;
+
+/// The size of a frame's header, in bytes. The header has the length of the body, a checksum of
+/// that length, and a checksum of the body. The length has its own checksum so that the receiver
+/// detects a corrupted length at once, instead of waiting for bytes that were never sent.
+pub const HEADER: usize = 12;
+
+/// How a node introduces itself to a peer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hello {
+    /// The version of the protocol that the node speaks.
+    pub protocol: u16,
+    /// The name of its cluster.
+    pub cluster: String,
+    /// The number of nodes in the cluster.
+    pub nodes: u64,
+    /// The node's number.
+    pub from: u64,
+    /// The number of the peer that it wants to talk to.
+    pub to: u64,
+    /// The identity of its store.
+    pub store: StoreId,
+}
+
+/// Encodes `message`. Returns none if it takes more than [`MESSAGE_MAX`] bytes.
+#[inline]
+pub fn encode(message: &Msg) -> Option<Vec<u8>> {
+    encode_for::<Kv>(message)
+}
+
+/// The same for a machine of one's own.
+#[doc(hidden)]
+pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
+    let room = Vec::with_capacity(sizes::of_message::<M>(message) + 2 * size_of::<Report>());
+    let bytes = crate::machine::in_bytes(message, room);
+    (bytes.len() <= MESSAGE_MAX).then_some(bytes)
+}
+
+/// Decodes `bytes`, which must be exactly one message. Returns none for a message that nodes do not
+/// exchange, and for one with a key or a value that no client may write.
+#[inline]
+pub fn decode(bytes: &[u8]) -> Option<Msg> {
+    decode_for::<Kv>(bytes)
+}
+
+/// The same for a machine of one's own.
+#[doc(hidden)]
+pub fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
+    decode_envelope::<M>(bytes).filter(|(_, report)| report.is_none()).map(|(message, _)| message)
+}
+
+/// Appends `report` to an `encoded` message.
+#[doc(hidden)]
+pub fn with_report(encoded: &[u8], report: &Report) -> Vec<u8> {
+    postcard::to_extend(report, encoded.to_vec()).expect("a report has a form in bytes")
+}
+
+/// Like [`decode_for`], for a message that its sender's report may follow.
+#[doc(hidden)]
+pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
+    let mut bytes = postcard::Deserializer::from_bytes(bytes);
+    let message = element_limit::deserialize(&mut bytes, ELEMENTS_MAX, M::NESTING_MAX).ok()?;
+    let (report, rest) = match bytes.finalize().ok()? {
+        rest if rest.is_empty() || !Report::goes_with::<M>(&message) => (None, rest),
+        rest => postcard::take_from_bytes(rest).ok().map(|(report, rest)| (Some(report), rest))?,
+    };
+    (rest.is_empty() && client_limits::lets_in::<M>(&message)).then_some((message, report))
+}
+
+/// A seed for the checksums of all frames on a connection: the CRC-32 of the sender's `Hello`,
+/// which identifies its node, store, cluster and protocol version. A frame that was written for a
+/// connection with a different `Hello` therefore fails its checksum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seal(u32);
+
+impl Seal {
+    /// For introductions, which come first, and for datagrams, each of which holds an introduction.
+    pub const NONE: Seal = Seal(0);
+
+    /// For the frames that follow `hello`.
+    pub fn of(hello: &Hello) -> Seal {
+        Seal(crc32fast::hash(&postcard::to_stdvec(hello).expect("a hello has a form in bytes")))
+    }
+
+    /// The checksum of `body`, or of any other part of a frame.
+    pub fn checksum(self, body: &[u8]) -> u32 {
+        let mut hasher = crc32fast::Hasher::new();
+        hasher.update(&self.0.to_le_bytes());
+        hasher.update(body);
+        hasher.finalize()
+    }
+}
+
+/// Appends a frame with `body` to `to`.
+pub fn frame(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
+    header_of(to, seal, body);
+    to.extend_from_slice(body);
+}
+
+/// Appends only the header of that frame.
+pub(crate) fn header_of(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
+    let length = u32::try_from(body.len()).expect("a message is shorter than 4 GiB");
+    to.extend_from_slice(&length.to_le_bytes());
+    to.extend_from_slice(&seal.checksum(&length.to_le_bytes()).to_le_bytes());
+    to.extend_from_slice(&seal.checksum(body).to_le_bytes());
+}
+
+/// Reads a frame's header. Returns the length and the checksum of the body, or none if the length
+/// was altered.
+pub fn header(seal: Seal, bytes: [u8; HEADER]) -> Option<(usize, u32)> {
+    let [a, b, c, d, e, f, g, h, i, j, k, l] = bytes;
+    let length = [a, b, c, d];
+    let sound = seal.checksum(&length) == u32::from_le_bytes([e, f, g, h]);
+    sound.then(|| (u32::from_le_bytes(length) as usize, u32::from_le_bytes([i, j, k, l])))
+}
+
+#[cfg(test)]
+mod mvcc_tests;
+#[cfg(test)]
+mod tests;

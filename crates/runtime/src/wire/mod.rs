@@ -1,0 +1,7 @@
+//! The wire protocol: frames, handshakes and messages, their versions, and the limits on decoding.
+
+pub(crate) mod client_limits;
+pub mod codec;
+pub(crate) mod rejection;
+pub(crate) mod tcp_frames;
+pub mod versions;

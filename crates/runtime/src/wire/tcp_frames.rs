@@ -1,0 +1,73 @@
+//! Reads and writes frames on a TCP connection. `codec.rs` defines the frame format.
+//!
+//! The first frame in each direction is the handshake, called the *introduction*. Each later frame
+//! carries one message, one probe, or the request or the outcome of a delegation.
+
+use super::codec::{self, HEADER, Seal};
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// A connection on which no byte moves for this long is closed.
+pub(crate) const SILENT: Duration = Duration::from_secs(60);
+/// The largest introduction, in bytes.
+pub(crate) const HELLO_MAX: usize = 4096;
+/// A header alone reserves at most this many bytes. That is room for a full batch.
+const TRUSTED_BYTES: usize = 2 << 20;
+/// Beyond them, so many times the bytes that have arrived. Each growth may copy them.
+const GROWTH: usize = 7;
+
+/// Writes a frame of an introduction.
+pub(crate) async fn write<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) -> io::Result<()> {
+    let mut bytes = Vec::with_capacity(HEADER + body.len());
+    codec::frame(&mut bytes, Seal::NONE, body);
+    stream.write_all(&bytes).await?;
+    stream.flush().await
+}
+
+/// Reads a frame, and returns its body of at most `length_max` bytes.
+pub(crate) async fn read<R: AsyncRead + Unpin>(stream: &mut R, seal: Seal, length_max: usize) -> io::Result<Vec<u8>> {
+    read_observed(stream, seal, length_max, Vec::new(), |_, _, _| {}).await
+}
+
+/// The same. Tells `observe` of each piece of the body: its size and that of the body, how long it
+/// was awaited, and when it arrived.
+pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
+    stream: &mut R,
+    seal: Seal,
+    length_max: usize,
+    mut body: Vec<u8>,
+    observe: impl Fn((usize, usize), Duration, std::time::Instant),
+) -> io::Result<Vec<u8>> {
+    // Only the buffer of a small frame is used again.
+    body.clear();
+    body.shrink_to(4 << 10);
+    let mut header = [0; HEADER];
+    timeout(SILENT, stream.read_exact(&mut header)).await??;
+    let mut arrived = Instant::now();
+    let altered = || io::Error::new(io::ErrorKind::InvalidData, "a header with a wrong checksum");
+    let (length, checksum) = codec::header(seal, header).ok_or_else(altered)?;
+    if length > length_max {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("a frame of {length} bytes, and at most {length_max} are accepted"),
+        ));
+    }
+    body.reserve_exact(length.min(TRUSTED_BYTES));
+    while let left @ 1.. = length - body.len() {
+        if body.len() == body.capacity() {
+            body.reserve_exact(left.min(GROWTH * body.len()));
+        }
+        let count = timeout_at(arrived + SILENT, stream.take(left as u64).read_buf(&mut body)).await??;
+        if count == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let before = std::mem::replace(&mut arrived, Instant::now());
+        observe((count, length), arrived - before, arrived.into_std());
+    }
+    if seal.checksum(&body) != checksum {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame with a wrong checksum"));
+    }
+    Ok(body)
+}
