@@ -30,6 +30,7 @@ const UPLOAD_TIME: Duration = Duration::from_secs(2);
 const BYTE_TIME: Duration = Duration::from_micros(4);
 /// See [`Pools::wait_for_upload`].
 const LONG_WAIT: Duration = Duration::from_secs(5);
+const NEWEST_WAITERS: usize = 8;
 /// How often an upload that waits for bytes measures how late its task runs.
 const LAG_SAMPLE_TIME: Duration = Duration::from_millis(50);
 
@@ -50,6 +51,7 @@ pub(super) struct Pools {
     /// Has a receiver for each request that waits for `uploads`.
     waiting: watch::Sender<()>,
     begins_to_wait: Notify,
+    waits_begun: AtomicUsize,
     /// Notified when an upload is refused for its slowness.
     was_in_the_way: Notify,
     /// The bytes of HTTP/2 that may wait for sockets, beyond what each connection has for itself.
@@ -72,6 +74,7 @@ impl Pools {
             long_waiters: [1, 1].map(Semaphore::new),
             waiting: watch::Sender::default(),
             begins_to_wait: Notify::new(),
+            waits_begun: 0.into(),
             was_in_the_way: Notify::new(),
             unsent: Semaphore::new(memory.share(shares::UNSENT_ANSWERS, 1 << 30)),
             wide_windows: Semaphore::new(held_max / 2),
@@ -85,13 +88,21 @@ impl Pools {
 
     /// Waits for `count` bytes of one of the `uploads`. That a client has stalled shows only in its
     /// turn, so thousands of them would block the queue. Once one has, those that have waited long
-    /// share one place in it.
+    /// share one place in it, except for the newest.
     async fn wait_for_upload(&self, kind: usize, count: u32) -> Option<SemaphorePermit<'_>> {
         let _waits = self.waiting.subscribe();
         self.begins_to_wait.notify_waiters();
+        let number = self.waits_begun.fetch_add(1, Relaxed);
+        let demoted = async {
+            sleep(LONG_WAIT).await;
+            self.was_in_the_way.notified().await;
+            while self.waits_begun.load(Relaxed) - number <= NEWEST_WAITERS {
+                self.was_in_the_way.notified().await;
+            }
+        };
         tokio::select! {
             permit = self.uploads[kind].acquire_many(count) => return permit.ok(),
-            () = async { sleep(LONG_WAIT).await; self.was_in_the_way.notified().await } => {}
+            () = demoted => {}
         }
         let _place = self.long_waiters[kind].acquire().await;
         self.uploads[kind].acquire_many(count).await.ok()

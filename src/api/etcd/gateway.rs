@@ -155,6 +155,7 @@ pub(in crate::api) async fn answer(
         let large = (!body.is_written()).then(|| body.clone());
         let mut response = json_body(200, body);
         if let Some(large) = large.filter(|_| response.extensions().get::<Body>().is_some()) {
+            response.extensions_mut().insert(large.clone());
             add_length(&mut response, service.memory()).await;
             let length = response.headers().get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
             let large = for_any_reader(large, length.unwrap_or(i32::MAX as usize), &service, &client.share);

@@ -68,9 +68,9 @@ pub(super) async fn until_outdated(service: &Service, is_needed: impl Fn() -> bo
     let mut before = service.extent().await;
     loop {
         sleep(PAUSE).await;
-        let pinned = service.extent().await.map_or(0, |now @ ([compacted, _], _)| {
-            let (revisions, bytes) = *before.get_or_insert(now);
-            revisions.into_iter().zip(bytes).filter(|(revision, _)| compacted > *revision).map(|(_, bytes)| bytes).sum()
+        let pinned = service.extent().await.map_or(0, |now @ ([compacted, _], [history_left, _])| {
+            let ([_, revision], [history, keys]) = *before.get_or_insert(now);
+            if compacted > revision { history + keys } else { history.saturating_sub(history_left) }
         });
         if is_needed() || pinned > if service.memory().pressure() == Pressure::Low { PINNED_BYTES_MAX } else { 0 } {
             return;

@@ -144,7 +144,8 @@ fn silent_and_unread_calls_outlast_the_timeouts_of_our_own_api_and_a_compaction(
     renewals.send(message().with_number(1, 1));
     upload.send_bytes(b"\x0a\x01z".into(), true);
     assert_eq!((unused.next().unwrap().number(3), renewals.next().unwrap().number(3)), (1, 600));
-    assert_eq!((upload.next().unwrap().revision(), unread.next().unwrap().all(2).len()), (deleted + 1, 3000));
+    // The store has added a revision, to free the deleted values.
+    assert_eq!((upload.next().unwrap().revision(), unread.next().unwrap().all(2).len()), (deleted + 2, 3000));
 }
 
 #[test]

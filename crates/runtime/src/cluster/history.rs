@@ -155,7 +155,7 @@ impl Policy {
 pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) -> Option<()> {
     until_level(node, LEVEL).await?;
     let begun = Instant::now();
-    let (mut serials, mut looked_at, mut has_swept) = (Samples::default(), begun, false);
+    let (mut serials, mut sized_at, mut looked_at, mut has_swept) = (Samples::default(), begun, begun, false);
     loop {
         if !has_swept {
             sleep(PAUSE.min(Samples::pause(&limits))).await;
@@ -164,17 +164,18 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
         let (store, now_ms) = (&state.machine, (now - begun).as_millis() as u64);
         policy.leads = node.status().borrow().role == "leader";
         let mut due = Vec::from_iter(policy.retention(node, store, now_ms));
-        if due.is_empty() {
+        if due.is_empty() && now >= sized_at + PAUSE {
+            sized_at = now;
             due.extend(policy.memory(node, state.clone(), now_ms).await);
         }
         let values_wait = node.vitals().space().1.is_some_and(|room| room.is_tight && room.free > 0);
-        if !has_swept && now >= looked_at + if values_wait { SHORT_PAUSE } else { Samples::pause(&limits) } {
+        if now >= looked_at + if values_wait { SHORT_PAUSE } else { Samples::pause(&limits) } {
             looked_at = now;
             let is_remembered = |serial: &_| policy.leads && store.oldest_remembered().is_some_and(|it| it <= *serial);
             let forgotten = serials.timed_out(now, store.last_serial(), &limits).filter(is_remembered);
             due.extend(forgotten.map(|serial| (Maintenance::Forget(serial), None)));
             due.extend(policy.deleted_values(state.clone(), now).await);
-            due.extend(policy.space(node, store, now));
+            due.extend(if has_swept { None } else { policy.space(node, store, now) });
         }
         let sweeps = (has_swept || looked_at == now) && policy.leads && store.needs_sweep();
         drop(state);

@@ -38,7 +38,12 @@ impl<M: Hosted> ReplicaDriver<M> {
             _ => state.following.is_some() && state.durable.arriving.is_none(),
         };
         let unapplied = state.executor.applied..state.durable.log.get_max().map_or(0, |(slot, _)| slot + 1);
+        // A snapshot frees the log before it, and its commit frees the old snapshot.
+        let every = state.executor.snapshot_every(&self.replica.options);
+        let is_between_snapshots = unapplied.start % every + 1 + (FEW as u64) < every
+            && self.stored.snapshot.applied == state.durable.snapshot.applied;
         M::HAS_QUICK_QUERIES
+            && is_between_snapshots
             && is_settled
             && state.gateway.writes.len() + state.gateway.reads.len() <= FEW
             && unapplied
