@@ -72,7 +72,7 @@ pub fn open_directory<M: Hosted>(
         refuse_network(data, allow_network_disk)?;
         let bytes_max = config.store_max_mib << 20;
         repair::finish::<M>(config, index, (number, joins))?;
-        let store = DiskStore::with_limits(data, &config.cluster_of::<M>(), number, bytes_max, config.of_storage());
+        let store = DiskStore::with_memory(data, &config.cluster_of::<M>(), number, bytes_max, config.of_storage());
         let mut store = store?;
         let used = store.is_used()?;
         let is_first_start = !joins && level::prepare_store(&mut store, data, config.initial_level())?;

@@ -67,7 +67,7 @@ impl Repair {
         // Only a second look at the files is evidence.
         let cluster = config.cluster_of::<M>();
         let opened =
-            DiskStore::<M>::with_limits(data, &cluster, number, config.store_max_mib << 20, config.of_storage());
+            DiskStore::<M>::with_memory(data, &cluster, number, config.store_max_mib << 20, config.of_storage());
         let loaded = opened.and_then(|mut store| store.load());
         let loaded = loaded.and_then(|_| in_pins.map_or(Ok(()), |why| Err(OpenError::Damaged(data.clone(), why))));
         if loaded.is_ok() {

@@ -14,9 +14,9 @@ use crate::node::{NodeHandle, differing_state};
 use crate::options::Limits;
 use crate::options::Options;
 use crate::running::{self, NodeIdentity, Running};
-use crate::storage::Store;
 use crate::storage::disk::DiskStore;
 use crate::storage::identity::StoreId;
+use crate::storage::{OpenError, Store};
 use crate::telemetry::trace::Trace;
 use crate::transport::udp::{self, UdpSockets};
 use crate::transport::{AddressBook, PeerQueues, tcp};
@@ -143,5 +143,19 @@ impl Default for Gauge {
     fn default() -> Gauge {
         static SHARED: OnceLock<Gauge> = OnceLock::new();
         *SHARED.get_or_init(|| Gauge::new(None))
+    }
+}
+
+impl<M: Hosted> DiskStore<M> {
+    /// Like [`DiskStore::of_machine`], with other thresholds for the journal.
+    #[doc(hidden)]
+    pub fn with_limits(
+        path: &Path,
+        cluster: &str,
+        node: u64,
+        bytes_max: usize,
+        limits: paxos_model::storage::Limits,
+    ) -> Result<Self, OpenError> {
+        DiskStore::with_memory(path, cluster, node, bytes_max, (limits, Gauge::default()))
     }
 }

@@ -48,12 +48,11 @@ impl DiskStore {
 impl<M: Hosted> DiskStore<M> {
     /// The same for a machine of one's own.
     pub fn of_machine(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
-        DiskStore::with_limits(path, cluster, node, bytes_max, (Limits::SHIPPED, Gauge::default()))
+        DiskStore::with_memory(path, cluster, node, bytes_max, (Limits::SHIPPED, Gauge::default()))
     }
 
     /// The same with other thresholds, for tests.
-    #[doc(hidden)]
-    pub fn with_limits(
+    pub(crate) fn with_memory(
         path: &Path,
         cluster: &str,
         node: u64,

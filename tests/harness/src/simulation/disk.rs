@@ -131,8 +131,7 @@ impl Disk {
             Under::Lmdb(store, path, node) => {
                 // A process must not open an LMDB environment twice.
                 *store = None;
-                let opened =
-                    DiskStore::with_limits(path, CLUSTER, *node, BYTES_MAX, (Limits::SMALL, Default::default()));
+                let opened = DiskStore::with_limits(path, CLUSTER, *node, BYTES_MAX, Limits::SMALL);
                 *store = Some(Box::new(opened.map_err(|error| error.to_string())?));
             }
         }

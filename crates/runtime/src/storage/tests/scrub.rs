@@ -24,7 +24,7 @@ use std::time::Duration;
 const PAGE: usize = 4096;
 
 fn open(path: &Path) -> Result<DiskStore<Mvcc>, OpenError> {
-    let mut store = DiskStore::with_limits(path, "c", 1, 1 << 30, (Limits::SMALL, Default::default()))?;
+    let mut store = DiskStore::with_limits(path, "c", 1, 1 << 30, Limits::SMALL)?;
     store.load().map(|_| store)
 }
 
