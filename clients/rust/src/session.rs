@@ -58,7 +58,9 @@ impl Session {
             let val = function(&present.val);
             match self.write(key, &val, present.ver + 1, until) {
                 Err(Error::Conflict(entry)) if Instant::now() < until => present = entry,
-                Err(Error::Conflict(_)) => return Err(Error::NotDone("others wrote the key all the time".into())),
+                Err(Error::Conflict(_)) => {
+                    return Err(Error::NotDone("too many concurrent writes to this key; retry".into()));
+                }
                 done => return done,
             }
         }

@@ -177,7 +177,7 @@ impl<M: Hosted> Running<M> {
             founders: serving.founders,
             keeps_address: serving.is_like_etcd,
         });
-        pins.versions.note_snapshot_every_max(number, config.snapshot_every_max());
+        pins.versions.note(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
         pins.versions.set_supported(M::highest_level(), M::draft());
         // A damaged store must begin no run: its peers judge it by the runs that they know.
         let stored = store.load().map_err(|error| of_load(error.into(), config))?;

@@ -15,6 +15,10 @@ use crate::service::{Consistency, Error, Rejection};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
+use std::collections::BTreeMap;
+
+/// A denied batch of renewals is repeated in so many parts. Halves would take many round trips.
+const PARTS: usize = 32;
 
 pub(super) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<LeaseResponse, Status> {
     let granted = call.service().store.grant_lease(&call.context(), (request.id, request.ttl), None).await?;
@@ -89,9 +93,18 @@ async fn renew(call: &Call, ids: &[i64], form: Form) -> Result<(Vec<Body>, Optio
         return Ok((together?, None));
     }
     // A read could tell which are allowed, but it would wait for this node's backlog.
-    let singly = join_all(ids.iter().filter(|_| ids.len() > 1).map(|id| renew(vec![*id]))).await;
-    let allowed = singly.into_iter().filter(|it| !is_denied(it)).collect::<Result<Vec<_>, _>>()?;
-    Ok((allowed.concat(), together.err().map(Status::from)))
+    let (mut denied, mut allowed) = (vec![(0, ids)], BTreeMap::new());
+    while !denied.is_empty() {
+        let parts = denied.drain(..).filter(|(_, ids)| ids.len() > 1).flat_map(|(first, ids)| {
+            let length = ids.len().div_ceil(PARTS);
+            (first..).step_by(length).zip(ids.chunks(length))
+        });
+        let parts = Vec::from_iter(parts);
+        for (part, renewed) in parts.iter().zip(join_all(parts.iter().map(|part| renew(part.1.into()))).await) {
+            if is_denied(&renewed) { denied.push(*part) } else { _ = allowed.insert(part.0, renewed?) }
+        }
+    }
+    Ok((allowed.into_values().flatten().collect(), together.err().map(Status::from)))
 }
 
 pub(super) async fn time_to_live(

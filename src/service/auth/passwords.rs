@@ -44,7 +44,7 @@ fn busy() -> Error {
 
 async fn in_turn<T: Send + 'static>(turn: Turn, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
     let hashing = spawn_blocking(move || (work(), turn).0);
-    hashing.await.map_err(|_| Unavailable::Stopping.because("the node stops; ask another"))
+    hashing.await.map_err(|_| Unavailable::Stopping.because("the node is shutting down; try another endpoint"))
 }
 
 impl Passwords {

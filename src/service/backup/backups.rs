@@ -192,7 +192,7 @@ impl Backups {
                 self.audit.begin(context.caller, "take backup", format!("the state at slot {slot}")).end(backup)
             }
             Ok(Err(error)) if error.is_panic() => Err(Error::Internal("the backup has panicked".into())),
-            Ok(Err(_)) => Err(Unavailable::Stopping.because("the node stops; ask another")),
+            Ok(Err(_)) => Err(Unavailable::Stopping.because("the node is shutting down; try another endpoint")),
             Err(_) => Err(Error::read_failed("the backup did not begin in time")),
         }
     }

@@ -138,7 +138,7 @@ impl Legacy {
                 return Ok(answered);
             }
             if Instant::now() >= context.deadline {
-                return Err(Error::read_failed("others wrote the key all the time").into());
+                return Err(Error::read_failed("too many concurrent writes to this key; retry").into());
             }
         }
     }

@@ -100,6 +100,7 @@ impl Sampler {
             users: self.auth.local_users().is_some_and(|users| users.are_enforced()),
             keys: deployment.refused_stores.other_clusters.own_extent().map(|extent| extent.keys),
             setup: deployment.refused_stores.setup.get().cloned(),
+            can_unfence: deployment.transport.as_ref().map(|(_, pins)| pins.can_unfence()),
             traffic: Traffic {
                 uptime_ms: self.node.about.started.elapsed().as_millis() as u64,
                 requests: self.requests.load(Relaxed),

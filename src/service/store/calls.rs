@@ -84,7 +84,7 @@ impl Store {
         match timeout_at(context.limit(), scan).await {
             Ok(Ok(found)) => Ok(found),
             Ok(Err(error)) if error.is_panic() => Err(Error::Internal("the read has panicked".into())),
-            Ok(Err(_)) => Err(Unavailable::Stopping.because("the node stops; ask another")),
+            Ok(Err(_)) => Err(Unavailable::Stopping.because("the node is shutting down; try another endpoint")),
             Err(_) => Err(Error::read_failed("the keys were not read in time")),
         }
     }

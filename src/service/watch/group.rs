@@ -73,7 +73,7 @@ impl WatchGroup {
         let state = self.watches.node.applied_state(context.limit(), confirmed.slot).await?;
         self.watches.auth.authorize_against(context, &Required::Read(keys.clone()), &state.machine.permissions())?;
         self.watches.validate(&keys)?;
-        let revision = confirmed.revision.max(state.machine.compacted());
+        let revision = confirmed.revision;
         let start = if start > 0 { start } else { revision + 1 };
         let AtRevision { repeated, value: mut watcher, .. } =
             self.watches.begin_watch(context, state, (keys, start), Some(self.notifier.clone()))?;

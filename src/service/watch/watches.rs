@@ -97,7 +97,7 @@ impl Watches {
         while found.record.ver <= above {
             let changed = tokio::select! {
                 changed = timeout_at(context.deadline, watch.changed_since(found.applied)) => changed,
-                _ = stop.wait_for(|stop| *stop) => return Err(Unavailable::Stopping.because("the node stops; ask another")),
+                _ = stop.wait_for(|stop| *stop) => return Err(Unavailable::Stopping.because("the node is shutting down; try another endpoint")),
             };
             let Ok(change) = changed else { break };
             self.auth.authorize_against(context, &required, &change.permissions)?;

@@ -70,17 +70,20 @@ fn register(settings: &Settings, node: Id, registration: Registration) -> Step {
 }
 
 impl Desired {
+    /// The existing member that the request is about.
+    fn member(&self) -> Option<Id> {
+        match *self {
+            Desired::Add { .. } => None,
+            Desired::Votes(node) | Desired::Learns(node) | Desired::Gone(node) | Desired::At { node, .. } => Some(node),
+        }
+    }
+
     /// The next step. `is_complete` says that the latest change of the members is.
     pub fn next_step(&self, settings: &Settings, is_complete: bool) -> Step {
         let members = members_of(settings);
         let registration = |node| settings.registration(node).cloned().unwrap_or_default();
-        let about = match self {
-            Desired::Add { .. } => None,
-            Desired::Votes(node) | Desired::Learns(node) | Desired::Gone(node) | Desired::At { node, .. } => {
-                Some(*node)
-            }
-        };
-        if let Some(node) = about.filter(|node| !members.contains_key(node)) {
+
+        if let Some(node) = self.member().filter(|node| !members.contains_key(node)) {
             let number = usize::from(node);
             return match self {
                 _ if !settings.has_had(node) => Step::Refused(format!("there is no node {number}")),
@@ -234,14 +237,11 @@ impl Desired {
     /// [`Desired::voters`] includes them when it counts the voters after the change.
     pub fn not_voting_yet(&self, settings: &Settings) -> Vec<u64> {
         let members = members_of(settings);
-        let about = match self {
-            Desired::Add { .. } => None,
-            Desired::Votes(node) | Desired::Learns(node) | Desired::Gone(node) | Desired::At { node, .. } => {
-                Some(*node)
-            }
-        };
+
         let is_pending = |(node, known): &&(Id, Registration)| {
-            members.get(node) == Some(&Role::Learner) && known.promotion != Promotion::Never && about != Some(*node)
+            members.get(node) == Some(&Role::Learner)
+                && known.promotion != Promotion::Never
+                && self.member() != Some(*node)
         };
         settings.registered.iter().filter(is_pending).map(|(node, _)| usize::from(*node) as u64).collect()
     }

@@ -3,12 +3,13 @@
 use super::maintenance::{submit, until_level};
 pub use crate::compat::start::maintain as run;
 use crate::node::{Consistency, NodeHandle, Status, Timeouts};
+use crate::util::mutex::Mutex;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use paxos_model::mvcc::{Command, Contact, LEVEL, Lease, LeaseId, LeaseTimers, Maintenance, Mvcc};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Act;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -36,20 +37,16 @@ pub struct Timers {
 }
 
 impl Timers {
-    fn lock(&self) -> MutexGuard<'_, LeaseTimers> {
-        self.timers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The milliseconds that `lease` has left by this node's clock.
     pub fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
-        self.lock().remaining_ms(id, lease)
+        self.timers.lock().remaining_ms(id, lease)
     }
 
     /// Puts first the leases that expire first. Those that `store` lacks have ended.
     #[doc(hidden)]
     pub fn sort_by_expiry(&self, ids: &mut [LeaseId], store: &Mvcc) {
         // Renewals wait for the lock, and a copy is quicker than the lookups and the sorting.
-        let timers = self.lock().clone();
+        let timers = self.timers.lock().clone();
         // Leases that were granted within one tick have the same deadline.
         ids.sort_by_cached_key(|id| store.lease(*id).map(|lease| (timers.remaining_ms(*id, lease), lease.serial)));
     }
@@ -57,7 +54,7 @@ impl Timers {
     /// The TTL of a lease and the time that it has left, if the timers have seen it.
     #[doc(hidden)]
     pub fn ttl_and_remaining(&self, id: LeaseId) -> Option<(Duration, Duration)> {
-        let timers = self.lock();
+        let timers = self.timers.lock();
         let lease = timers.lease(id)?;
         Some((Duration::from_secs(lease.ttl.unsigned_abs()), Duration::from_millis(timers.remaining_ms(id, lease))))
     }
@@ -68,7 +65,7 @@ impl Timers {
     pub async fn catch_up(&self, level: u32, deadline: Instant) -> bool {
         let mut ticked = self.ticked.subscribe();
         let unread_ms = |at: &Option<Instant>| at.map_or(0, |at| at.elapsed().as_millis() as u64);
-        let lags = |at: &Option<Instant>| self.lock().is_catching_up(unread_ms(at), level);
+        let lags = |at: &Option<Instant>| self.timers.lock().is_catching_up(unread_ms(at), level);
         let must_wait = lags(&ticked.borrow());
         if must_wait {
             let _ = timeout_at(deadline, ticked.wait_for(|at| !lags(at))).await;
@@ -102,40 +99,40 @@ impl Ticker {
         let contact =
             status.leader.map_or(Contact::NoLeader, |_| if has_passed { Contact::Quorum } else { Contact::Leader });
         let elapsed_ms = self.elapsed_ms(now);
-        self.timers.lock().observe(elapsed_ms, contact, state);
+        self.timers.timers.lock().observe(elapsed_ms, contact, state);
     }
 
     /// Adopts the timeouts in force. Call it only after a sign of a quorum: what piles up during an
     /// outage must not make that outage count.
     pub fn set_timeouts(&self, timeouts: Timeouts) {
-        self.timers.lock().set_allowance(timeouts.extend_ms(0));
+        self.timers.timers.lock().set_allowance(timeouts.extend_ms(0));
     }
 
     /// For programs of version 0.2. It takes a known leader for a quorum.
     pub fn tick(&mut self, now: std::time::Instant, status: &Status, store: &Mvcc) {
         let elapsed_ms = self.elapsed_ms(now);
-        self.timers.lock().tick(elapsed_ms, status.leader.is_some(), store);
+        self.timers.timers.lock().tick(elapsed_ms, status.leader.is_some(), store);
     }
 
     /// See [`LeaseTimers::needs_barrier`].
     pub fn needs_barrier(&self) -> bool {
-        self.timers.lock().needs_barrier()
+        self.timers.timers.lock().needs_barrier()
     }
 
     /// The expiries that the node proposes after [`ROUNDING`], if any are due.
     pub fn due(&self, status: &Status) -> Option<Act<Command>> {
-        let due = status.leader.map(|_| self.timers.lock().due(status.role == "leader"))?;
+        let due = status.leader.map(|_| self.timers.timers.lock().due(status.role == "leader"))?;
         (!due.is_empty()).then(|| Act::Apply(Maintenance::Expire(due).into()))
     }
 
     /// The report that the node proposes after [`ROUNDING`]: see [`LeaseTimers::take_report`].
     pub fn take_report(&self, status: &Status) -> Option<Act<Command>> {
-        status.leader.and_then(|_| self.timers.lock().take_report()).map(|report| Act::Apply(report.into()))
+        status.leader.and_then(|_| self.timers.timers.lock().take_report()).map(|report| Act::Apply(report.into()))
     }
 
     /// See [`LeaseTimers::reported`].
     pub fn reported(&self, is_applied: bool) {
-        self.timers.lock().reported(is_applied);
+        self.timers.timers.lock().reported(is_applied);
     }
 }
 

@@ -44,8 +44,7 @@ pub fn ask(address: &str, path: &str, asker: &Asker) -> Result<Value, String> {
 
 /// What an answer with another status than 200 says.
 pub(super) fn why_refused(status: u16, body: &Value) -> String {
-    let why = body["error"].as_str().map(|why| why.trim_start_matches("not ready: "));
-    why.map_or_else(|| format!("it answers with status {status}"), str::to_owned)
+    body["error"].as_str().map_or_else(|| format!("it answers with status {status}"), str::to_owned)
 }
 
 /// Sends a GET request to the node at `address`. Returns the status and the body of the answer.

@@ -226,7 +226,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
             // behind this node.
             if others.len() > members.voters().count() / 2 {
                 is_up_to_date(&address, asker)
-                    .map_err(|why| format!("node {other} is not ready ({why}): {catch_up}"))?;
+                    .map_err(|why| format!("node {other} is not ready (it says: {why}): {catch_up}"))?;
             } else if status["decided"].as_u64().unwrap_or(0).saturating_add(self.config.window) < decided {
                 return Err(format!("node {other} lacks writes that node {index} has: {catch_up}"));
             }

@@ -5,5 +5,6 @@
 
 pub mod config;
 pub(crate) mod driver;
+mod pins;
 pub(crate) mod start;
 pub(crate) mod storage;

@@ -20,6 +20,7 @@ use crate::storage::{OpenError, Store};
 use crate::telemetry::trace::Trace;
 use crate::transport::udp::{self, UdpSockets};
 use crate::transport::{AddressBook, PeerQueues, tcp};
+use crate::transport::{Kind, Network};
 use futures_util::future::BoxFuture;
 use paxos_model::mvcc::Mvcc;
 use std::path::Path;
@@ -104,23 +105,6 @@ pub fn refuse(directory: &Path) -> Result<(), String> {
     Ok(differing_state::check(directory)?)
 }
 
-impl Pins {
-    /// Reads the pins from `directory`. Without a directory, pins last as long as the process.
-    ///
-    /// Fails if the file belongs to a cluster with another number of nodes, if it is damaged, or if
-    /// it is missing although `used` says that this node's store already holds data.
-    pub fn open(directory: Option<&Path>, nodes: u64, used: bool) -> Result<Pins, String> {
-        Pins::read(directory, nodes, used, false).map_err(String::from)
-    }
-
-    /// Like [`Pins::open`], for a node that takes the cluster's members from the replicated log
-    /// instead of its configuration file. Does not check the number of nodes recorded in the pins
-    /// file.
-    pub fn open_in_log(directory: &Path, used: bool) -> Result<Pins, String> {
-        Pins::read(Some(directory), 0, used, true).map_err(String::from)
-    }
-}
-
 /// Starts the queue task of each peer, which connects to the peer and sends what is queued for it.
 pub fn connect_tcp(book: &Arc<AddressBook>, pins: &Arc<Pins>) -> PeerQueues {
     tcp::queues(book, pins, Gauge::default())
@@ -147,6 +131,17 @@ impl Default for Gauge {
 }
 
 impl<M: Hosted> DiskStore<M> {
+    /// The same for a machine of one's own.
+    pub fn of_machine(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
+        DiskStore::with_memory(
+            path,
+            cluster,
+            node,
+            bytes_max,
+            (paxos_model::storage::Limits::SHIPPED, Gauge::default()),
+        )
+    }
+
     /// Like [`DiskStore::of_machine`], with other thresholds for the journal.
     #[doc(hidden)]
     pub fn with_limits(
@@ -157,5 +152,22 @@ impl<M: Hosted> DiskStore<M> {
         limits: paxos_model::storage::Limits,
     ) -> Result<Self, OpenError> {
         DiskStore::with_memory(path, cluster, node, bytes_max, (limits, Gauge::default()))
+    }
+}
+
+impl DiskStore {
+    /// Opens the store of node `node` of `cluster` in the directory `path`. Creates the store if
+    /// there is none, and upgrades it if it has an earlier format. `bytes_max` is the limit for its
+    /// size.
+    #[inline]
+    pub fn open(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
+        DiskStore::of_machine(path, cluster, node, bytes_max)
+    }
+}
+
+impl Network {
+    /// A network that sends by `kind`.
+    pub fn new(kind: Kind, tcp: PeerQueues, udp: PeerQueues) -> Self {
+        Network::of_machine(kind, tcp, udp)
     }
 }

@@ -5,8 +5,9 @@
 //! a restarted peer gets no messages from it, not even the promise that the peer may need to become
 //! leader.
 
+use crate::util::mutex::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// For each peer, a signal that it was let in.
@@ -16,6 +17,6 @@ pub(crate) struct Arrivals(Mutex<BTreeMap<u64, Arc<Notify>>>);
 impl Arrivals {
     /// The signal of `peer`. It lasts until somebody waits for it.
     pub(crate) fn of(&self, peer: u64) -> Arc<Notify> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(peer).or_default().clone()
+        self.0.lock().entry(peer).or_default().clone()
     }
 }

@@ -74,51 +74,37 @@ fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
     postcard::to_extend(part, bytes).expect("a handshake has a form in bytes")
 }
 
+/// Reads the next part. After one that is missing or malformed, all are missing.
+fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Option<T> {
+    let (part, rest) = postcard::take_from_bytes(std::mem::take(bytes)).ok()?;
+    *bytes = rest;
+    Some(part)
+}
+
 impl Handshake {
     /// `None` if the `Hello` or the versions are malformed.
     pub(crate) fn read(bytes: &[u8]) -> Option<Handshake> {
-        let (hello, rest) = postcard::take_from_bytes(bytes).ok()?;
-        let mut read = Handshake {
+        let rest = &mut &*bytes;
+        let hello = take(rest)?;
+        let versions = if rest.is_empty() { Versions::RELEASED } else { take(rest)? };
+        let told = take::<Told>(rest).filter(|told| told.address.len() <= TEXT_MAX);
+        let rest = if told.is_some() { rest } else { &mut &[][..] };
+        Some(Handshake {
             hello,
-            versions: Versions::RELEASED,
-            told: Told::default(),
-            addendum: None,
-            hosts: Hosts::new(),
-            draft: 0,
-            successor: None,
-            reads_reports: false,
-            predecessors: Predecessors::default(),
-            founders: 0,
-            reads_probes: false,
-            lacks_quorum: false,
-            extent: None,
-            reads_delegations: false,
-        };
-        if rest.is_empty() {
-            return Some(read);
-        }
-        let (versions, rest) = postcard::take_from_bytes(rest).ok()?;
-        read.versions = versions;
-        if let Ok((told, rest)) = postcard::take_from_bytes::<Told>(rest)
-            && told.address.len() <= TEXT_MAX
-        {
-            read.told = told;
-            if let Ok((addendum, rest)) = postcard::take_from_bytes(rest) {
-                read.addendum = Some(addendum);
-                let (hosts, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                let (draft, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                let (successor, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                (read.hosts, read.draft, read.successor) = (hosts, draft, successor);
-                let (of_level_3, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                (read.reads_reports, read.predecessors) = of_level_3;
-                let (founders, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                read.founders = founders;
-                let (of_level_4, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                (read.reads_probes, read.lacks_quorum, read.extent) = of_level_4;
-                read.reads_delegations = postcard::from_bytes(rest).unwrap_or_default();
-            }
-        }
-        Some(read)
+            versions,
+            told: told.unwrap_or_default(),
+            addendum: take(rest),
+            hosts: take(rest).unwrap_or_default(),
+            draft: take(rest).unwrap_or_default(),
+            successor: take(rest).unwrap_or_default(),
+            reads_reports: take(rest).unwrap_or_default(),
+            predecessors: take(rest).unwrap_or_default(),
+            founders: take(rest).unwrap_or_default(),
+            reads_probes: take(rest).unwrap_or_default(),
+            lacks_quorum: take(rest).unwrap_or_default(),
+            extent: take(rest).unwrap_or_default(),
+            reads_delegations: take(rest).unwrap_or_default(),
+        })
     }
 
     /// Appends the handshake to `bytes`.

@@ -4,8 +4,9 @@
 use super::refused_stores::REPEATED_WITHIN;
 use crate::machine::{Extent, Hosted};
 use crate::node::NodeHandle;
+use crate::util::mutex::Mutex;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -52,7 +53,7 @@ pub struct OtherClusters {
 
 impl OtherClusters {
     fn recent(&self) -> MutexGuard<'_, Heard> {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.heard.lock();
         heard.others.retain(|(at, _)| at.elapsed() < REPEATED_WITHIN);
         heard
     }

@@ -15,16 +15,17 @@ use crate::node::deadlines::TimeoutSource;
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
 use crate::tls::Tls;
+use crate::util::mutex::Mutex;
 use crate::wire::versions::PeerVersions;
 use paxos_model::identity::repair::Request;
 use paxos_model::identity::succession::Predecessors;
-use paxos_model::identity::{Contact, Fence, Greeting, History, Holder, Identity, Opened, Pin, Record, Refusal, View};
+use paxos_model::identity::{Fence, Greeting, History, Holder, Identity, Opened, Record, Refusal, View};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::{Duration, SystemTime};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -49,7 +50,7 @@ pub(crate) fn now_ms() -> u64 {
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) identity: Identity,
-    node: u64,
+    pub(crate) node: u64,
     /// The history of the store when it was opened.
     history: History,
     /// What the files hold, and the addresses that they are to hold.
@@ -60,7 +61,7 @@ pub(crate) struct State {
 
 impl State {
     /// Changes the record other than by a step of the running node.
-    fn edit<T>(&mut self, change: impl FnOnce(&mut Record) -> T) -> T {
+    pub(crate) fn edit<T>(&mut self, change: impl FnOnce(&mut Record) -> T) -> T {
         let mut record = self.identity.record().clone();
         let result = change(&mut record);
         self.identity = Identity::start(id(self.node), record, None);
@@ -204,7 +205,7 @@ impl Pins {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The clusters that this node may call replaced. A fenced node gives no evidence.
@@ -216,6 +217,12 @@ impl Pins {
     #[doc(hidden)]
     pub fn fence(&self) -> Option<Fence> {
         self.lock().identity.record().fence
+    }
+
+    /// Whether this node has a fence that `node init --force` ends.
+    #[doc(hidden)]
+    pub fn can_unfence(&self) -> bool {
+        self.fence().is_some() && self.lock().identity.record().clone().init(true)
     }
 
     /// Says whose pins these are. A store that has no record gets one.
@@ -359,7 +366,7 @@ impl Pins {
 
     /// The same, with a `change` of what the files hold beside the record.
     pub(crate) fn save_with(&self, change: impl FnOnce(&mut Content)) -> io::Result<()> {
-        let mut files = self.files.as_ref().map(|files| files.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut files = self.files.as_ref().map(|files| files.lock());
         let (saved, mut content) = {
             let state = self.lock();
             (state.saved.clone(), Content { record: state.identity.record().clone(), ..state.saved.clone() })
@@ -415,43 +422,9 @@ impl Pins {
         state.edit(|record| record.require_init(history));
     }
 
-    /// Returns whether the peer `node` may connect with the store ID `store`, that is, whether this
-    /// is the ID remembered (pinned) for it. At first contact, saves the ID to disk before
-    /// returning. A peer that was declared replaced is refused until [`Pins::clear`] is called.
-    pub fn admit(&self, node: u64, store: StoreId) -> bool {
-        let mut state = self.lock();
-        // Without a handshake nothing says which number is this node's.
-        if state.identity.record().store == 0 {
-            state.node = node.wrapping_add(1);
-            state.edit(|_| ());
-        }
-        drop(state);
-        let greeting = Greeting::new(id(node), store.0, None, None);
-        let verdict =
-            self.apply_in(node.saturating_add(1), |identity, view| identity.admit(&greeting, Contact::default(), view));
-        self.conclude(&greeting, verdict).is_ok()
-    }
-
     /// The new stores of replaced peers that wait to be admitted.
     pub fn newcomers(&self) -> watch::Receiver<BTreeMap<u64, StoreId>> {
         self.newcomers.subscribe()
-    }
-
-    /// Pins the new `store` of a replaced peer, so that it is admitted from now on. The caller
-    /// vouches that this is safe.
-    pub fn clear(&self, node: u64, store: StoreId) {
-        // The peer may have lost that store, too, and have come with another one meanwhile.
-        if self.newcomers.borrow().get(&node) != Some(&store) {
-            return;
-        }
-        let own = id(self.lock().node);
-        self.apply(|identity, _| {
-            let mut record = identity.record().clone();
-            if let Some(pin) = record.pins.get_mut(&id(node)).filter(|pin| pin.holder == Holder::Expected) {
-                *pin = Pin::new(Holder::Admitted(store.0));
-                *identity = Identity::start(own, record, None);
-            }
-        });
     }
 
     /// The pinned store of `node`. None if there is none, or if a new one is expected.

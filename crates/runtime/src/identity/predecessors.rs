@@ -3,11 +3,11 @@
 //!
 //! It is apart from `identity.json`, which the releases would refuse with another field.
 
+use crate::util::mutex::Mutex;
 use crate::util::private_files::NewFile;
 use paxos_model::identity::succession::Predecessors;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const FILE: &str = "predecessors.json";
 
@@ -31,13 +31,9 @@ impl PredecessorFile {
         PredecessorFile { directory: Some(directory.into()), known: Mutex::new(known) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Predecessors> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// What the file says.
     pub fn get(&self) -> Predecessors {
-        self.lock().clone()
+        self.known.lock().clone()
     }
 
     /// Writes and syncs the file in `directory`.
@@ -49,7 +45,7 @@ impl PredecessorFile {
 
     /// Takes over what an admitted peer has `told`.
     pub(crate) fn adopt(&self, told: &Predecessors) {
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         if known.adopt(told)
             && let Some(Err(error)) = self.directory.as_ref().map(|directory| Self::write(directory, &known))
         {

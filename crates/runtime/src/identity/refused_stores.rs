@@ -11,9 +11,10 @@
 
 use super::other_clusters::OtherClusters;
 use crate::advice::Setup;
+use crate::util::mutex::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -51,7 +52,7 @@ impl<T> Default for Notes<T> {
 
 impl<T: Copy> Notes<T> {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (T, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The notes that are still true at `now`.

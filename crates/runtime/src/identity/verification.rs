@@ -129,8 +129,7 @@ impl AddressBook {
         }
         pins.conclude(&greeting, judged)?;
         pins.refused.other_clusters.forget(&told.address);
-        pins.versions.note_draft(hello.from, peer.draft);
-        pins.versions.note_reads_reports(hello.from, peer.reads_reports);
+        pins.versions.note(hello.from, |it| (it.draft, it.reads_reports) = (peer.draft, peer.reads_reports));
         pins.predecessors.adopt(&peer.predecessors);
         pins.versions.admit(hello.from, *versions).map_err(Refused::Outright)?;
         let mut state = pins.lock();
@@ -147,7 +146,7 @@ impl AddressBook {
         pins.roster.vouched(told.since, &peer.hosts);
         pins.roster.told(hello.from, told, self);
         if *versions != Versions::RELEASED {
-            pins.versions.note_snapshot_every_max(hello.from, told.snapshot_every_max);
+            pins.versions.note(hello.from, |it| it.snapshot_every_max = Some(told.snapshot_every_max));
         }
         Ok(())
     }

@@ -11,10 +11,10 @@
 pub mod shares;
 
 use crate::platform;
+use crate::util::mutex::Mutex;
 use rlimit::Resource;
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
 use tokio::sync::watch;
 
 /// Why a node stays out, with the remedy.
@@ -132,7 +132,7 @@ impl Gauge {
 
     /// The one pool of type `T` that all nodes with this gauge share.
     pub fn pool<T: Any + Send + Sync>(self, create: impl FnOnce() -> T) -> &'static T {
-        let mut pools = self.0.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pools = self.0.pools.lock();
         pools.iter().find_map(|pool| pool.downcast_ref()).unwrap_or_else(|| {
             let pool: &'static T = Box::leak(Box::new(create()));
             pools.push(pool);

@@ -5,11 +5,11 @@ use super::requests::applied_state::StatePublisher;
 use super::{ClientAnswer, NodeHandle, NumberedRequest};
 use super::{OutputRouter, Peers};
 use crate::machine::PermissionsRecord;
+use crate::util::mutex::Mutex;
 use crossbeam_channel::Receiver;
 use paxos_model::kv::Kv;
 use paxos_model::replica::executor::Executor;
 use std::sync::Arc;
-use std::sync::{Mutex, PoisonError};
 use tokio::sync::watch;
 
 pub(super) struct NoPeers;
@@ -39,7 +39,7 @@ impl Default for FakeLoop {
 impl FakeLoop {
     /// Publishes `state` as the applied state.
     pub fn publish(&self, state: Executor<Kv>) {
-        self.publisher.lock().unwrap_or_else(PoisonError::into_inner).publish(state);
+        self.publisher.lock().publish(state);
     }
 
     /// Answers request `number`.

@@ -35,23 +35,8 @@ pub struct DiskStore<M: Hosted = Kv> {
     last_given: Option<StoredOf<M>>,
 }
 
-impl DiskStore {
-    /// Opens the store of node `node` of `cluster` in the directory `path`. Creates the store if
-    /// there is none, and upgrades it if it has an earlier format. `bytes_max` is the limit for its
-    /// size.
-    #[inline]
-    pub fn open(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
-        DiskStore::of_machine(path, cluster, node, bytes_max)
-    }
-}
-
 impl<M: Hosted> DiskStore<M> {
-    /// The same for a machine of one's own.
-    pub fn of_machine(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
-        DiskStore::with_memory(path, cluster, node, bytes_max, (Limits::SHIPPED, Gauge::default()))
-    }
-
-    /// The same with other thresholds, for tests.
+    /// Opens the store in `path`. Creates it if there is none, and upgrades an earlier format.
     pub(crate) fn with_memory(
         path: &Path,
         cluster: &str,
@@ -59,7 +44,7 @@ impl<M: Hosted> DiskStore<M> {
         bytes_max: usize,
         (limits, memory): (Limits, Gauge),
     ) -> Result<Self, OpenError> {
-        let mut files = Files::open(path, LmdbStore::open(path, cluster, node, bytes_max)?, memory)?;
+        let mut files = Files::open(path, LmdbStore::open(path, cluster, node, bytes_max, memory)?)?;
         let store = files.lmdb.identity().store.0;
         let open = || Storage::open(&mut files, store, limits).map_err(|fault| OpenError::of_fault(path, fault));
         let storage = with_reserve(path, open)?;

@@ -4,8 +4,9 @@ use super::identity::Identity;
 use super::{CommitError, OpenError, Store, Usage};
 use crate::StoredOf;
 use crate::machine::Hosted;
+use crate::util::mutex::Mutex;
 use paxos_model::kv::Kv;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Keeps a replica's durable state in memory. All clones of the store share that state, so a caller
 /// can keep a clone and restart a node from it, as from a disk.
@@ -39,11 +40,11 @@ impl<M: Hosted> Store<M> for MemoryStore<M> {
     }
 
     fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
-        Ok(self.value.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Ok(self.value.lock().clone())
     }
 
     fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError> {
-        *self.value.lock().unwrap_or_else(PoisonError::into_inner) = Some(value.clone());
+        *self.value.lock() = Some(value.clone());
         Ok(())
     }
     fn usage(&self) -> Usage {

@@ -4,9 +4,9 @@
 //! A state that changes back and forth needs a different limit, because the log must show how it
 //! ended up. `ChangeLimit` suppresses frequent changes, but the final state is always logged.
 
+use crate::util::mutex::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The time between two log lines with the same reason.
@@ -142,7 +142,7 @@ pub(crate) fn dropped(reason: &'static str, why: impl Display) {
 #[allow(clippy::disallowed_methods, reason = "only what is logged depends on it")]
 pub fn warn(what: &'static str, reason: &'static str, why: impl Display) {
     static THROTTLE: Mutex<Throttle> = Mutex::new(Throttle::new());
-    let noted = THROTTLE.lock().unwrap_or_else(PoisonError::into_inner).note(reason, Instant::now());
+    let noted = THROTTLE.lock().note(reason, Instant::now());
     if let Some(left_out) = noted {
         tracing::warn!(reason, %why, left_out, "{what}");
     }

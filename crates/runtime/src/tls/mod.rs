@@ -49,13 +49,14 @@ pub use {client_certificate::ClientCertificate, names::Holder, paxos_client::tls
 use crate::memory::shares;
 use crate::options::{Options, TlsMode, TlsOptions, TlsRules, split};
 use crate::telemetry::{log_throttle, metrics};
+use crate::util::mutex::Mutex;
 use files::Texts;
 use material::Node;
 pub use paxos_client::tls as agent;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -260,16 +261,16 @@ impl Tls {
     /// Reloads the certificate files if they have changed: all of them, or none if one is unusable.
     /// If `tells` is set, logs the result even if nothing changed.
     fn look(&self, tells: bool) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         let texts = match Texts::read(&self.options, Some(&seen)) {
             Ok(texts) => {
-                if self.unreadable.lock().unwrap_or_else(PoisonError::into_inner).take().is_some() {
+                if self.unreadable.lock().take().is_some() {
                     tracing::info!("the certificates can be read again");
                 }
                 texts
             }
             Err(why) => {
-                *self.unreadable.lock().unwrap_or_else(PoisonError::into_inner) = Some(why.clone());
+                *self.unreadable.lock() = Some(why.clone());
                 const WHAT: &str = "the certificates cannot be read, and stay as they were";
                 if tells {
                     tracing::warn!(%why, "{WHAT}")
@@ -279,7 +280,7 @@ impl Tls {
                 return;
             }
         };
-        let mut unusable = self.unusable.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unusable = self.unusable.lock();
         let is_same = *seen == texts;
         // Files that could not be used are tried again, since the verdict depends on the time.
         if is_same && unusable.is_none() {
@@ -319,14 +320,12 @@ impl Tls {
 
     /// Whether the files have something that cannot be used.
     fn has_unusable(&self) -> bool {
-        self.unusable.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.unusable.lock().is_some()
     }
 
     /// Why the node uses other certificates than those in its files, which its next start reads.
     pub fn file_error(&self) -> Option<String> {
-        [&self.unreadable, &self.unusable]
-            .iter()
-            .find_map(|why| why.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        [&self.unreadable, &self.unusable].iter().find_map(|why| why.lock().clone())
     }
 
     /// See [`TlsOptions::is_required`].

@@ -52,3 +52,21 @@ pub(super) fn check_names(rules: &TlsRules, chain: &Chain) -> Result<(), String>
     }
     Ok(())
 }
+
+/// The methods of a verifier that leave the signatures of a handshake to its field `verifier`.
+macro_rules! delegate_signatures {
+    () => {
+        super::rules::delegate_signatures!(verify_tls12_signature verify_tls13_signature);
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.verifier.supported_verify_schemes()
+        }
+    };
+    ($($name:ident)+) => {$(
+        fn $name(
+            &self, message: &[u8], certificate: &CertificateDer<'_>, signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            self.verifier.$name(message, certificate, signed)
+        }
+    )+};
+}
+pub(super) use delegate_signatures;

@@ -2,7 +2,8 @@
 
 use super::names::Content;
 use super::{Chain, Material, Secured, Tls};
-use std::sync::{Arc, Mutex, PoisonError};
+use crate::util::mutex::Mutex;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
@@ -43,7 +44,7 @@ impl Shown {
         let present = self.tls.present();
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let has_ended = self.ends.is_some_and(|ends| ends < SystemTime::now());
-        let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accepted = self.accepted.lock();
         if has_ended || !accepted.as_ref().is_some_and(|before| Arc::ptr_eq(before, &present)) {
             check(&present, &self.chain)?;
             *accepted = Some(present);

@@ -79,6 +79,10 @@ pub(super) fn answer((address, (digest, number)): &Question, book: &AddressBook,
     whole.filter(|bytes| bytes.len() <= HELLO_MAX).unwrap_or_else(|| with(BTreeMap::new()))
 }
 
+fn peer_tls(config: &Options, own: &str) -> Result<Option<Tls>, String> {
+    config.serving.peer_tls.clone().map(|(options, rules)| tls::open(config, (&options, rules), 0, own)).transpose()
+}
+
 async fn ask(member: &str, question: Question, tls: Option<&Tls>) -> Result<Answer, String> {
     let stream = TcpStream::connect(member).await.map_err(|error| error.to_string())?;
     ask_on(stream, member, question, tls).await
@@ -109,12 +113,7 @@ pub async fn find_place(
 ) -> Result<Place, String> {
     let first = own.first().ok_or("the node has no address for peers")?;
     let questions = Vec::from_iter(members.iter().flat_map(|member| own.iter().map(move |own| (member, own))));
-    let tls = config
-        .serving
-        .peer_tls
-        .clone()
-        .map(|(options, rules)| tls::open(config, (&options, rules), 0, first))
-        .transpose()?;
+    let tls = peer_tls(config, first)?;
     let (begin, mut logged) = (Instant::now(), String::new());
     let mut answer_time = ANSWER_TIME;
     loop {
@@ -181,12 +180,7 @@ pub async fn find_founder(
     if others.is_empty() {
         return Ok(None);
     }
-    let tls = config
-        .serving
-        .peer_tls
-        .clone()
-        .map(|(options, rules)| tls::open(config, (&options, rules), 0, own))
-        .transpose()?;
+    let tls = peer_tls(config, own)?;
     let until_found = async |other: &String| {
         while !ask(other, (own.into(), (0, 0)), tls.as_ref()).await.is_ok_and(|it| it.cluster == config.cluster) {
             sleep(PAUSE).await;

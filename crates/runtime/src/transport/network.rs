@@ -31,15 +31,8 @@ pub struct Network<M: Hosted = Kv> {
     machine: PhantomData<fn(M)>,
 }
 
-impl Network {
-    /// A network that sends by `kind`.
-    pub fn new(kind: Kind, tcp: PeerQueues, udp: PeerQueues) -> Self {
-        Network::of_machine(kind, tcp, udp)
-    }
-}
-
 impl<M: Hosted> Network<M> {
-    /// The same for a machine of one's own.
+    /// A network that sends by `kind`.
     pub fn of_machine(kind: Kind, tcp: PeerQueues, udp: PeerQueues) -> Self {
         Network { kind, tcp, udp, versions: Arc::default(), awaits_handshake: false, machine: PhantomData }
     }
@@ -99,7 +92,7 @@ impl<M: Hosted> Network<M> {
             let (length, report) = (encoded.len(), report.filter(|_| Report::goes_with::<M>(&message)));
             let whole = Encoded::from(report.iter().fold(encoded, |bytes, report| in_bytes(report, bytes)));
             for dst in to.into_iter().filter(|dst| self.versions.can_read(*dst, &message)) {
-                let has_report = self.versions.reads_reports(dst) && whole.len() <= MESSAGE_MAX;
+                let has_report = self.versions.of(usize::from(dst) as u64).reads_reports && whole.len() <= MESSAGE_MAX;
                 let encoded = whole.slice(..if has_report { whole.len() } else { length });
                 let fits = !is_promise && encoded.len() <= udp::BODY_MAX;
                 let by_udp = self.kind == Kind::Udp && self.tcp.links.takes_datagram(dst, fits);

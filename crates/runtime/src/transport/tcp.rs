@@ -22,6 +22,7 @@ use crate::options::split;
 use crate::telemetry::log_throttle::{self, LossReasons, dropped};
 use crate::tls::{self, Material, Secured, Shown};
 use crate::transport::probe::rival_answers;
+use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
 use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::{HELLO_MAX, SILENT, read, read_observed, write};
@@ -34,7 +35,7 @@ use std::collections::btree_map::Entry;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
@@ -91,7 +92,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                 patience = ANSWER_TIME;
                 reasons.connected();
                 reached_at = Some(at);
-                queue.reached.set(reached_at);
+                queue.reached.store(reached_at);
                 if !failed.is_empty() {
                     tracing::info!(node, %address, why = %failed.join("; "), "not every address of this node works");
                 }
@@ -120,7 +121,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                     never = stalls => match never {},
                 };
                 links.disconnected(id(node));
-                queue.reached.set(None);
+                queue.reached.store(None);
                 drop(queue.take_back());
                 match ended {
                     Ok(()) => return,
@@ -168,7 +169,7 @@ async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd, 
     let mut urgent = queue.open_urgent(reads_urgent);
     let (mut from_peer, to_peer) = stream.into_halves();
     let mut mine = Some(to_peer);
-    let mut buffer = Vec::new();
+    let (mut buffer, sent_bytes) = (Vec::new(), metrics::counter!("paxos_peer_sent_bytes_total"));
     loop {
         queue.lend(&mut mine, seal);
         let mut first_urgent = None;
@@ -209,7 +210,7 @@ async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd, 
             }
             Err(_) => codec::frame(&mut buffer, seal, &[]),
         }
-        metrics::counter!("paxos_peer_sent_bytes_total").increment((buffer.len() + large.len()) as u64);
+        sent_bytes.increment((buffer.len() + large.len()) as u64);
         let to_peer = mine.as_mut().expect("the queue task has the connection back");
         for bytes in buffer.chunks(2 * WRITE_BYTES).chain(large.chunks(2 * WRITE_BYTES)) {
             timeout(SILENT, to_peer.write_all(bytes)).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
@@ -276,12 +277,6 @@ struct Listening<M: Hosted> {
     connections: Mutex<Connections>,
 }
 
-impl<M: Hosted> Listening<M> {
-    fn connections<T>(&self, work: impl FnOnce(&mut Connections) -> T) -> T {
-        work(&mut self.connections.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
 /// Accepts connections from peers until the task is aborted.
 pub async fn listen<M: Hosted>(
     listeners: impl Into<Listeners>,
@@ -304,7 +299,8 @@ pub async fn listen<M: Hosted>(
         // The tasks hold weak references, so that all connections are closed when this function
         // ends.
         let weak = Arc::downgrade(&listening);
-        let given_up = listening.connections(|connections| {
+        let given_up = {
+            let mut connections = listening.connections.lock();
             connections.next += 1;
             let number = connections.next;
             let task = tokio::spawn(async move {
@@ -313,11 +309,11 @@ pub async fn listen<M: Hosted>(
                     if let Some((reason, why)) = fault {
                         listening.pins.note_dropped(reason, format_args!("a connection from {from}: {why}"));
                     }
-                    listening.connections(|connections| connections.ended(number));
+                    listening.connections.lock().ended(number);
                 }
             });
             connections.take(number, task)
-        });
+        };
         if let Some(given_up) = given_up {
             // An aborted task keeps its socket open until the runtime drops the task. Wait for the
             // task to end, so that the number of open sockets stays bounded even if many
@@ -349,7 +345,7 @@ async fn receive<M: Hosted>(
             Ok(Ok(None)) => return None,
             Ok(Ok(Some((peer, stream)))) => {
                 let node = peer.hello.from;
-                if listening.connections(|connections| connections.introduced(number, id(node))) {
+                if listening.connections.lock().introduced(number, id(node)) {
                     dropped(
                         "replaced",
                         format_args!("node {node} connected again, from {from}, and may have one connection"),

@@ -84,7 +84,7 @@ async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets
     let mut looked_up: Option<Instant> = None;
     while let Some(message) = queue.receiver.recv().await {
         queue.taken(&message);
-        let reached = queue.reached.get();
+        let reached = queue.reached.load();
         if reached.is_none() && looked_up.is_none_or(|at| at.elapsed() > LOOK_AGAIN) {
             first = name.addresses(LOOK_UP_TIME).await.ok().and_then(|found| found.first().copied());
             looked_up = Some(Instant::now());
@@ -104,7 +104,7 @@ async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets
 
 /// Receives datagrams until the task is aborted.
 pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, pins: Arc<Pins>, node: NodeHandle<M>) {
-    let mut buffer = vec![0; RECEIVED_MAX];
+    let (mut buffer, received) = (vec![0; RECEIVED_MAX], metrics::counter!("paxos_peer_received_bytes_total"));
     loop {
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
@@ -114,7 +114,7 @@ pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, p
                 continue;
             }
         };
-        if let Err((reason, why)) = take(&buffer[..length], &book, &pins, &node) {
+        if let Err((reason, why)) = take(&buffer[..length], &book, &pins, &node, &received) {
             pins.note_dropped(reason, format_args!("a datagram from {from}: {why}"));
         }
     }
@@ -127,7 +127,13 @@ fn fault(reason: &'static str, why: &str) -> impl FnOnce() -> Fault {
     move || (reason, why.to_owned())
 }
 
-fn take<M: Hosted>(datagram: &[u8], book: &AddressBook, pins: &Pins, node: &NodeHandle<M>) -> Result<(), Fault> {
+fn take<M: Hosted>(
+    datagram: &[u8],
+    book: &AddressBook,
+    pins: &Pins,
+    node: &NodeHandle<M>,
+    received: &metrics::Counter,
+) -> Result<(), Fault> {
     let (header, body) = datagram.split_first_chunk::<HEADER>().ok_or_else(fault("frame", "it is too short"))?;
     let altered = fault("frame", "the checksum of its length does not match");
     let (length, checksum) = codec::header(Seal::NONE, *header).ok_or_else(altered)?;
@@ -138,7 +144,7 @@ fn take<M: Hosted>(datagram: &[u8], book: &AddressBook, pins: &Pins, node: &Node
     let (hello, message) = introduction.map_err(|_| fault("introduction", "it does not begin with a handshake")())?;
     let src = book.check(&hello, pins).and_then(|src| pins.versions.admit_datagram(hello.from).map(|()| src));
     let src = src.map_err(|rejection| (rejection.name(), book.explain(&Refused::Outright(rejection), &hello, pins)))?;
-    metrics::counter!("paxos_peer_received_bytes_total").increment(message.len() as u64);
+    received.increment(message.len() as u64);
     let envelope =
         codec::decode_envelope::<M>(message).ok_or_else(fault("undecodable", "its message cannot be decoded"))?;
     node.links.arrived(src, (message.len(), message.len()), Duration::ZERO, Instant::now().into_std());

@@ -16,14 +16,15 @@
 
 use super::codec::PROTOCOL;
 use super::rejection::Rejection;
+use crate::util::mutex::Mutex;
 use paxos_model::machine::Value;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::settings::LEVEL;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The newest protocol version that this program speaks.
 pub const NEWEST: u16 = 4;
@@ -64,15 +65,20 @@ pub struct PeerVersions {
     level: AtomicU32,
     /// The highest feature level of this node's state machine, and its draft.
     supported: OnceLock<(u32, u32)>,
-    /// The draft that each peer has announced.
-    drafts: Mutex<BTreeMap<u64, u32>>,
-    /// Whether each peer reads a report after a message.
-    reports: Mutex<BTreeMap<u64, bool>>,
-    told: Mutex<BTreeMap<u64, Versions>>,
-    /// How many connections each peer has to this node.
-    connected: Mutex<BTreeMap<u64, usize>>,
-    /// The most slots between snapshots for which the store of each node has room.
-    snapshot_every_max: Mutex<BTreeMap<u64, u64>>,
+    peers: Mutex<BTreeMap<u64, Peer>>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Peer {
+    versions: Option<Versions>,
+    /// The draft of its highest feature level.
+    pub(crate) draft: u32,
+    /// Whether it reads a report after a message. Older releases close the connection instead.
+    pub(crate) reads_reports: bool,
+    /// How many connections it has to this node.
+    connections: usize,
+    /// The most slots between snapshots for which its store has space.
+    pub(crate) snapshot_every_max: Option<u64>,
 }
 
 /// Counts a peer as connected as long as it lives.
@@ -80,15 +86,17 @@ pub(crate) struct Connected<'a>(&'a PeerVersions, u64);
 
 impl Drop for Connected<'_> {
     fn drop(&mut self) {
-        if let Some(count) = self.0.connections().get_mut(&self.1) {
-            *count -= 1;
-        }
+        self.0.note(self.1, |it| it.connections -= 1);
     }
 }
 
 impl PeerVersions {
-    fn told(&self) -> MutexGuard<'_, BTreeMap<u64, Versions>> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn of(&self, peer: u64) -> Peer {
+        self.peers.lock().get(&peer).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn note(&self, peer: u64, change: impl FnOnce(&mut Peer)) {
+        change(self.peers.lock().entry(peer).or_default());
     }
 
     /// Notes the highest feature level of this node's state machine and its draft, before the node
@@ -102,28 +110,10 @@ impl PeerVersions {
         self.supported.get().map_or(0, |(_, draft)| *draft)
     }
 
-    fn drafts(&self) -> MutexGuard<'_, BTreeMap<u64, u32>> {
-        self.drafts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn note_reads_reports(&self, peer: u64, reads: bool) {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, reads);
-    }
-
-    /// Whether `peer` reads a report after a message. The releases close the connection instead.
-    pub(crate) fn reads_reports(&self, peer: Id) -> bool {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner).get(&(usize::from(peer) as u64)) == Some(&true)
-    }
-
-    /// Records the draft that `peer` has announced, for [`Self::admit`].
-    pub(crate) fn note_draft(&self, peer: u64, draft: u32) {
-        self.drafts().insert(peer, draft);
-    }
-
     /// Refuses a peer that means something else by a level which both nodes support.
     fn check_draft(&self, peer: u64, level: u32) -> Result<(), Rejection> {
         let own = (self.own().level, self.own_draft());
-        let theirs = (level, self.drafts().get(&peer).copied().unwrap_or(0));
+        let theirs = (level, self.of(peer).draft);
         // A release comes after its drafts.
         let order = |(level, draft): (u32, u32)| (level, draft.wrapping_sub(1));
         let is_older = order(theirs) < order(own);
@@ -149,7 +139,7 @@ impl PeerVersions {
     /// Records the versions that `peer` has announced. Refuses the peer if the two nodes have no
     /// version in common, or if the peer does not support the feature level of the cluster.
     pub(crate) fn admit(&self, peer: u64, versions: Versions) -> Result<(), Rejection> {
-        self.told().insert(peer, versions);
+        self.note(peer, |it| it.versions = Some(versions));
         if versions.in_common().is_none() {
             return Err(Rejection::Versions(versions.newest < PROTOCOL, env!("CARGO_PKG_VERSION").into()));
         }
@@ -169,8 +159,7 @@ impl PeerVersions {
     /// Like [`Self::admit`], for a datagram. Datagrams carry no versions, so this uses those from
     /// the peer's last TCP introduction.
     pub(crate) fn admit_datagram(&self, peer: u64) -> Result<(), Rejection> {
-        let versions = self.told().get(&peer).copied();
-        self.admit(peer, versions.unwrap_or(Versions::RELEASED))
+        self.admit(peer, self.of(peer).versions.unwrap_or(Versions::RELEASED))
     }
 
     /// Whether `peer` can read `message`.
@@ -180,43 +169,32 @@ impl PeerVersions {
         message: &Message<C, R, Q, A, P, I>,
     ) -> bool {
         let needed = OF_LEVEL[message.level() as usize];
-        let spoken = |versions: &Versions| versions.in_common().is_some_and(|version| version >= needed);
-        needed == PROTOCOL || self.told().get(&(usize::from(peer) as u64)).is_some_and(spoken)
-    }
-
-    /// Notes for how many slots between snapshots the store of `node` has room.
-    pub(crate) fn note_snapshot_every_max(&self, node: u64, slots: u64) {
-        self.snapshot_every_max.lock().unwrap_or_else(PoisonError::into_inner).insert(node, slots);
+        let spoken = |versions: Versions| versions.in_common().is_some_and(|version| version >= needed);
+        needed == PROTOCOL || self.of(usize::from(peer) as u64).versions.is_some_and(spoken)
     }
 
     /// The most slots between two snapshots for which the stores of all `nodes` have room. Nodes
     /// that have reported no limit are ignored.
     #[doc(hidden)]
-    pub fn snapshot_every_max(&self, mut nodes: impl Iterator<Item = u64>) -> u64 {
-        let told = self.snapshot_every_max.lock().unwrap_or_else(PoisonError::into_inner);
-        nodes.by_ref().filter_map(|node| told.get(&node).copied()).min().unwrap_or(u64::MAX)
-    }
-
-    fn connections(&self) -> MutexGuard<'_, BTreeMap<u64, usize>> {
-        self.connected.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn snapshot_every_max(&self, nodes: impl Iterator<Item = u64>) -> u64 {
+        nodes.filter_map(|node| self.of(node).snapshot_every_max).min().unwrap_or(u64::MAX)
     }
 
     /// Notes that `peer` has one more connection to this node, until the result is dropped.
     pub(crate) fn connected(&self, peer: u64) -> Connected<'_> {
-        *self.connections().entry(peer).or_default() += 1;
+        self.note(peer, |it| it.connections += 1);
         Connected(self, peer)
     }
 
     /// Whether `peer` has a connection to this node.
     pub(crate) fn is_connected(&self, peer: u64) -> bool {
-        self.connections().get(&peer).is_some_and(|count| *count > 0)
+        self.of(peer).connections > 0
     }
 
     /// The highest feature level that each peer supports which is connected at present.
     pub fn levels(&self) -> BTreeMap<u64, u32> {
-        let connected = self.connections().clone();
-        let is_here = |peer: &u64| connected.get(peer).is_some_and(|count| *count > 0);
-        self.told().iter().filter(|(peer, _)| is_here(peer)).map(|(peer, versions)| (*peer, versions.level)).collect()
+        let peers = self.peers.lock();
+        peers.iter().filter_map(|(peer, it)| Some((*peer, it.versions.filter(|_| it.connections > 0)?.level))).collect()
     }
 }
 
@@ -245,7 +223,7 @@ mod tests {
         let versions = PeerVersions::default();
         versions.set_supported(3, 2);
         let refusal = |level, draft| {
-            versions.note_draft(1, draft);
+            versions.note(1, |it| it.draft = draft);
             let verdict = versions.admit(1, Versions { level, ..Versions::OWN });
             assert_eq!(versions.admit_datagram(1), verdict);
             verdict.err().map(|rejection| rejection.to_string())
@@ -275,7 +253,7 @@ mod tests {
         let versions = PeerVersions::default();
         assert_eq!(versions.snapshot_every_max(0..3), u64::MAX, "nobody has told anything");
         for (node, slots) in [(0, 9000), (1, 1024), (7, 1)] {
-            versions.note_snapshot_every_max(node, slots);
+            versions.note(node, |it| it.snapshot_every_max = Some(slots));
         }
         assert_eq!(versions.snapshot_every_max(0..3), 1024, "node 7 is no member");
     }

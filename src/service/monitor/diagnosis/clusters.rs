@@ -110,9 +110,7 @@ impl Cluster<'_> {
             return steps + ", and run `kv doctor` with the endpoints of the cluster that you keep.";
         };
         let Some(serving) = self.answered.iter().find(|it| it.serves()) else {
-            for fenced in
-                self.answered.iter().filter(|it| it.fenced.as_ref().is_some_and(|why| why.contains("--force")))
-            {
+            for fenced in self.answered.iter().filter(|it| it.can_unfence()) {
                 steps += &format!("; at {} {}", fenced.setup().rpc, fenced.setup().unfence());
             }
             return format!(

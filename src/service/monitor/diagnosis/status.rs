@@ -102,6 +102,7 @@ pub(crate) struct Vitals {
     pub(crate) users: bool,
     pub(crate) keys: Option<u64>,
     pub(crate) setup: Option<Setup>,
+    pub(crate) can_unfence: Option<bool>,
     pub(crate) traffic: Traffic,
 }
 
@@ -142,6 +143,12 @@ impl Status {
 
     fn as_member(&self) -> Option<&Member> {
         self.members.iter().find(|member| member.node == self.node)
+    }
+
+    /// Releases up to 0.4.1 tell it only by their advice.
+    pub(super) fn can_unfence(&self) -> bool {
+        let reported = self.vitals.as_ref().and_then(|it| it.can_unfence);
+        reported.unwrap_or_else(|| self.fenced.as_ref().is_some_and(|why| why.contains("--force`")))
     }
 
     pub(super) fn setup(&self) -> Setup {

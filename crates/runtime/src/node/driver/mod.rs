@@ -78,7 +78,7 @@ pub struct Settings {
 /// 1. Deliver the messages that the node sent to itself ([`take_own`](Self::take_own)).
 /// 2. Deliver other inputs.
 /// 3. Fire the timers that have expired ([`run_timers`](Self::run_timers)).
-/// 4. Fetch the next job for the disk, such as a commit ([`next_order`](Self::next_order)).
+/// 4. Fetch the next job for the disk, such as a commit (`next_job`).
 pub struct ReplicaDriver<M: Hosted = Kv> {
     replica: Replica<M>,
     id: Id,

@@ -14,12 +14,13 @@ use crate::node::health::vitals::Vitals;
 use crate::node::requests::pending_requests::{ClientAnswer, PendingRequests};
 use crate::storage::Store;
 use crate::telemetry::trace::Trace;
+use crate::util::mutex::Mutex;
 use crate::{MessageOf, StoredOf};
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::room::Report;
 use stateright::actor::Id;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Instant;
 
 /// A message as it travels between nodes, with its sender's report if it has one.
@@ -114,7 +115,7 @@ impl<M: Hosted> OutputRouter<M> {
 
     /// The space of the store as of its last commit, which the messages that leave tell the peers.
     pub(crate) fn granted(&self) -> MutexGuard<'_, Granted> {
-        self.granted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.granted.lock()
     }
 
     /// Grants the first credit of `store`, which holds `stored`. Call this before a driver starts.

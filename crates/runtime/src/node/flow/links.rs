@@ -4,9 +4,10 @@
 use super::probe::{Load, Micros, PeerRole, Probe};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
 use crate::node::health::vitals::{LinkReading, in_ms};
+use crate::util::mutex::Mutex;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 /// Heartbeats, votes and probes are smaller. They say nothing about the bandwidth.
@@ -206,7 +207,7 @@ impl Link {
 
 impl Links {
     pub(super) fn all(&self) -> MutexGuard<'_, BTreeMap<Id, Link>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn with<T>(&self, peer: Id, work: impl FnOnce(&mut Link) -> T) -> T {

@@ -18,6 +18,7 @@ use super::proposals::Replication;
 use super::retry::Retry;
 use crate::MessageOf;
 use crate::machine::{Hosted, sizes};
+use crate::util::mutex::Mutex;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::inputs::{Flow, Window};
 use paxos_model::replica::message::Message;
@@ -26,7 +27,7 @@ use smallvec::{SmallVec, smallvec};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The longest time for which a heartbeat waits.
@@ -93,14 +94,7 @@ pub(crate) struct Outbound<M: Hosted> {
 }
 
 /// The loop, the disk and the keepalive thread all send. None keeps the lock during a step or I/O.
-#[derive(Clone, Default)]
-pub(crate) struct SharedOutbound<M: Hosted>(Arc<Mutex<Outbound<M>>>);
-
-impl<M: Hosted> SharedOutbound<M> {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Outbound<M>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+pub(crate) type SharedOutbound<M> = Arc<Mutex<Outbound<M>>>;
 
 impl<M: Hosted> Outbound<M> {
     /// Call this when the replica starts again from its store.

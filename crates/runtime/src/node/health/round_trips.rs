@@ -4,12 +4,13 @@
 use super::vitals::{Trip, Vitals};
 use crate::MessageOf;
 use crate::machine::Hosted;
+use crate::util::mutex::Mutex;
 use metrics::Histogram;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::Message;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A measurement is abandoned after this time, and the next proposal is timed instead. By then the
@@ -41,7 +42,7 @@ impl RoundTrips {
     /// Begins to measure if `message`, which leaves for `peer`, is a proposal or a heartbeat.
     pub(crate) fn sent<M: Hosted>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
         let (Message::Accept { ballot, .. } | Message::Heartbeat { ballot, .. }) = *message else { return };
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         let measured = peers.entry(peer).or_default();
         match *message {
             Message::Accept { slot, .. }
@@ -60,7 +61,7 @@ impl RoundTrips {
     /// Ends the measurement if `message`, which came from `peer`, is the awaited answer.
     pub(crate) fn received<M: Hosted>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
         let (Message::Accepted { ballot, .. } | Message::HeartbeatAck { ballot, .. }) = *message else { return };
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         let Some(measured) = peers.get_mut(&peer) else { return };
         if let Message::Accepted { slot, .. } = *message
             && let Some((.., sent)) = measured.awaited.take_if(|(b, s, _)| (*b, *s) == (ballot, slot))
@@ -93,7 +94,7 @@ mod tests {
     fn only_the_vote_for_the_measured_proposal_ends_the_measurement() {
         let (trips, peer) = (RoundTrips::new(Id::from(0), Arc::default()), Id::from(1));
         let ballot = Ballot { round: 1, node: Id::from(0) };
-        let awaited = || trips.peers.lock().expect("no panic")[&peer].awaited.map(|(_, slot, _)| slot);
+        let awaited = || trips.peers.lock()[&peer].awaited.map(|(_, slot, _)| slot);
         for slot in [5, 6] {
             trips.sent::<Kv>(peer, &Message::Accept { ballot, slot, entry: Entry::Noop }, now());
             assert_eq!(awaited(), Some(5));

@@ -8,6 +8,7 @@ use crate::machine::{Intake, OperationCounts};
 use crate::node::driver::timers::now;
 use crate::node::requests::waiter::WriteQueues;
 use crate::storage::Usage;
+use crate::util::mutex::Mutex;
 use crossbeam_utils::atomic::AtomicCell;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::room::Room;
@@ -16,7 +17,6 @@ use stateright::actor::Id;
 use std::collections::{BTreeMap, VecDeque};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -182,14 +182,10 @@ pub const fn in_ms(time: Duration) -> f64 {
 }
 
 impl Vitals {
-    fn lock(&self) -> MutexGuard<'_, Measured> {
-        self.measured.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn time_commit<T>(&self, commit: impl FnOnce() -> T) -> T {
-        let begin = *self.lock().committing_since.insert(now());
+        let begin = *self.measured.lock().committing_since.insert(now());
         let result = commit();
-        let mut measured = self.lock();
+        let mut measured = self.measured.lock();
         measured.committing_since = None;
         measured.syncs.add(begin, now());
         result
@@ -199,7 +195,7 @@ impl Vitals {
     pub fn probe_if_idle(&self, directory: &Path) {
         let start = now();
         {
-            let mut measured = self.lock();
+            let mut measured = self.measured.lock();
             let has_just_failed = measured.failed_probe.as_ref().is_some_and(|(at, _)| *at + PROBE_AFTER > start);
             if measured.probing.is_some() || has_just_failed {
                 return;
@@ -213,16 +209,16 @@ impl Vitals {
         let probed = tempfile::tempfile_in(directory).and_then(|file| {
             let mut syncs = Samples::default();
             for count in 1..=SAMPLES_MIN as u32 {
-                self.lock().probing = Some((start, count));
+                self.measured.lock().probing = Some((start, count));
                 let begin = now();
                 file.write_all_at(&[0; 512], 0)?;
                 file.sync_data()?;
                 syncs.add(begin, now());
             }
-            self.lock().syncs = syncs;
+            self.measured.lock().syncs = syncs;
             Ok(())
         });
-        let mut measured = self.lock();
+        let mut measured = self.measured.lock();
         (measured.probing, measured.failed_probe) = (None, probed.err().map(|error| (now(), error.to_string())));
     }
 
@@ -237,7 +233,7 @@ impl Vitals {
 
     pub(crate) fn set_timeouts(&self, timeouts: Timeouts, links: BTreeMap<Id, LinkReading>) {
         self.timeouts.store(timeouts);
-        self.lock().links = links;
+        self.measured.lock().links = links;
     }
 
     /// The timeouts in force, as of the last resend tick.
@@ -251,82 +247,82 @@ impl Vitals {
     }
 
     pub(crate) fn set_too_full_to_vote(&self, is_too_full: bool) {
-        self.lock().is_too_full_to_vote = is_too_full;
+        self.measured.lock().is_too_full_to_vote = is_too_full;
     }
 
     /// Whether the node has learned more than its disk could take at the last probe.
     pub fn is_too_full_to_vote(&self) -> bool {
-        self.lock().is_too_full_to_vote
+        self.measured.lock().is_too_full_to_vote
     }
 
     pub(crate) fn note_learner(&self, learner: Id, is_full: bool) {
-        let full = &mut self.lock().full_learners;
+        let full = &mut self.measured.lock().full_learners;
         full.retain(|other| *other != learner);
         full.extend(is_full.then_some(learner));
     }
 
     /// Whether `learner` has last reported that it has no space for values.
     pub(crate) fn is_full_learner(&self, learner: Id) -> bool {
-        self.lock().full_learners.contains(&learner)
+        self.measured.lock().full_learners.contains(&learner)
     }
 
     pub(crate) fn set_space(&self, usage: Usage, room: Option<Room>) {
-        self.lock().space = Some((usage, room));
+        self.measured.lock().space = Some((usage, room));
     }
 
     /// How full the store is, and the space that it holds back, if it does.
     pub fn space(&self) -> (Usage, Option<Room>) {
-        self.lock().space.unwrap_or((Usage { used: 0, limit: u64::MAX }, None))
+        self.measured.lock().space.unwrap_or((Usage { used: 0, limit: u64::MAX }, None))
     }
 
     /// Says which is the `oldest` revision that the operator has asked to keep, if any.
     pub(crate) fn set_retention(&self, oldest: Option<i64>) {
-        self.lock().retained.oldest = oldest;
+        self.measured.lock().retained.oldest = oldest;
     }
 
     pub(crate) fn has_retention(&self) -> bool {
-        self.lock().retained.oldest.is_some()
+        self.measured.lock().retained.oldest.is_some()
     }
 
     /// Notes that this node has dropped the history up to `revision` for lack of memory or space.
     pub(crate) fn note_forced_trim(&self, revision: i64, lacked_memory: bool) {
-        self.lock().retained.note_trim(RetentionLoss { revision, lacked_memory }, now());
+        self.measured.lock().retained.note_trim(RetentionLoss { revision, lacked_memory }, now());
     }
 
     pub(crate) fn set_files_aside(&self, exist: bool) {
-        self.lock().has_files_aside = exist;
+        self.measured.lock().has_files_aside = exist;
     }
 
     /// Returns what the scrub before had found.
     pub(crate) fn set_damage(&self, damage: Option<String>) -> Option<String> {
-        std::mem::replace(&mut self.lock().damage, damage)
+        std::mem::replace(&mut self.measured.lock().damage, damage)
     }
 
     /// When the latest sync ended, or now if one hangs.
     pub(crate) fn last_sync(&self) -> Option<Instant> {
-        let (measured, now) = (self.lock(), now());
+        let (measured, now) = (self.measured.lock(), now());
         measured.hanging(now).map(|_| now).or(measured.syncs.0.front().map(|(end, _)| *end))
     }
 
     pub(crate) fn note_round_trip(&self, peer: Id, trip: Trip, sent: Instant, now: Instant) {
-        self.lock().round_trips.entry((peer, trip)).or_default().add(sent, now);
+        self.measured.lock().round_trips.entry((peer, trip)).or_default().add(sent, now);
     }
 
     /// The latest round trip of a proposal or a heartbeat to `peer`, however old.
     pub(crate) fn last_round_trip(&self, peer: Id) -> Option<Duration> {
-        let measured = self.lock();
+        let measured = self.measured.lock();
         let latest = |trip| measured.round_trips.get(&(peer, trip))?.0.front().copied();
         latest(Trip::Vote).max(latest(Trip::Heartbeat)).map(|(_, time)| time)
     }
 
     pub(crate) fn note_event(&self, kind: EventKind, text: String) {
-        let events = &mut self.lock().events;
+        let events = &mut self.measured.lock().events;
         events.truncate(EVENTS_MAX - 1);
         events.push_front((now(), kind, text));
     }
 
     pub(crate) fn publish(&self, of_loop: OfLoop, now: Instant) {
-        let mut measured = self.lock();
+        let mut measured = self.measured.lock();
         measured.decided.push_back((now, of_loop.decided));
         while measured.decided.get(1).is_some_and(|(at, _)| *at + LAG_TIME <= now) {
             measured.decided.pop_front();
@@ -336,7 +332,7 @@ impl Vitals {
     }
 
     pub fn read(&self) -> Reading {
-        let (measured, now) = (self.lock(), now());
+        let (measured, now) = (self.measured.lock(), now());
         let ms_ago = |at: Instant| now.saturating_duration_since(at).as_millis() as u64;
         let trip_ms = |of| measured.round_trips.get(&of)?.median(SAMPLE_AGE_MAX, now).map(in_ms);
         let contact = |(peer, heard): &(Id, Instant)| Contact {

@@ -9,13 +9,14 @@ use crate::machine::{Hosted, in_bytes};
 use crate::node::{NodeHandle, Peers};
 use crate::telemetry::log_throttle::count_dropped;
 use crate::util::element_limit;
+use crate::util::mutex::Mutex;
 use paxos_model::mvcc::delegation::{Delegations, Ticket};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request};
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
+use std::sync::Weak;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -61,17 +62,13 @@ struct EndOnDrop<'a, M: Hosted>(&'a Delegator<M>, Ticket);
 
 impl<M: Hosted> Drop for EndOnDrop<'_, M> {
     fn drop(&mut self) {
-        self.0.waiting().end(self.1);
+        self.0.waiting.lock().end(self.1);
     }
 }
 
 impl<M: Hosted> Delegator<M> {
     pub(crate) fn new(peers: Weak<dyn Peers<M>>) -> Self {
         Delegator { peers, waiting: Mutex::new(Delegations::new(rand::random())), leader_applied: 0.into() }
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Waiting<M::Reply>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn send(&self, dst: Id, frame: &Frame<M::Command, M::Reply>) -> bool {
@@ -97,7 +94,7 @@ impl<M: Hosted> NodeHandle<M> {
         command: M::Command,
     ) -> Option<impl Future<Output = Option<M::Reply>> + Send> {
         let ((waiter, reply), delegator) = (oneshot::channel(), &*self.delegator);
-        let ticket = delegator.waiting().begin(waiter);
+        let ticket = delegator.waiting.lock().begin(waiter);
         let end = EndOnDrop(delegator, ticket);
         delegator.send(leader, &Frame::Request { ticket, session, command }).then_some(async move {
             let (_end, time) = (end, Duration::from_millis(self.timeouts().extend_ms(TIMEOUT_MS).into()));
@@ -115,7 +112,7 @@ impl<M: Hosted> NodeHandle<M> {
                 self.perform_for(src, ticket, Request::Write { session, act: Act::Apply(command) });
             }
             Ok(Frame::Outcome { ticket, reply, applied }) => {
-                if let Some(waiter) = self.delegator.waiting().end(ticket) {
+                if let Some(waiter) = self.delegator.waiting.lock().end(ticket) {
                     self.delegator.leader_applied.store(applied, Relaxed);
                     let _ = waiter.send(reply);
                 }

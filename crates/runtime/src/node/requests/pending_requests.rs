@@ -17,12 +17,12 @@ use crate::machine::sizes;
 use crate::memory::Gauge;
 use crate::memory::shares;
 use crate::node::Timeouts;
+use crate::util::mutex::Mutex;
 use crate::{OutcomeOf, RequestOf};
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::{Act, Outcome, Refusal, Request};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
@@ -241,10 +241,6 @@ impl<M: Hosted> PendingRequests<M> {
         PendingRequests(Mutex::default(), memory)
     }
 
-    fn table(&self) -> MutexGuard<'_, Table<M>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a request that must be answered within `timeout_ms` from `now`. Returns its number,
     /// counted from 1, and the receiver of its answer.
     pub fn begin(
@@ -281,7 +277,7 @@ impl<M: Hosted> PendingRequests<M> {
         bytes: usize,
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
         self.1.note_arrival(bytes);
-        let mut table = self.table();
+        let mut table = self.0.lock();
         let most = QUEUED_BYTES + if queued_at.is_none() { ADMITTED_BYTES } else { 0 };
         if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > most) {
             return Err(Overloaded);
@@ -302,14 +298,14 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// Removes a request for which the loop's queue had no place.
     pub(crate) fn forget(&self, number: u64) {
-        let mut table = self.table();
+        let mut table = self.0.lock();
         table.remove(number);
         table.left_queue(number);
     }
 
     /// Call this on each resend tick. `is_receiving` says that entries are arriving.
     pub(crate) fn tick(&self, timeouts: Timeouts, queues: &WriteQueues, is_receiving: bool, now: Instant) {
-        let mut table = self.table();
+        let mut table = self.0.lock();
         // The backlog is left out, or an overload would excuse itself.
         table.request_time = timeouts.request(0) - timeouts.backlog;
         if std::mem::take(&mut table.has_written) || is_receiving {
@@ -324,11 +320,11 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// The number of requests that are not answered yet.
     pub fn waiting(&self) -> usize {
-        self.table().waiting.len()
+        self.0.lock().waiting.len()
     }
 
     pub(crate) fn admitted(&self) -> Admitted {
-        let Table { admitted_writes: writes, admitted_bytes: bytes, largest: (largest, _), .. } = *self.table();
+        let Table { admitted_writes: writes, admitted_bytes: bytes, largest: (largest, _), .. } = *self.0.lock();
         Admitted { writes, bytes, largest }
     }
 
@@ -341,14 +337,14 @@ impl<M: Hosted> PendingRequests<M> {
     /// Moves the deadline of request `number`, which has run out, if its [`Waiter`] allows that.
     /// `once` is the [extension](Timeouts::extension). Returns the new time that is left.
     pub(crate) fn extend(&self, number: u64, now: Instant, once: Option<Duration>) -> Option<Duration> {
-        self.table().extend(number, now, once)
+        self.0.lock().extend(number, now, once)
     }
 
     /// Admits request `number`, which the loop took out of its queue. Returns the time until its
     /// deadline. Returns `None` if the request is already answered, or if it is refused here
     /// because it has waited too long.
     pub(crate) fn admit(&self, number: u64, now: Instant) -> Option<Duration> {
-        let mut table = self.table();
+        let mut table = self.0.lock();
         if table.waiting.get(&number).is_some_and(|it| it.deadline <= now) {
             table.extend(number, now, None);
         }
@@ -390,7 +386,7 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// Answers request `number`, unless it is answered already. The client may be gone.
     pub(crate) fn answer(&self, number: u64, answer: ClientAnswer<M>) {
-        let waiting = self.table().remove(number);
+        let waiting = self.0.lock().remove(number);
         if let Some(waiting) = waiting {
             let _ = waiting.client.send(answer);
         }
@@ -402,7 +398,7 @@ impl<M: Hosted> PendingRequests<M> {
         if answers.is_empty() {
             return;
         }
-        let mut table = self.table();
+        let mut table = self.0.lock();
         let waiting = |(number, answer)| {
             let waiting = table.remove(number)?;
             table.has_written |=
@@ -418,14 +414,14 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// The next time at which [`PendingRequests::end_overdue`] has a request to answer.
     pub(crate) fn next_due(&self) -> Option<Instant> {
-        self.table().due.first().map(|(at, _)| *at)
+        self.0.lock().due.first().map(|(at, _)| *at)
     }
 
     /// Answers the requests whose deadline has passed. A request that is still queued is refused.
     /// For one that the replica was given, the outcome is unknown: it may have been carried out
     /// while its answer still waits for the disk.
     pub(crate) fn end_overdue(&self, now: Instant) {
-        let mut table = self.table();
+        let mut table = self.0.lock();
         while let Some((at, number)) = table.due.first().copied()
             && at <= now
         {
@@ -444,13 +440,13 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// Tells every client whose request was admitted that the outcome is unknown.
     pub(crate) fn interrupt_admitted(&self) {
-        self.table().interrupt(|waiting| waiting.admitted_at.is_some());
+        self.0.lock().interrupt(|waiting| waiting.admitted_at.is_some());
     }
 
     /// Tells every client that the outcome of its request is unknown, and accepts no further
     /// request.
     pub fn close(&self) {
-        let mut table = self.table();
+        let mut table = self.0.lock();
         table.closed = true;
         table.interrupt(|_| true);
     }

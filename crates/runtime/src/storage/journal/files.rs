@@ -6,7 +6,6 @@
 use super::gradual;
 use crate::StoredOf;
 use crate::machine::Hosted;
-use crate::memory::Gauge;
 use crate::storage::identity::format_at;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::schema::level_of;
@@ -42,8 +41,7 @@ pub(crate) struct Files<M: Hosted> {
 }
 
 impl<M: Hosted> Files<M> {
-    pub(crate) fn open(path: &Path, mut lmdb: LmdbStore<M>, memory: Gauge) -> Result<Self, OpenError> {
-        lmdb.memory = memory;
+    pub(crate) fn open(path: &Path, lmdb: LmdbStore<M>) -> Result<Self, OpenError> {
         Ok(Files {
             path: path.into(),
             lmdb,

@@ -96,7 +96,13 @@ impl<M: Hosted> LmdbStore<M> {
     /// Opens the store of node `node` of `cluster` in the directory `path`. Creates it if there is
     /// none, and upgrades it if it has an earlier format. `bytes_max` is the store's size limit in
     /// bytes.
-    pub(super) fn open(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
+    pub(super) fn open(
+        path: &Path,
+        cluster: &str,
+        node: u64,
+        bytes_max: usize,
+        memory: Gauge,
+    ) -> Result<Self, OpenError> {
         let unusable = |error| OpenError::from_io(path, &error);
         directory::create(path).map_err(unusable)?;
         let lock = directory::lock(path)?;
@@ -108,7 +114,7 @@ impl<M: Hosted> LmdbStore<M> {
         let writer = Writer::default();
         let (environment, journal_start, used) = Environment::of(path, env, &writer)?;
         Ok(LmdbStore {
-            memory: Gauge::default(),
+            memory,
             path: path.into(),
             identity,
             environment: Some(environment),

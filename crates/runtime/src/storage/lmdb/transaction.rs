@@ -9,22 +9,16 @@ use crate::storage::SpaceClass;
 use crate::storage::errors::fault_of_commit;
 use crate::storage::identity::Identity;
 use crate::storage::journal;
+use crate::util::mutex::Mutex;
 use heed::{Env, WithoutTls};
 use paxos_model::storage::Fault;
 use paxos_model::storage::{Format, Start};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Locked during each write transaction. It holds the number of the last one, or `None` if a write
 /// to the file has failed since.
-#[derive(Clone, Default)]
-pub(crate) struct Writer(Arc<Mutex<Option<u64>>>);
-
-impl Writer {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Option<u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+pub(crate) type Writer = Arc<Mutex<Option<u64>>>;
 
 /// Changes the tables from `before` to `value`.
 pub(crate) struct Transaction<M: Hosted> {

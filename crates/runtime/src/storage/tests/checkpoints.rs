@@ -226,7 +226,8 @@ fn a_store_that_once_fails_to_open_lmdb_again_goes_on() {
 #[test]
 fn a_store_that_is_settled_knows_the_format_that_its_failed_commit_has_written() {
     let [old, raised] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let mut lmdb = crate::storage::lmdb::LmdbStore::<Mvcc>::open(old.path(), "c", 1, SMALL).unwrap();
+    let mut lmdb =
+        crate::storage::lmdb::LmdbStore::<Mvcc>::open(old.path(), "c", 1, SMALL, Default::default()).unwrap();
     drop(Subject::new(raised.path(), SMALL));
     fs::rename(raised.path().join(LMDB), old.path().join(LMDB)).unwrap();
     lmdb.reopen().unwrap();

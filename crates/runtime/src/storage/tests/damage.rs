@@ -74,7 +74,7 @@ impl Subject {
 
     /// Whether the store still loads the committed value. If not, its error must be clear.
     fn holds(&self, what: &str) -> bool {
-        let loaded = LmdbStore::open(self.path(), "c", 1, ROOM).and_then(|mut store| store.load());
+        let loaded = LmdbStore::open(self.path(), "c", 1, ROOM, Default::default()).and_then(|mut store| store.load());
         let looked = peek::<Kv, _>((self.path(), None), |_, _, _| Ok(())).map(|(_, stored, ())| stored);
         assert_eq!(loaded.is_ok(), looked.is_ok(), "{what}: {:?}, {:?}", loaded.err(), looked.err());
         match loaded {
@@ -263,7 +263,9 @@ fn a_store_that_lives_long_is_never_called_damaged() {
         }
         if round % 7 == 0 {
             drop(store);
-            store = LmdbStore::open(directory.path(), "c", 1, ROOM + (next(4) as usize) * PAGE * 100).unwrap();
+            store =
+                LmdbStore::open(directory.path(), "c", 1, ROOM + (next(4) as usize) * PAGE * 100, Default::default())
+                    .unwrap();
             assert!(store.load() == Ok(Some(committed)), "round {round}");
         }
     }

@@ -60,7 +60,7 @@ pub(super) fn open(path: &Path) -> DiskStore {
 
 /// Opens a store without its journal, for tests of the part in LMDB.
 pub(super) fn open_lmdb(path: &Path) -> LmdbStore {
-    LmdbStore::open(path, "c", 1, ROOM).expect("the store opens")
+    LmdbStore::open(path, "c", 1, ROOM, Default::default()).expect("the store opens")
 }
 
 /// Treats every commit as one that brings values.

@@ -13,6 +13,7 @@
 mod files;
 
 use crate::machine::Hosted;
+use crate::util::mutex::Mutex;
 use crate::{MessageOf, StoredOf};
 use files::Files;
 use paxos_model::kv::Kv;
@@ -25,7 +26,6 @@ use stateright::actor::{Command as Output, Id};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// Buffered lines are written out once they take this many bytes. The first line of a file holds
@@ -89,14 +89,10 @@ impl<M: Hosted> Trace<M> {
         })))
     }
 
-    fn writer(&self) -> MutexGuard<'_, Writer<M>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that the replica starts, or restarts, from the durable state `stored`. The caller
     /// then passes the outputs of this start to [`Trace::step`].
     pub(crate) fn begin(&self, id: Id, replica: &Replica<M>, stored: &Option<StoredOf<M>>) {
-        let mut writer = self.writer();
+        let mut writer = self.0.lock();
         writer.flush();
         let life = writer.files.next_life();
         let begin = Begin {
@@ -124,26 +120,26 @@ impl<M: Hosted> Trace<M> {
         outputs: &[OutputOf<Replica<M>>],
         state: &State<M>,
     ) {
-        self.writer().step(input, replica, outputs, state);
+        self.0.lock().step(input, replica, outputs, state);
     }
 
     /// Notes that all saves so far now go to the disk.
     pub(crate) fn hands_over(&self) {
-        let mut writer = self.writer();
+        let mut writer = self.0.lock();
         writer.handed_over = writer.step.saturating_sub(1);
         writer.flush();
     }
 
     /// Writes that these saves are durable.
     pub(crate) fn committed(&self) {
-        let mut writer = self.writer();
+        let mut writer = self.0.lock();
         let line = Line::Committed { step: writer.handed_over, us: writer.elapsed_us() };
         writer.line(&line);
     }
 
     /// Writes that `count` more messages are about to leave the node.
     pub(crate) fn releases(&self, count: usize) {
-        let mut writer = self.writer();
+        let mut writer = self.0.lock();
         writer.released += count as u64;
         let line = Line::Released { messages: writer.released, us: writer.elapsed_us() };
         writer.line(&line);
@@ -153,7 +149,7 @@ impl<M: Hosted> Trace<M> {
 
 impl<M: Hosted> Drop for Trace<M> {
     fn drop(&mut self) {
-        self.writer().flush();
+        self.0.lock().flush();
     }
 }
 

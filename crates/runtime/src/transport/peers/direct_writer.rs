@@ -6,8 +6,8 @@
 //! everything at once gives the connection back, and messages are queued again.
 
 use crate::tls::WritingHalf;
+use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, Encoded, Seal};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Longer messages are left to the queue task, so that they do not hold up the sender.
 const DIRECT_MAX: usize = 64 << 10;
@@ -26,8 +26,7 @@ pub(crate) enum StreamOwner {
 }
 
 /// A connection that the queue task and the senders write to in turn.
-#[derive(Debug, Default)]
-pub(crate) struct DirectWriter(Mutex<StreamOwner>);
+pub(crate) type DirectWriter = Mutex<StreamOwner>;
 
 /// How much of some messages a sender has written.
 pub(crate) enum Written {
@@ -37,13 +36,6 @@ pub(crate) enum Written {
     Part,
     /// Nothing is written, so the messages must be queued.
     Nothing,
-}
-
-impl DirectWriter {
-    /// Locks the connection: nobody else writes or takes it while the guard is held.
-    pub(crate) fn lock(&self) -> MutexGuard<'_, StreamOwner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl StreamOwner {

@@ -12,12 +12,14 @@ use crate::memory::shares;
 use crate::node::Links;
 use crate::telemetry::log_throttle::{count_dropped, dropped};
 use crate::tls::WritingHalf;
+use crate::util::mutex::Mutex;
 use crate::wire::codec::{Encoded, MESSAGE_MAX, Seal};
+use crossbeam_utils::atomic::AtomicCell;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use tokio::sync::mpsc::{self, error::TrySendError};
 
 /// At most this many bytes wait for one peer: the largest message and several small ones.
@@ -67,18 +69,7 @@ type UrgentQueue = Arc<Mutex<Option<mpsc::Sender<Encoded>>>>;
 
 /// The address at which the peer is connected over TCP. UDP datagrams go to the same address,
 /// because UDP itself does not reveal which of the peer's addresses works.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ReachedAddress(Arc<Mutex<Option<SocketAddr>>>);
-
-impl ReachedAddress {
-    pub(crate) fn get(&self) -> Option<SocketAddr> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn set(&self, address: Option<SocketAddr>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = address;
-    }
-}
+type ReachedAddress = Arc<AtomicCell<Option<SocketAddr>>>;
 
 /// Connects to the peer with this number and address, and sends what is queued for it.
 type Begin = dyn Fn(u64, String, PeerQueueEnd) + Send + Sync;
@@ -142,7 +133,7 @@ impl PeerQueues {
     /// Queues a frame that overtakes the queued messages. Returns false if it is dropped.
     pub(crate) fn push_urgent(&self, dst: Id, frame: Encoded) -> bool {
         self.queues().get(&dst).is_some_and(|(_, queue)| {
-            let urgent = queue.urgent.lock().unwrap_or_else(PoisonError::into_inner);
+            let urgent = queue.urgent.lock();
             urgent.as_ref().is_some_and(|it| {
                 // A large frame needs more free places, which bounds the bytes to a few MiB.
                 frame.len().saturating_mul(URGENT_MAX - it.capacity()) <= URGENT_BYTES && it.try_send(frame).is_ok()
@@ -152,13 +143,13 @@ impl PeerQueues {
 
     /// The address at which `dst` is connected.
     pub(crate) fn reached(&self, dst: Id) -> Option<SocketAddr> {
-        self.queues().get(&dst)?.1.reached.get()
+        self.queues().get(&dst)?.1.reached.load()
     }
 
     /// Sets the address at which `dst` is reached, for queues that can't find out.
     pub(crate) fn set_reached(&self, dst: Id, address: Option<SocketAddr>) {
         if let Some((_, queue)) = self.queues().get(&dst) {
-            queue.reached.set(address);
+            queue.reached.store(address);
         }
     }
 }
@@ -225,7 +216,7 @@ impl PeerQueueEnd {
     /// The urgent frames for a new connection. There are none unless its peer `reads_them`.
     pub(crate) fn open_urgent(&self, reads_them: bool) -> mpsc::Receiver<Encoded> {
         let (sender, receiver) = mpsc::channel(URGENT_MAX);
-        *self.urgent.lock().unwrap_or_else(PoisonError::into_inner) = reads_them.then_some(sender);
+        *self.urgent.lock() = reads_them.then_some(sender);
         receiver
     }
 

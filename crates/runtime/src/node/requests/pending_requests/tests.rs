@@ -33,7 +33,7 @@ fn each_request_is_answered_once_and_the_counts_return_to_zero() {
     assert_eq!(third_answer.try_recv(), Ok(ClientAnswer::Interrupted));
     assert_eq!(clients.admit(third, now), None);
     assert_eq!((clients.insert(Waiter::Punctual, now, Some(now), 1).err(), clients.waiting()), (Some(Overloaded), 0));
-    let table = clients.table();
+    let table = clients.0.lock();
     assert_eq!((table.queued_bytes, table.admitted_bytes, table.due.len(), table.waiting.len()), (0, 0, 0, 0));
 }
 

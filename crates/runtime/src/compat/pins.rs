@@ -1,0 +1,57 @@
+//! The methods of [`Pins`] for programs with a transport of their own, which has no handshakes.
+
+use crate::identity::pins::{Pins, id};
+use crate::storage::identity::StoreId;
+use paxos_model::identity::{Contact, Greeting, Holder, Identity, Pin};
+use std::path::Path;
+
+impl Pins {
+    /// Reads the pins from `directory`. Without a directory, pins last as long as the process.
+    ///
+    /// Fails if the file belongs to a cluster with another number of nodes, if it is damaged, or if
+    /// it is missing although `used` says that this node's store already holds data.
+    pub fn open(directory: Option<&Path>, nodes: u64, used: bool) -> Result<Pins, String> {
+        Pins::read(directory, nodes, used, false).map_err(String::from)
+    }
+
+    /// Like [`Pins::open`], for a node that takes the cluster's members from the replicated log
+    /// instead of its configuration file. Does not check the number of nodes recorded in the pins
+    /// file.
+    pub fn open_in_log(directory: &Path, used: bool) -> Result<Pins, String> {
+        Pins::read(Some(directory), 0, used, true).map_err(String::from)
+    }
+
+    /// Returns whether the peer `node` may connect with the store ID `store`, that is, whether this
+    /// is the ID remembered (pinned) for it. At first contact, saves the ID to disk before
+    /// returning. A peer that was declared replaced is refused until [`Pins::clear`] is called.
+    pub fn admit(&self, node: u64, store: StoreId) -> bool {
+        let mut state = self.lock();
+        // Without a handshake nothing says which number is this node's.
+        if state.identity.record().store == 0 {
+            state.node = node.wrapping_add(1);
+            state.edit(|_| ());
+        }
+        drop(state);
+        let greeting = Greeting::new(id(node), store.0, None, None);
+        let verdict =
+            self.apply_in(node.saturating_add(1), |identity, view| identity.admit(&greeting, Contact::default(), view));
+        self.conclude(&greeting, verdict).is_ok()
+    }
+
+    /// Pins the new `store` of a replaced peer, so that it is admitted from now on. The caller
+    /// vouches that this is safe.
+    pub fn clear(&self, node: u64, store: StoreId) {
+        // The peer may have lost that store, too, and have come with another one meanwhile.
+        if self.newcomers.borrow().get(&node) != Some(&store) {
+            return;
+        }
+        let own = id(self.lock().node);
+        self.apply(|identity, _| {
+            let mut record = identity.record().clone();
+            if let Some(pin) = record.pins.get_mut(&id(node)).filter(|pin| pin.holder == Holder::Expected) {
+                *pin = Pin::new(Holder::Admitted(store.0));
+                *identity = Identity::start(own, record, None);
+            }
+        });
+    }
+}
