@@ -128,7 +128,8 @@ impl Mvcc {
     /// The largest memory quota that each voter of some quorum has.
     #[doc(hidden)]
     pub fn memory_quota(state: &Executor<Mvcc>) -> Option<u64> {
-        let mut quotas = Vec::from_iter(voters(state).map(|node| state.machine.memory_of(node)));
+        let mut quotas =
+            smallvec::SmallVec::<[u64; 9]>::from_iter(voters(state).map(|node| state.machine.memory_of(node)));
         quotas.sort_unstable();
         StorePoint::QuotaOfQuorum.hit_if(quotas.first() != quotas.last());
         quotas.get(state.settings.as_ref()?.latest().may_fail()).copied().filter(|quota| *quota < u64::MAX)

@@ -51,7 +51,9 @@ pub struct Credit {
 impl Credit {
     /// What the entries that `value` has below slot `end` leave of this credit.
     fn left<S: StateMachine>(self, value: &Durable<S>, end: Slot) -> Option<u64> {
-        let mut entries = value.log.range(self.from..end.max(self.from));
+        // These are few slots, and a range of the map would allocate twice.
+        let end = end.min(value.log.get_max().map_or(0, |(last, _)| last + 1));
+        let mut entries = (self.from.max(value.first())..end).filter_map(|slot| value.log.get_key_value(&slot));
         entries.try_fold(self.bytes, |left, (_, entry)| left.checked_sub(entry_bytes::<S>(entry) as u64))
     }
 
