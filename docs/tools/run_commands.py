@@ -181,7 +181,7 @@ class Terminal:
         earlier = self._jobs
         status, _ = self.execute(line)
         started = self._jobs - earlier
-        output = self._wait_for("serves http", len(started), self._output, tuple(started))
+        output = self._wait_for("serves (?:http|at)", len(started), self._output, tuple(started))
         print(output, end="")
         return status, output
 
@@ -313,7 +313,7 @@ def follow(text: str) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("pages", nargs="+", type=Path, metavar="PAGE", help="README.md, or a page of docs/learn")
+    parser.add_argument("pages", nargs="+", type=Path, metavar="PAGE", help="README.md, the guide or a tutorial")
     for page in parser.parse_args().pages:
         try:
             follow(page.read_text(encoding="utf-8"))

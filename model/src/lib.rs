@@ -31,6 +31,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub use paxos_consensus::encoding;
 #[allow(deprecated, reason = "programs of the first release use it")]
 #[doc(inline)]
 pub use paxos_consensus::mark;

@@ -36,6 +36,7 @@ pub mod scopes;
 
 /// The model checker, which knows nothing of this protocol.
 pub use paxos_engine as engine;
+pub use paxos_model::replica::Mode;
 pub use paxos_rules::{display, properties, refinement};
 pub use properties::specified::Checkable;
 pub use released_names::original;

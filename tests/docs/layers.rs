@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each folder of `src/`, the modules of this crate that it may name, and words that it may not.
-const LAYERS: [(&str, &[&str], &[&str]); 8] = [
+const LAYERS: [(&str, &[&str], &[&str]); 7] = [
     ("api/body.rs", &["service"], &["hyper", "warp"]),
     ("api/shares.rs", &[], &[]),
     ("api/etcd", &["api", "service"], &["NodeHandle", "Running"]),
@@ -17,7 +17,6 @@ const LAYERS: [(&str, &[&str], &[&str]); 8] = [
     ("api/listener", &["api"], &["http::", "hyper", "warp", "service::"]),
     ("api/metrics.rs", &["service"], &["NodeHandle"]),
     ("service", &["service"], &["hyper", "warp", "Http", "StatusCode"]),
-    ("embed", &["embed"], &["hyper", "warp"]),
 ];
 
 fn files(path: &Path) -> Vec<PathBuf> {

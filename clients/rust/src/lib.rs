@@ -64,20 +64,21 @@ mod lock;
 pub mod no_answer;
 pub mod nodes;
 mod not_sent;
-pub mod pem;
 mod proxies;
 mod records;
 mod session;
 mod store;
 pub mod tls;
-#[doc(hidden)]
-pub mod tls_errors;
 mod txn;
 pub mod watch;
 
 pub use changes::{Change, Changes, Event};
 pub use lease::{KeptLease, Lease};
 pub use lock::Lock;
+#[doc(inline)]
+pub use paxos_certificates::pem;
+#[doc(hidden)]
+pub use paxos_certificates::tls_errors;
 pub use records::{HistoryError, Keys, Listing, Record};
 pub use session::Session;
 pub use store::{Entry, Error, Options, Store, Watch};

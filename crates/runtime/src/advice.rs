@@ -14,6 +14,11 @@ use std::path::Path;
 /// Stands for the client URL of a member that serves, which an empty disk cannot know.
 pub const MEMBER_URL: &str = "URL-OF-A-SERVING-MEMBER";
 
+/// What to do if an embedded node cannot go on with its disk.
+pub const EMBEDDED_WITHOUT_DISK: &str = "If the cluster serves your data without this node, call `Handle::replace` at \
+    a member, and `Node::join` with its ticket and a new directory. If most voters are lost, call `Node::recover` with \
+    the directory of a survivor, or `Node::restore` with a backup";
+
 /// Text as one word of a shell.
 pub fn word(text: &str) -> String {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "._:/-".contains(char);
@@ -42,6 +47,9 @@ pub struct Setup {
     pub nodes_in_file: u64,
     /// The name and the peer URLs of a member of `paxos-etcd`.
     etcd: Option<(String, String)>,
+    /// Whether a program runs it through `paxos-embed`, so that calls take the place of commands.
+    #[serde(skip)]
+    pub is_embedded: bool,
 }
 
 impl Default for Setup {
@@ -58,6 +66,7 @@ impl Default for Setup {
             file: None,
             nodes_in_file: 0,
             etcd: None,
+            is_embedded: false,
         }
     }
 }

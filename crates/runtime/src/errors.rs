@@ -29,7 +29,7 @@ pub enum Failure {
 
 impl Failure {
     /// The message, without the remedy that only [`Failure::Damaged`] adds.
-    pub(crate) fn cause(&mut self) -> &mut String {
+    pub fn cause(&mut self) -> &mut String {
         let (Self::Damaged(it) | Self::DamagedPins(it) | Self::Lost(it) | Self::OutOfMemory(it) | Self::Other(it)) =
             self;
         it

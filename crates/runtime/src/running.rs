@@ -4,6 +4,7 @@
 //! What serves clients is left to the caller.
 
 use crate::addresses::Listeners;
+use crate::advice::EMBEDDED_WITHOUT_DISK;
 use crate::cluster::Member;
 use crate::cluster::level;
 use crate::cluster::maintenance;
@@ -26,6 +27,7 @@ use crate::tls::{self, Tls};
 use crate::transport::thread::PeerThread;
 use crate::transport::{self, AddressBook, Network, Own, Roster, tcp, udp};
 use crate::wire::codec::{Hello, PROTOCOL};
+use crate::wire::versions::digests_of;
 use paxos_model::identity::Opened;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::registration::{Promotion, Registration};
@@ -39,6 +41,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle as Task;
 use tokio::time::timeout;
+use tracing::Instrument;
 
 /// How long a leader that stops waits for another node to take over, at least.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(200);
@@ -90,12 +93,14 @@ pub fn open_directory<M: Hosted>(
         if is_edited && !pins.has_met_majority_of(nodes) {
             return Err(format!(
                 "the configuration has {nodes} nodes, and this node has never met most of them: the members of a cluster cannot be \
-                 changed by editing its configuration. Configure the nodes as they were, and add others with `kv member add`"
+                 changed by editing its configuration. Configure the nodes as they were, and add others with `{}`",
+                if M::IS_EMBEDDED { "Handle::add" } else { "kv member add" }
             ).into());
         }
         Ok((store, pins))
     };
-    open().map_err(|failure| of_load(failure, config).context(config.field(index, "data")))
+    let place = if M::IS_EMBEDDED { format!("node {number}") } else { config.field(index, "data") };
+    open().map_err(|failure| of_load(failure, config).context(place))
 }
 
 /// The released errors of a store have no variant for a lack of memory, so the gauge is asked.
@@ -124,12 +129,11 @@ pub struct Running<M: Hosted> {
     ended: oneshot::Receiver<Result<(), Failure>>,
     /// The result, once it was received.
     result: Option<Result<(), Failure>>,
-    /// The node's data directory.
-    data: PathBuf,
+
     /// The tasks that receive messages of other nodes, and maintenance.
     background: Vec<Task<()>>,
     scrubbing: Option<Scrubbing>,
-    _peer_thread: PeerThread,
+    peer_thread: PeerThread,
 }
 
 impl<M: Hosted> Running<M> {
@@ -178,6 +182,7 @@ impl<M: Hosted> Running<M> {
             keeps_address: serving.is_like_etcd,
         });
         pins.versions.note(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
+        pins.versions.note(number, |it| it.digests = digests_of::<M>());
         pins.versions.set_supported(M::highest_level(), M::draft());
         // A damaged store must begin no run: its peers judge it by the runs that they know.
         let stored = store.load().map_err(|error| of_load(error.into(), config))?;
@@ -207,7 +212,8 @@ impl<M: Hosted> Running<M> {
         let (node, thread) = node::launch(settings, (store, stored), (peers, trace), admission, config)?;
         pins.follow(node.view.clone());
         pins.timeouts.follow(node.vitals());
-        let scrubbing = scrub.map(|scrub| Scrubbing::start(scrub, node.vitals(), number)).transpose()?;
+        let remedy = if M::IS_EMBEDDED { EMBEDDED_WITHOUT_DISK } else { "`kv doctor` says what to do" };
+        let scrubbing = scrub.map(|scrub| Scrubbing::start(scrub, node.vitals(), number, remedy)).transpose()?;
         let members = Members::new(&file, &node);
         // A machine that no client reaches over HTTP has no address for them.
         let http = file.get(index).map_or(&own.store, |member| &member.store);
@@ -219,37 +225,31 @@ impl<M: Hosted> Running<M> {
         };
         let (refused, counted) = (pins.refused.clone(), node.clone());
         let mut background = vec![
-            tokio::spawn(async move { refused.other_clusters.count_keys(counted).await }),
-            tokio::spawn(transport::follow_store(pins.clone())),
-            tokio::spawn(register::run(node.clone(), id, registration, pins.clone())),
-            tokio::spawn(promote::run(node.clone(), book.clone(), pins.clone())),
-            tokio::spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
-            tokio::spawn(replacement::run(pins.clone(), node.clone())),
-            tokio::spawn(repair::run(pins.clone(), node.clone())),
-            tokio::spawn(slow_disk::run(node.clone(), number)),
-            tokio::spawn(maintenance::run(node.clone(), config.limits())),
+            spawn(async move { refused.other_clusters.count_keys(counted).await }),
+            spawn(transport::follow_store(pins.clone())),
+            spawn(register::run(node.clone(), id, registration, pins.clone())),
+            spawn(promote::run(node.clone(), book.clone(), pins.clone())),
+            spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
+            spawn(replacement::run(pins.clone(), node.clone())),
+            spawn(repair::run(pins.clone(), node.clone())),
+            spawn(slow_disk::run(node.clone(), number)),
+            spawn(maintenance::run(node.clone(), config.limits())),
         ];
         if !stays_out {
             let follows = transport::follow_log(book.clone(), pins.clone(), queues, node.clone(), serving.named_peers);
             background.push(of_peers.spawn(follows));
             background.push(of_peers.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())));
         }
-        background.extend(tls.iter().chain(&peer_tls).map(|tls| tokio::spawn(tls::follow_files(tls.clone()))));
+        background.extend(tls.iter().chain(&peer_tls).map(|tls| spawn(tls::follow_files(tls.clone()))));
         if config.raise_level_after_ms > 0 {
             let time = Duration::from_millis(config.raise_level_after_ms);
-            background.push(tokio::spawn(level::run(
-                node.clone(),
-                pins.versions.clone(),
-                number,
-                in_file.clone(),
-                time,
-            )));
+            background.push(spawn(level::run(node.clone(), pins.versions.clone(), number, in_file.clone(), time)));
         }
         let takes_datagrams = pins.tls.as_ref().is_none_or(|tls| tls.peers() != TlsMode::Required);
         for socket in datagrams.into_iter().filter(|_| takes_datagrams && !stays_out) {
             background.push(of_peers.spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
         }
-        let (ended, data) = (end_of(thread), own.data.clone());
+        let ended = end_of(thread, node.status(), own.data.clone());
         Ok(Running {
             node,
             members,
@@ -260,16 +260,15 @@ impl<M: Hosted> Running<M> {
             settings: in_file,
             ended,
             result: None,
-            data,
             background,
             scrubbing,
-            _peer_thread: peer_thread,
+            peer_thread,
         })
     }
 
     /// Runs `task` until the node stops.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
-        self.background.push(tokio::spawn(task));
+        self.background.push(spawn(task));
     }
 
     /// Waits for the end of the node loop.
@@ -286,9 +285,7 @@ impl<M: Hosted> Running<M> {
     #[doc(hidden)]
     pub async fn failure(&mut self) -> Failure {
         let mut failure = self.result().await.err().unwrap_or_else(|| Failure::Other("the node ended".into()));
-        if let Some(slot) = self.node.status().borrow().differs {
-            differing_state::remember(&self.data, slot);
-        } else if let Failure::Other(why) = &mut failure {
+        if let Failure::Other(why) = &mut failure {
             why.push_str(". No answered write is lost: fix the cause, and start the node again");
         }
         failure
@@ -327,24 +324,55 @@ impl<M: Hosted> Running<M> {
         self.node.stop();
     }
 
+    /// After [`Running::stop`]: waits until no task uses the ports or the directory.
+    #[doc(hidden)]
+    pub async fn close(self) {
+        self.peer_thread.close().await;
+        for task in self.background {
+            let _ = timeout(CLOSE_TIMEOUT, task).await;
+        }
+    }
+
     /// Hands over the leadership if the node leads, ends the node loop, and closes the store.
     pub async fn stop(&mut self) -> Ended {
+        Ok(self.shut_down().await?)
+    }
+
+    /// The same, with a typed error.
+    #[doc(hidden)]
+    pub async fn shut_down(&mut self) -> Result<(), Failure> {
         self.hand_over().await;
         self.end();
         let time = self.node.timeouts().extend(CLOSE_TIMEOUT);
         match timeout(time, self.result()).await {
-            Ok(ended) => Ok(ended?),
-            Err(_) => Err(format!("the store was not closed within {time:.0?}; it has every write that was answered")),
+            Ok(ended) => ended,
+            Err(_) => {
+                Err(format!("the store was not closed within {time:.0?}; it has every write that was answered").into())
+            }
         }
     }
 }
 
 /// Waits for the end of a thread, without blocking the caller.
-fn end_of(thread: JoinHandle<Result<(), Failure>>) -> oneshot::Receiver<Result<(), Failure>> {
+fn end_of(
+    thread: JoinHandle<Result<(), Failure>>,
+    status: watch::Receiver<Status>,
+    data: PathBuf,
+) -> oneshot::Receiver<Result<(), Failure>> {
     let (sender, receiver) = oneshot::channel();
     std::thread::spawn(move || {
-        let ended = thread.join().unwrap_or_else(|_| Err("the node's thread panicked".to_owned().into()));
+        let ended = thread.join().unwrap_or_else(|panic| {
+            let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+            Err(format!("the node's thread panicked: {}", text.unwrap_or("see its log")).into())
+        });
+        // Nobody may ever ask for the result.
+        let differs = status.borrow().differs;
+        differs.into_iter().for_each(|slot| differing_state::remember(&data, slot));
         let _ = sender.send(ended);
     });
     receiver
+}
+
+fn spawn(task: impl Future<Output = ()> + Send + 'static) -> Task<()> {
+    tokio::spawn(task.in_current_span())
 }

@@ -1,30 +1,29 @@
 //! An example of a custom replicated state machine: a queue from which workers take jobs.
 //!
 //! ```bash
-//! cargo run -p work-queue                          # three nodes that run it, on disk and sockets
+//! cargo run -p work-queue                          # three processes that run it
 //! cargo test -p work-queue                         # does it keep the laws of a state machine?
 //! cargo run -p work-queue --bin check_work_queue   # every state of its replicas, in some scopes
 //! ```
 //!
-//! To begin a project of your own, copy `examples/work_queue`. `main.rs` starts the nodes.
+//! `main.rs` starts a node, and `service.rs` serves its clients. `docs/library.md` is the guide.
 
-use paxos::machine::Hosted;
-use paxos::model::machine::StateMachine;
-use paxos_spec::Checkable;
-use paxos_spec::cli::{Ballots, Bounds};
-use paxos_spec::scopes::ScopeOf;
+#[cfg(feature = "check")]
+mod check;
+
+use paxos_embed::{Hosted, Json, StateMachine};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The jobs that are not finished, by their numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WorkQueue {
-    jobs: BTreeMap<u64, Job>,
+    jobs: BTreeMap<u64, Json<Job>>,
     added: u64,
 }
 
-/// A job.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// A job. It is stored as [`Json`], so a later version can add fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Job {
     /// What is to be done.
     pub text: String,
@@ -61,24 +60,24 @@ pub enum Item {
     /// The number of jobs that were ever added.
     Added(u64),
     /// A job.
-    Job(Job),
+    Job(Json<Job>),
 }
 
 impl StateMachine for WorkQueue {
     type Command = Command;
     /// The job that was added, taken or finished.
-    type Reply = Option<(u64, Job)>;
+    type Reply = Option<(u64, Json<Job>)>;
     /// Asks how many jobs wait.
     type Query = ();
     type Answer = u64;
     type Place = ItemKey;
     type Item = Item;
 
-    fn apply(&mut self, command: &Command) -> Option<(u64, Job)> {
+    fn apply(&mut self, command: &Command) -> Self::Reply {
         match command {
             Command::Add(text) => {
                 self.added += 1;
-                let job = Job { text: text.clone(), worker: None };
+                let job = Json(Job { text: text.clone(), ..Job::default() });
                 self.jobs.insert(self.added, job.clone());
                 Some((self.added, job))
             }
@@ -109,70 +108,10 @@ impl StateMachine for WorkQueue {
             (ItemKey::Added, Item::Job(_)) => {}
         }
     }
-
-    fn size(command: &Command) -> usize {
-        match command {
-            Command::Add(text) | Command::Take { worker: text } => text.len() + 8,
-            Command::Finish(_) => 8,
-        }
-    }
-
-    fn reply_size(reply: &Option<(u64, Job)>) -> usize {
-        reply.as_ref().map_or(1, |(_, job)| size_of_job(job))
-    }
-
-    fn item_size(_: &ItemKey, item: &Item) -> usize {
-        if let Item::Job(job) = item { size_of_job(job) } else { 16 }
-    }
-}
-
-fn size_of_job(job: &Job) -> usize {
-    job.text.len() + job.worker.as_ref().map_or(0, String::len) + 24
 }
 
 impl Hosted for WorkQueue {
     const NAME: &'static str = "work-queue";
 
     fn probe() {}
-}
-
-/// What the check tries: see the test below, and `bin/check_work_queue.rs`.
-impl Checkable for WorkQueue {
-    fn commands() -> Vec<Command> {
-        let take = |worker: &str| Command::Take { worker: worker.into() };
-        vec![Command::Add("a poster".into()), take("printer 1"), take("printer 2"), Command::Finish(1)]
-    }
-
-    fn queries() -> Vec<()> {
-        vec![()]
-    }
-
-    fn scopes() -> Vec<ScopeOf<WorkQueue>> {
-        let bounds = Bounds {
-            clients: Some(2),
-            slots: Some(4),
-            ballots: Some(Ballots(vec![1])),
-            lose: Some("heartbeats".into()),
-            ..Bounds::default()
-        };
-        let scope = ScopeOf::own(&bounds).expect("these bounds fit together");
-        let description = "One client adds a job while another one, at another node, asks for one.";
-        vec![ScopeOf { name: "add-and-take", description, ..scope }]
-    }
-
-    fn mode_of_scopes() -> paxos::model::replica::Mode {
-        paxos::model::replica::Mode::CURRENT
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::WorkQueue;
-    use paxos_spec::Checkable;
-
-    #[test]
-    fn the_queue_keeps_the_laws_of_a_state_machine() {
-        assert_eq!(paxos_spec::broken_law::<WorkQueue>(), None);
-        assert_eq!(paxos::machine::broken_law::<WorkQueue>(&WorkQueue::commands()), None);
-    }
 }

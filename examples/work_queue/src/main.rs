@@ -1,39 +1,45 @@
-//! Runs the work queue on three nodes, with two clients: one adds jobs and the other processes
-//! them.
-//!
-//! The nodes run in this process and communicate over sockets. In production each runs on its own
-//! host, and all are given the same list of addresses.
+//! Runs one node of the work queue, or sends a request to one.
 
-use paxos::embed::{Config, Node};
-use std::error::Error;
-use std::net::TcpListener;
-use work_queue::{Command, WorkQueue};
+mod demo;
+mod service;
+
+use paxos_embed::{Backup, Config, Node};
+use std::process::ExitCode;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+const USAGE: &str = "usage: work-queue                               runs three nodes and two clients
+       work-queue DIR start NUMBER              starts a node of a new cluster
+       work-queue DIR open                      starts a node again
+       work-queue DIR join TICKET               starts a node that was added
+       work-queue DIR restore FILE ADDRESS      makes a cluster of a backup
+       work-queue DIR recover OLD-DIR ADDRESS   makes a cluster of a survivor
+       work-queue DIR REQUEST...                asks the node that runs on DIR
+requests: write JSON, waiting, health, members, settled, add ADDRESS, replace NUMBER ADDRESS,
+          remove NUMBER, backup FILE, stop
+QUEUE_NODES has the addresses with which the cluster begins, separated by commas.";
+
+async fn run(words: &[&str]) -> Result<()> {
+    let addresses = std::env::var("QUEUE_NODES").unwrap_or("127.0.0.1:7100,127.0.0.1:7101,127.0.0.1:7102".into());
+    // Nodes on hosts of their own also need `with_tls`.
+    let config = Config::new("print-shop", addresses.split(',').map(str::trim));
+    let node = match *words {
+        [] => return demo::run(),
+        [_] => return Err(USAGE.into()),
+        [data, "start", number] => Node::start(&config, number.parse()?, data).await?,
+        [data, "open"] => Node::open(&config, data).await?,
+        [data, "join", ticket] => Node::join(&config, ticket.parse()?, data).await?,
+        [data, "restore", file, address] => Node::restore(&config, Backup::load(file)?, address, data).await?,
+        [data, "recover", survivor, address] => Node::recover(&config, survivor, address, data).await?,
+        [data, ..] => return service::ask(data, &words[1..]).map(|answer| println!("{answer}")),
+    };
+    service::serve(node, words[0]).await
+}
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let data = tempfile::tempdir()?;
-    // Three free ports. They are free again once the listeners are dropped.
-    let ports = [0; 3].map(|_| TcpListener::bind("127.0.0.1:0"));
-    let addresses = ports.into_iter().map(|port| Ok(port?.local_addr()?.to_string()));
-    let config = Config::new("print-shop", addresses.collect::<Result<Vec<_>, std::io::Error>>()?);
-    let mut nodes = Vec::new();
-    for number in 0..3 {
-        nodes.push(Node::<WorkQueue>::start(&config, number, data.path().join(number.to_string())).await?);
-    }
-
-    let mut office = nodes[0].session().await?;
-    office.write(Command::Add("a poster".into())).await?;
-    office.write(Command::Add("a book".into())).await?;
-    println!("{} jobs wait", nodes[1].read(()).await?);
-
-    let mut printer = nodes[2].session().await?;
-    while let Some((number, job)) = printer.write(Command::Take { worker: "printer 1".into() }).await? {
-        println!("printer 1 has job {number}: {}", job.text);
-        printer.write(Command::Finish(number)).await?;
-    }
-    println!("{} jobs wait", nodes[1].read(()).await?);
-    for node in nodes {
-        node.stop().await?;
-    }
-    Ok(())
+async fn main() -> ExitCode {
+    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
+    let words: Vec<String> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into()).collect();
+    let result = run(&Vec::from_iter(words.iter().map(String::as_str))).await;
+    result.inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }

@@ -10,6 +10,8 @@
 #![forbid(unsafe_code)]
 
 pub mod coverage;
+#[doc(hidden)]
+pub mod encoding;
 pub mod identity;
 pub mod kv;
 pub mod machine;

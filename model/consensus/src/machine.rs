@@ -3,6 +3,8 @@
 //! The log knows commands, queries and snapshots only through [`StateMachine`]. The key-value store
 //! in [`crate::kv`] is one implementation; `model/examples/counter.rs` shows another.
 
+use crate::encoding::{Form, encoded_bytes};
+use crate::replica::executor::Executor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
@@ -17,8 +19,8 @@ impl<T: Clone + Debug + Eq + Ord + Hash + Serialize + DeserializeOwned + Send + 
 /// A deterministic state machine. Replicas that apply the same log reach equal states and give
 /// equal replies.
 ///
-/// Cloning should be cheap, because the checker copies the state with every step, and each snapshot
-/// is a clone. A structurally shared map achieves this.
+/// The checker clones the state with every step, and an embedded node once for each snapshot. A
+/// structurally shared map makes that cheap, but a plain `BTreeMap` works.
 pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'static {
     /// A change that a client asks for. It is written to the log before it is applied.
     type Command: Value;
@@ -36,13 +38,19 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// A part of the state that is small enough to travel in one message.
     type Item: Value;
 
+    /// How its values enter digests and traces.
+    #[doc(hidden)]
+    const FORM: Form = Form::Json;
+
     /// Applies `command` and returns its reply. It must accept every command: an invalid one
     /// changes nothing, and the reply says so.
     fn apply(&mut self, command: &Self::Command) -> Self::Reply;
 
     /// The approximate size of `command` in the log and in messages, in bytes. Limits on entries
-    /// and messages are computed from it.
-    fn size(command: &Self::Command) -> usize;
+    /// and messages are computed from it. The default, like those of the other sizes, measures it.
+    fn size(command: &Self::Command) -> usize {
+        encoded_bytes(command)
+    }
 
     /// Answers `query` from the present state.
     fn query(&self, query: &Self::Query) -> Self::Answer;
@@ -57,10 +65,28 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     fn put(&mut self, place: Self::Place, item: Self::Item);
 
     /// The approximate size of a reply in a message, in bytes.
-    fn reply_size(reply: &Self::Reply) -> usize;
+    fn reply_size(reply: &Self::Reply) -> usize {
+        encoded_bytes(reply)
+    }
 
     /// The approximate size of an item and its key in a message, in bytes.
-    fn item_size(place: &Self::Place, item: &Self::Item) -> usize;
+    fn item_size(place: &Self::Place, item: &Self::Item) -> usize {
+        encoded_bytes(&(place, item))
+    }
+
+    /// Whether this state is small enough for a snapshot every so many `slots`. It must depend on
+    /// nothing else, so that all replicas take the same snapshots.
+    #[doc(hidden)]
+    fn affords_snapshot(&self, _slots: u64) -> bool {
+        true
+    }
+
+    /// Fails if `state` could not be read back from a disk or by a peer. It then becomes no
+    /// snapshot, and the log is kept. `before` is an earlier state that has passed.
+    #[doc(hidden)]
+    fn check_snapshot(_state: &Executor<Self>, _before: &Executor<Self>) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Whether `command` may make the state larger. A leader proposes such a command only while a
     /// quorum has space for it.

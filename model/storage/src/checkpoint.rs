@@ -41,6 +41,7 @@ impl<S: StateMachine> EarlySnapshots<S> {
     /// `value`, with the offered state as its snapshot if it can have that.
     pub(crate) fn taken_in(&mut self, value: Stored<S>) -> Stored<S> {
         match self.offered.take_if(|offered| offered.applied <= value.decided) {
+            Some(snapshot) if S::check_snapshot(&snapshot, &value.snapshot).is_err() => value,
             Some(snapshot) if snapshot.applied > value.snapshot.applied => {
                 Arc::new(Durable { snapshot: *snapshot, ..Durable::clone(&value) })
             }

@@ -128,7 +128,10 @@ impl<S: StateMachine> Compaction<S> {
         match (pace, &self.gradual) {
             (Pace::Compacting(bytes), _) => self.compacted(value, bytes),
             (Pace::InParts, Some(Gradual { to, step })) if value.snapshot.applied < *to => {
-                Some(Arc::new(self.apply(value, *to, *step)))
+                let next = self.apply(value, *to, *step);
+                // The replica has checked only the state of its own snapshot.
+                let is_storable = S::check_snapshot(&next.snapshot, &value.snapshot).is_ok();
+                Some(Arc::new(if is_storable { next } else { self.apply(value, *to, u64::MAX) }))
             }
             (Pace::InParts | Pace::AtOnce, _) => None,
         }
@@ -136,12 +139,13 @@ impl<S: StateMachine> Compaction<S> {
 
     /// Returns a compacted copy of the durable state `value`: applies about `bytes` bytes of
     /// decided entries to the snapshot, then drops the entries that the snapshot covers. Returns
-    /// `None` if the log has no decided entry.
+    /// `None` if the log has no decided entry, or if that snapshot cannot be stored.
     pub(crate) fn compacted(&self, value: &Stored<S>, bytes: u64) -> Option<Stored<S>> {
         if value.first() == value.decided {
             return None;
         }
         let mut next = self.apply(value, value.decided, bytes);
+        S::check_snapshot(&next.snapshot, &value.snapshot).ok()?;
         let applied = next.snapshot.applied;
         drop_before(&mut next, applied);
         Some(Arc::new(next))

@@ -34,6 +34,8 @@ const PANICS: u8 = 8;
 const ALL_EQUAL: u8 = 9;
 const OTHER_HASH: u8 = 10;
 const HIDDEN: u8 = 11;
+const INVARIANT: u8 = 12;
+const POSTCONDITION: u8 = 13;
 
 impl<const MISTAKE: u8> PartialEq for Letters<MISTAKE> {
     fn eq(&self, other: &Self) -> bool {
@@ -123,6 +125,18 @@ impl<const MISTAKE: u8> Checkable for Letters<MISTAKE> {
         ["a", "b", last].map(String::from).into()
     }
 
+    fn invariant(&self) -> Result<(), String> {
+        if MISTAKE == INVARIANT && self.query(&'b') > 1 { Err("two of b".into()) } else { Ok(()) }
+    }
+
+    fn postcondition(&self, before: &Self, _: &String, _: &Option<Written>) -> Result<(), String> {
+        if MISTAKE == POSTCONDITION && self.counts.len() == before.counts.len() {
+            Err("no new letter".into())
+        } else {
+            Ok(())
+        }
+    }
+
     fn queries() -> Vec<char> {
         vec!['b']
     }
@@ -137,6 +151,9 @@ fn each_broken_law_is_told_with_the_commands_that_lead_there() {
     assert_eq!(told::<0>(), "");
     for (told, why) in [
         (told::<SHARED>(), "a clone shares its state"),
+        (told::<INVARIANT>(), "its invariant is violated: two of b\nin the state Letters { counts: {'b': 2}"),
+        (told::<INVARIANT>(), "after these commands: \"b\", \"b\""),
+        (told::<POSTCONDITION>(), "violated: no new letter\nbefore: Letters { counts: {'a': 1}"),
         (told::<RANDOM>(), "it is not deterministic"),
         (told::<UNORDERED>(), "which is not their order\nafter these commands: \"a\", \"b\""),
         (told::<BEGINS_ANEW>(), "has other items than those that follow it"),

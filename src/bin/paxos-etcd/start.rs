@@ -57,7 +57,7 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
         }
         (Outcome::Recovered, _) => {
             let survivor = found.old.as_ref().expect("a recovery has a survivor");
-            of_survivor(flags, old, new.insert(survivor.recovered(&[], &settings)))
+            of_survivor(flags, old, new.insert(settings.recovered(survivor, &[])))
         }
         (Outcome::Resumed, _) => remembered(&found.paths.new, flags)?.ok_or("the recovered store has disappeared")?,
         (Outcome::Seeded { is_alone }, _) => {

@@ -111,7 +111,7 @@ impl Recovery {
         }
         let plan = found.plan()?;
 
-        let mut new = (plan.result == Outcome::Recovered).then(|| old.recovered(&added, &settings));
+        let mut new = (plan.result == Outcome::Recovered).then(|| settings.recovered(old, &added));
         let made = new.as_ref().map(|it| (&it.name, &it.state.snapshot.settings));
         let Some((name, Some(members))) = made.or(found.built.as_ref().map(|it| (&it.identity.cluster, &it.settings)))
         else {

@@ -2,7 +2,7 @@
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
 use super::inspect::{BEFORE_RECOVERY, FORCED, Found, Paths};
-use super::origin::{ORIGIN_FILE, Origin, RETIRED_FILE};
+use super::origin::{ORIGIN_FILE, Origin};
 use super::survivor::NewCluster;
 use crate::addresses::NodeSockets;
 use crate::daemon::{files, placeholders};
@@ -13,6 +13,7 @@ use crate::transport::pins::Pins;
 use futures_util::future::LocalBoxFuture;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::storage::planner::{Need, Plan, Step};
+use paxos_runtime::cluster::recovery::RETIRED_FILE;
 use paxos_runtime::options::Options;
 use paxos_runtime::storage::{BOOTSTRAP_FILE, STORE_FILE, free_bytes, space_for};
 use paxos_runtime::transport::joining::find_founder;

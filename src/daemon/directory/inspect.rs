@@ -1,7 +1,7 @@
 //! Reads the facts for the planner. Nothing is written.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
-use super::origin::{ORIGIN_FILE, Origin, digest, retired_for};
+use super::origin::{ORIGIN_FILE, Origin};
 use super::survivor::{OldStore, Settings};
 use crate::StoredOf;
 use crate::private_files::is_unfinished;
@@ -10,6 +10,7 @@ use crate::storage::identity::Identity;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::settings::Settings as ClusterSettings;
 use paxos_model::storage::planner::{Facts, NewStore, Request, Source};
+use paxos_runtime::cluster::recovery::{digest, retired_for};
 use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE, STORE_FILE, is_free_for_store, is_in_use, lock_for_reading};
 use paxos_runtime::transport::pins::has_run_in;
 use paxos_runtime::transport::predecessors::PredecessorFile;
@@ -85,7 +86,7 @@ pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Fo
     if !facts.has_store && paths.new.exists() {
         facts.set_aside = store.parent().map(set_aside).unwrap_or_default();
     }
-    let read = || OldStore::read(store, settings);
+    let read = || settings.read(store);
     let old = match request {
         // The survivor's disk may be gone, or the new store may have been moved there.
         Request::Succeed => {

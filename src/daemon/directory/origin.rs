@@ -7,6 +7,7 @@
 use crate::daemon::files::write;
 use paxos_model::mvcc::Revision;
 use paxos_model::storage::planner::Source;
+use paxos_runtime::cluster::recovery::{RETIRED_FILE, retired_for};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
@@ -14,8 +15,6 @@ use std::path::{Path, PathBuf};
 
 /// In the new data directory, until the old one is retired.
 pub(super) const ORIGIN_FILE: &str = "recovered_from.json";
-/// In the old data directory. It holds the command that starts the new node.
-pub(super) const RETIRED_FILE: &str = "retired";
 
 /// The data directory from which a node was recovered.
 #[derive(Default, Serialize, Deserialize)]
@@ -48,17 +47,6 @@ impl Origin {
     pub(super) fn record(&self, into: &Path) -> io::Result<()> {
         write(&into.join(ORIGIN_FILE), &serde_json::to_vec(self)?)
     }
-}
-
-/// The digest of a `command`, as the planner compares it.
-pub(super) fn digest(command: &[u8]) -> u32 {
-    crc32fast::hash(command)
-}
-
-/// The digest of the command of the node that has taken the place of the one in `data`, if one has.
-pub(super) fn retired_for(data: &Path) -> Option<u32> {
-    let path = data.join(RETIRED_FILE);
-    path.exists().then(|| digest(&fs::read(path).unwrap_or_default()))
 }
 
 /// Fails if a recovered node has taken the place of the one in `data`.

@@ -6,7 +6,7 @@
 use super::cluster::Cluster;
 use super::join_command::{is_loopback, join_command, usual_http, word};
 use super::members::{ListedMember, Standing, id, standing};
-use super::unfinished::{Unfinished, new_voters};
+use super::unfinished::Unfinished;
 use crate::service::auth::Audited;
 use crate::service::level::require_settings;
 use crate::service::node::{State, of_replica};
@@ -18,7 +18,7 @@ use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
-use paxos_runtime::cluster::desired::{Desired, Step};
+use paxos_runtime::cluster::desired::{Desired, Step, new_voters};
 use paxos_runtime::node::{Common, Consistency, Waiter};
 use paxos_runtime::options::{check_advertised, split};
 use paxos_runtime::transport;

@@ -8,10 +8,9 @@ use super::cluster::Cluster;
 use crate::service::node::{OWN_TIMEOUT, of_replica};
 use crate::service::request::{Context, Error, Unavailable};
 use paxos_model::mvcc::{Command, Label, LabelKind, Maintenance};
-use paxos_model::replica::configuration::Role;
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::Settings;
-use paxos_runtime::cluster::desired::{Desired, Step};
+use paxos_runtime::cluster::desired::{Desired, Step, new_voters};
 use paxos_runtime::node::Common;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -37,13 +36,6 @@ struct Change {
     reached: Option<Arc<Settings>>,
     /// A step whose outcome is unknown, and the settings on which it is based.
     proposed: Option<(Arc<Settings>, Act<Command>)>,
-}
-
-/// The voters after `act`, if they are others than in `settings`.
-pub(super) fn new_voters<C: paxos_model::machine::Value>(settings: &Settings, act: &Act<C>) -> Option<Vec<(Id, Role)>> {
-    let Act::ChangeMembers { members, .. } = act else { return None };
-    let voters = Vec::from_iter(members.iter().copied().filter(|(_, role)| *role == Role::Voter));
-    (!settings.latest().voters().eq(voters.iter().map(|(node, _)| *node))).then_some(voters)
 }
 
 /// Whether `act`, and no other change of members or addresses, has led from `before` to `after`.

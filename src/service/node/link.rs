@@ -8,12 +8,12 @@
 use futures_util::future::{BoxFuture, Either, join};
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{FutureExt, StreamExt};
-use paxos_model::machine::Value;
 use paxos_model::mvcc::{Command, Mvcc, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, OperationId};
+use paxos_model::replica::message::OperationId;
 use paxos_runtime::RequestOf;
+pub(crate) use paxos_runtime::cluster::desired::of_replica;
 use paxos_runtime::cluster::history;
 use paxos_runtime::cluster::labels;
 use paxos_runtime::cluster::leases::{self, Timers};
@@ -179,18 +179,4 @@ impl<M: Hosted> LoopHandle for NodeHandle<M> {
     fn hand_over(&self, to: Option<Id>) {
         NodeHandle::hand_over(self, to);
     }
-}
-
-/// The same act for another machine, unless it has a command.
-pub(crate) fn of_replica<A: Value, B: Value>(act: Act<A>) -> Option<Act<B>> {
-    Some(match act {
-        Act::Apply(_) => return None,
-        Act::OpenSession => Act::OpenSession,
-        Act::ExpireSession(session) => Act::ExpireSession(session),
-        Act::ExpireUnused(since) => Act::ExpireUnused(since),
-        Act::RaiseLevel(settings) => Act::RaiseLevel(settings),
-        Act::ChangeSettings(changes) => Act::ChangeSettings(changes),
-        Act::ChangeMembers { based_on, members } => Act::ChangeMembers { based_on, members },
-        Act::Register { based_on, node, registration } => Act::Register { based_on, node, registration },
-    })
 }

@@ -5,6 +5,7 @@
 //! the settings change before the step is applied, the step has no effect and is planned again.
 
 use crate::Command;
+use paxos_model::machine::Value;
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::{Promotion, Registration};
@@ -55,7 +56,7 @@ fn members_of(settings: &Settings) -> Members {
 
 /// Refuses an address that another node has. The caller compares the addresses `rpc`.
 fn in_use(node: Id, known: &Registration, new: &Registration) -> Option<Step> {
-    let is_known = [&known.http, &known.rpc].contains(&&new.http);
+    let is_known = !new.http.is_empty() && [&known.http, &known.rpc].contains(&&new.http);
     let address = if is_known { &new.http } else { Some(&new.rpc).filter(|rpc| **rpc == known.http)? };
     Some(Step::Refused(format!("node {} has {address} already", usize::from(node))))
 }
@@ -80,6 +81,12 @@ impl Desired {
 
     /// The next step. `is_complete` says that the latest change of the members is.
     pub fn next_step(&self, settings: &Settings, is_complete: bool) -> Step {
+        self.step(settings, is_complete, |node| format!("kv member remove {node}"))
+    }
+
+    /// The same, where refusals tell the `removal` of a member in the caller's terms.
+    #[doc(hidden)]
+    pub fn step(&self, settings: &Settings, is_complete: bool, removal: fn(usize) -> String) -> Step {
         let members = members_of(settings);
         let registration = |node| settings.registration(node).cloned().unwrap_or_default();
 
@@ -101,7 +108,7 @@ impl Desired {
                     promotion: *promotion,
                     ..Default::default()
                 };
-                self.add(settings, &members, new, *is_told, is_complete)
+                self.add(settings, &members, (new, *is_told), is_complete, removal)
             }
             Desired::Votes(node) => {
                 let known = registration(*node);
@@ -148,7 +155,14 @@ impl Desired {
     }
 
     /// The next step towards a node at the addresses of `new`.
-    fn add(&self, settings: &Settings, members: &Members, new: Registration, is_told: bool, is_complete: bool) -> Step {
+    fn add(
+        &self,
+        settings: &Settings,
+        members: &Members,
+        (new, is_told): (Registration, bool),
+        is_complete: bool,
+        removal: fn(usize) -> String,
+    ) -> Step {
         let promotion = new.promotion;
         let votes = |node| Step::Refused(format!("node {} has this address, and votes already", usize::from(node)));
         let of_members = || settings.registered.iter().filter(|(node, _)| members.contains_key(node));
@@ -180,7 +194,8 @@ impl Desired {
             if let Some((other, _)) = of_members().find(replaces) {
                 let other = usize::from(*other);
                 return Step::Refused(format!(
-                    "node {other} is to replace node {number} already; `kv member remove {other}` ends that"
+                    "node {other} is to replace node {number} already; `{}` ends that",
+                    removal(other)
                 ));
             }
         }
@@ -189,8 +204,9 @@ impl Desired {
                 (Some(Role::Voter), None) if promotion == Promotion::Votes => Step::Done(*node),
                 (Some(Role::Voter), _) => votes(*node),
                 _ if matches!(known.promotion, Promotion::Replaces(_)) => Step::Refused(format!(
-                    "node {0} has this address, and is to replace another one; `kv member remove {0}` ends that",
-                    usize::from(*node)
+                    "node {0} has this address, and is to replace another one; `{1}` ends that",
+                    usize::from(*node),
+                    removal(usize::from(*node))
                 )),
                 _ => register(settings, *node, Registration { promotion, ..known.clone() }),
             };
@@ -282,6 +298,29 @@ impl Desired {
         }
         (voters(&before), voters(&after))
     }
+}
+
+/// The voters after `act`, if they are others than in `settings`.
+#[doc(hidden)]
+pub fn new_voters<C: Value>(settings: &Settings, act: &Act<C>) -> Option<Vec<(Id, Role)>> {
+    let Act::ChangeMembers { members, .. } = act else { return None };
+    let voters = Vec::from_iter(members.iter().copied().filter(|(_, role)| *role == Role::Voter));
+    (!settings.latest().voters().eq(voters.iter().map(|(node, _)| *node))).then_some(voters)
+}
+
+/// The same act for another machine; `None` if it has a command.
+#[doc(hidden)]
+pub fn of_replica<A: Value, B: Value>(act: Act<A>) -> Option<Act<B>> {
+    Some(match act {
+        Act::Apply(_) => return None,
+        Act::OpenSession => Act::OpenSession,
+        Act::ExpireSession(session) => Act::ExpireSession(session),
+        Act::ExpireUnused(since) => Act::ExpireUnused(since),
+        Act::RaiseLevel(settings) => Act::RaiseLevel(settings),
+        Act::ChangeSettings(changes) => Act::ChangeSettings(changes),
+        Act::ChangeMembers { based_on, members } => Act::ChangeMembers { based_on, members },
+        Act::Register { based_on, node, registration } => Act::Register { based_on, node, registration },
+    })
 }
 
 #[cfg(test)]

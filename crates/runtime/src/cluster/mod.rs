@@ -15,9 +15,12 @@ pub mod maintenance;
 mod members;
 pub mod promote;
 #[doc(hidden)]
+#[cfg(feature = "server")]
 pub mod questions;
 #[doc(hidden)]
 pub mod quotas;
+#[doc(hidden)]
+pub mod recovery;
 pub(crate) mod register;
 pub mod removal;
 #[doc(hidden)]
@@ -25,5 +28,7 @@ pub mod repair;
 pub mod replacement;
 pub(crate) mod scrubbing;
 pub(crate) mod slow_disk;
+#[cfg(feature = "server")]
+mod stopped_node;
 
 pub use members::{Member, Members};

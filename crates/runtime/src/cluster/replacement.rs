@@ -2,38 +2,28 @@
 //!
 //! The operator declares the loss with `node replace` at a peer. When the new store, the
 //! *newcomer*, calls that peer, this file takes the steps that [`paxos_model::identity`] demands
-//! before it may vote. It also has the checks with which the command refuses a hopeless attempt.
+//! before it may vote.
 
-use crate::StoredOf;
+#[cfg(feature = "server")]
+pub use super::stopped_node::StoppedNode;
 use crate::cluster::maintenance::{submit, submit_apart};
-use crate::cluster::questions::{Asker, allowance_in, ask, get, why_refused};
+#[cfg(feature = "server")]
 pub use crate::compat::start::check;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::{Consistency, NodeHandle};
-use crate::options::{NodeConfig, Options};
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
-use crate::tls;
-use paxos_model::identity::{self, Step, succession};
-use paxos_model::kv::Kv;
+use paxos_model::identity::Step;
 use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{Act, Done};
-use paxos_model::replica::operation::entry_level;
-use paxos_model::replica::{Replica, State};
-use serde_json::Value;
-use stateright::actor::{Actor, Id, Out};
+use stateright::actor::Id;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
 /// How long one attempt to become certain may take, in milliseconds.
 const TIMEOUT_MS: u32 = 2000;
-/// How long a node may take to find out whether it is ready, at least.
-const READY_TIME: Duration = Duration::from_secs(1);
-/// The error code of a node that is up to date, but whose store a peer refuses.
-const STORE_REFUSED: &str = "store_refused";
 /// The most steps for one newcomer, before it must call again.
 const STEPS_MAX: usize = 16;
 /// The pause while a change of the members completes.
@@ -92,145 +82,4 @@ async fn read_index<M: Hosted>(node: &NodeHandle<M>) -> Option<Slot> {
     let barrier = node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(TIMEOUT_MS)).ok()?;
     node.ring();
     barrier.await.ok()
-}
-
-/// Asks `/readyz` whether the node at `address` has applied everything that was chosen before this
-/// call. An error says why not.
-///
-/// The error code [`STORE_REFUSED`] counts as success: it means that the asked node is up to date,
-/// but that some peer still refuses its new store.
-fn is_up_to_date(address: &str, asker: &Asker) -> Result<(), String> {
-    let allowance = ask(address, "/status", asker).map(|status| allowance_in(&status)).unwrap_or_default();
-    let path = format!("/readyz?timeout_ms={}", (READY_TIME + allowance).as_millis());
-    match get(address, &path, &Asker { allowance, ..asker.clone() })? {
-        (200, _) => Ok(()),
-        (_, body) if body["code"] == STORE_REFUSED => Ok(()),
-        (status, body) => Err(why_refused(status, &body)),
-    }
-}
-
-/// What a stopped node knows of its cluster, from a replay of its stored log.
-#[doc(hidden)]
-pub struct StoppedNode<'a, M: Hosted = Kv> {
-    config: &'a Options,
-    /// The members of the configuration file; none if the node has joined.
-    file: &'a [NodeConfig],
-    number: usize,
-    /// The store holds the decision of every slot below this one.
-    decided: Slot,
-    replica: Replica<M>,
-    state: State<M>,
-}
-
-impl<'a, M: Hosted> StoppedNode<'a, M> {
-    /// Replays `stored`, the durable state of node `number`. For a node that `has_joined`, the
-    /// nodes of `config` do not count.
-    pub fn new(config: &'a Options, (number, has_joined): (usize, bool), stored: Option<&StoredOf<M>>) -> Self {
-        let file = if has_joined { &[] } else { &config.nodes[..] };
-        let replica = Replica::new(Configuration::of_voters(file.len()), config.of_replica());
-        let state = replica.on_start(Id::from(number), &stored.cloned(), &mut Out::new());
-        StoppedNode { config, file, number, decided: stored.map_or(0, |stored| stored.decided), replica, state }
-    }
-
-    fn members(&self) -> &Configuration {
-        self.state.executor.configurations(&self.replica.configurations).latest().1
-    }
-
-    /// Whether `node` is a member.
-    pub fn is_member(&self, node: u64) -> bool {
-        self.members().members.contains_key(&Id::from(node as usize))
-    }
-
-    /// Whether this node has every answered write, since it and `peer` are the only voters.
-    pub fn is_pair(&self, peer: usize) -> bool {
-        identity::is_pair(&self.replica, &self.state, self.number.into(), peer.into())
-    }
-
-    /// Whether `--accept-lost-writes` may be obeyed. A vote may be for a raise of the level.
-    pub fn may_accept_lost_writes(&self) -> bool {
-        let voted = self.state.durable.log.range(self.decided..).map(|(_, entry)| entry_level::<M>(entry));
-        let level = voted.fold(self.state.executor.level(), u32::max);
-        succession::may_accept_lost_writes(level)
-    }
-
-    /// The addresses of `node` for peers and for clients: those in the file, then those in the log.
-    fn addresses(&self, node: usize) -> impl Iterator<Item = (String, String)> {
-        let in_file = self.file.get(node).map(|known| (known.rpc.clone(), known.store.clone()));
-        let in_log = self.state.executor.settings.as_ref().and_then(|settings| settings.registration(node.into()));
-        let in_log = in_log.map(|known| (known.rpc.to_string(), known.http.to_string()));
-        let in_log = in_log.filter(|addresses| in_file.as_ref().is_none_or(|listed| listed.1 != addresses.1));
-        in_file.into_iter().chain(in_log)
-    }
-
-    /// The first address at which `node` answers, and its status. A file may keep the old address
-    /// of a node that has moved.
-    fn find(&self, node: usize, asker: &Asker) -> Result<(String, Value), String> {
-        let mut tried = Vec::new();
-        for (_, address) in self.addresses(node) {
-            match ask(&address, "/status", asker) {
-                Ok(status) => return Ok((address, status)),
-                Err(why) => tried.push(format!("{address} ({why})")),
-            }
-        }
-        Err(if tried.is_empty() { "any known address".into() } else { tried.join(" or at ") })
-    }
-
-    fn asker(&self) -> Result<Asker, String> {
-        let (address, _) = self.addresses(self.number).next().unwrap_or_default();
-        let open =
-            |options| tls::open(self.config, (options, self.config.serving.tls.clone()), self.number as u64, &address);
-        let tls = self.config.tls.as_ref().map(open).transpose()?.map(Arc::new);
-        Ok(Asker { tls, token: self.state.executor.machine.token_of_nodes(), ..Asker::default() })
-    }
-
-    /// The status of `peer`, if it runs on the store `known`.
-    pub fn status_on(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
-        let status = self.find(peer, &self.asker()?).ok().map(|(_, status)| status);
-        Ok(status.filter(|status| status["store"] == known.to_string()))
-    }
-
-    /// Fails if `peer` runs on the store `known`, so that there is nothing to replace.
-    pub fn check_is_lost(&self, peer: usize, known: StoreId) -> Result<(), String> {
-        match self.status_on(peer, known)? {
-            Some(status) if status["fenced"].is_null() => {
-                Err(format!("node {peer} runs, and still has the store that it always had"))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Checks that it is safe to tell this node that `peer` has a new store. `known` is the ID of
-    /// the peer's old store. An error names the violated rule and the remedy.
-    pub fn check(&self, peer: usize, known: StoreId) -> Result<(), String> {
-        let (index, decided, members) = (self.number, self.decided, self.members());
-        if !self.is_member(peer as u64) {
-            return Err(format!("node {peer} was removed, and comes back under a new number: see `kv member add`"));
-        }
-        self.check_is_lost(peer, known)?;
-        let asker = &self.asker()?;
-        let others: Vec<usize> =
-            members.voters().map(usize::from).filter(|other| ![index, peer].contains(other)).collect();
-        for other in &others {
-            let (address, status) = self.find(*other, asker).map_err(|tried| {
-                let why = "and may be the only one that has some writes";
-                format!("node {other} does not answer at {tried}, {why}. Start it first")
-            })?;
-            if let Some(why) = status["fenced"].as_str() {
-                return Err(format!("node {other} is fenced, so no majority can admit a new store: {why}"));
-            }
-            let catch_up =
-                format!("start node {index}, wait until /readyz answers 200 at node {other}, and stop it again");
-            // Check that `other` is up to date. Its `/readyz` needs a quorum, but this node is
-            // stopped and `peer` has lost its store. So ask `/readyz` only if the remaining nodes
-            // form a majority. Otherwise, require that `other` is at most `window` decided slots
-            // behind this node.
-            if others.len() > members.voters().count() / 2 {
-                is_up_to_date(&address, asker)
-                    .map_err(|why| format!("node {other} is not ready (it says: {why}): {catch_up}"))?;
-            } else if status["decided"].as_u64().unwrap_or(0).saturating_add(self.config.window) < decided {
-                return Err(format!("node {other} lacks writes that node {index} has: {catch_up}"));
-            }
-        }
-        Ok(())
-    }
 }

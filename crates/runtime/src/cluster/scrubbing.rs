@@ -5,6 +5,7 @@ use crate::identity::pin_files;
 use crate::node::health::vitals::Vitals;
 use crate::node::no_thread;
 use crate::storage::scrub::{Scrub, Stop};
+use crate::telemetry::group;
 use crate::telemetry::log_throttle;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use std::sync::Arc;
@@ -24,11 +25,17 @@ pub(crate) struct Scrubbing {
 }
 
 impl Scrubbing {
-    pub(crate) fn start(scrub: Scrub, vitals: Arc<Vitals>, node: u64) -> Result<Scrubbing, String> {
+    pub(crate) fn start(
+        scrub: Scrub,
+        vitals: Arc<Vitals>,
+        node: u64,
+        remedy: &'static str,
+    ) -> Result<Scrubbing, String> {
         let (runs, ends) = bounded(0);
         let scrubbing = Scrubbing { scrub: Arc::new(scrub), vitals: vitals.clone(), _runs: runs };
-        let (scrub, thread) = (scrubbing.scrub.clone(), std::thread::Builder::new().name("scrub".into()));
-        thread.spawn(move || run(&scrub, &vitals, node, &ends)).map_err(|error| no_thread(&error))?;
+        let scrub = scrubbing.scrub.clone();
+        group::spawn("scrub", move || run(&scrub, &vitals, (node, remedy), &ends))
+            .map_err(|error| no_thread(&error))?;
         Ok(scrubbing)
     }
 
@@ -42,12 +49,12 @@ impl Scrubbing {
     }
 }
 
-fn run(scrub: &Scrub, vitals: &Vitals, node: u64, ends: &Receiver<()>) {
+fn run(scrub: &Scrub, vitals: &Vitals, (node, remedy): (u64, &str), ends: &Receiver<()>) {
     let pause = |time| {
         vitals.set_files_aside(scrub.has_files_aside());
         ends.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
     };
-    let (mut wait, passes) = (PAUSE_MIN, metrics::counter!("paxos_scrubs_total", "node" => node.to_string()));
+    let (mut wait, passes) = (PAUSE_MIN, metrics::counter!("paxos_scrubs_total", group::labels(&[("node", &node)])));
     passes.increment(0);
     while pause(wait) {
         let (begin, in_pins) = (Instant::now(), || pin_files::damage(|name| scrub.read(name)));
@@ -63,7 +70,7 @@ fn run(scrub: &Scrub, vitals: &Vitals, node: u64, ends: &Receiver<()>) {
             }
         };
         match (vitals.set_damage(damage.clone()), damage) {
-            (None, Some(why)) => tracing::error!(why, "the data directory is damaged: `kv doctor` says what to do"),
+            (None, Some(why)) => tracing::error!(why, "the data directory is damaged: {remedy}"),
             (Some(_), None) => tracing::warn!("the damaged data has been overwritten or dropped. Check this disk"),
             _ => {}
         }

@@ -1,11 +1,9 @@
 //! The functions that start a node from a [`Config`], and return errors as text.
 
 use super::config::Config;
-use crate::Stored;
 use crate::addresses::{Listeners, NodeSockets};
 use crate::cluster::history;
 use crate::cluster::leases::{self, Timers};
-use crate::cluster::replacement::StoppedNode;
 use crate::errors::Failure;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
@@ -15,12 +13,13 @@ use crate::options::Limits;
 use crate::options::Options;
 use crate::running::{self, NodeIdentity, Running};
 use crate::storage::disk::DiskStore;
-use crate::storage::identity::StoreId;
 use crate::storage::{OpenError, Store};
 use crate::telemetry::trace::Trace;
 use crate::transport::udp::{self, UdpSockets};
 use crate::transport::{AddressBook, PeerQueues, tcp};
 use crate::transport::{Kind, Network};
+#[cfg(feature = "server")]
+use crate::{Stored, cluster::replacement::StoppedNode, storage::identity::StoreId};
 use futures_util::future::BoxFuture;
 use paxos_model::mvcc::Mvcc;
 use std::path::Path;
@@ -84,6 +83,7 @@ impl<M: Hosted> Running<M> {
 
 /// Checks that it is safe to tell the stopped node `index` that `peer` has a new store.
 /// `stored` is the node's durable state.
+#[cfg(feature = "server")]
 pub fn check(
     config: &Config,
     index: usize,

@@ -1,7 +1,11 @@
 //! Fences and refusals in words, each with its remedy.
 
+use crate::advice::EMBEDDED_WITHOUT_DISK;
 use crate::advice::Setup;
+use crate::wire::rejection::Rejection;
 use paxos_model::identity::{Fence, History, Holder, Identity, Origin, Refusal, View};
+
+const JOIN_AGAIN: &str = "To bring it back, call `Handle::add` at a member, and `Node::join` with a new directory";
 
 /// Why the node neither votes nor serves, if that is so, and what to do.
 pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> Option<String> {
@@ -33,6 +37,9 @@ pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> O
             )
         });
     };
+    if setup.is_embedded {
+        return Some(of_embedded(fence, identity.is_paused(view)));
+    }
     let is_in_log = matches!(fence, Fence::OtherStore { holder: Some(Holder::Registered(..)), .. });
     let replace = || setup.without_its_disk(record.cluster.is_none() && !is_in_log);
     let keep = || {
@@ -80,15 +87,15 @@ pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> O
             setup.unfence()
         )
     });
-    Some(format!("{}. {remedy}{}", cause(fence), as_new.unwrap_or_default()))
+    Some(format!("{}. {remedy}{}", cause(fence, false), as_new.unwrap_or_default()))
 }
 
 /// For commands that find a fence in a data directory, and don't know how its node is started.
 pub(crate) fn of_fence(fence: Fence) -> String {
-    format!("{}. While it runs, its log and `kv doctor` print the commands that end this", cause(fence))
+    format!("{}. While it runs, its log and `kv doctor` print the commands that end this", cause(fence, false))
 }
 
-fn cause(fence: Fence) -> String {
+fn cause(fence: Fence, is_embedded: bool) -> String {
     let number = usize::from;
     match fence {
         Fence::OtherStore { witness, .. } => format!("node {} knows another store under its number", number(witness)),
@@ -103,7 +110,8 @@ fn cause(fence: Fence) -> String {
         Fence::Removed => "it was removed from the cluster, and can be switched off".into(),
         Fence::Damaged { .. } => "its store is damaged, and it asks its peers for a repair".into(),
         Fence::Succeeded { witness } => format!(
-            "`node recover` has replaced its cluster, and the new one answers at the address of node {}",
+            "{} has replaced its cluster, and the new one answers at the address of node {}",
+            if is_embedded { "a recovery" } else { "`node recover`" },
             number(witness)
         ),
         _ => format!("{fence:?}"),
@@ -121,8 +129,8 @@ pub(crate) fn of_refusal(refusal: Refusal, (refuser, refused): (u64, u64)) -> Op
                 "a copy of the data directory of node {refused} was started, and node {refuser} has admitted that one"
             )
         }
-        Refusal::PeerExcluded => format!("node {refused} is fenced: its /status says why"),
-        Refusal::Excluded => format!("node {refuser} is fenced, or node {refused} refuses its store: /status says why"),
+        Refusal::PeerExcluded => format!("node {refused} is fenced: its log says why"),
+        Refusal::Excluded => format!("node {refuser} is fenced, or node {refused} refuses its store: its log says why"),
         Refusal::BelowFloor => {
             format!(
                 "node {refuser} has a new store, and waits until node {refused} has stored what the lost one voted on"
@@ -130,4 +138,29 @@ pub(crate) fn of_refusal(refusal: Refusal, (refuser, refused): (u64, u64)) -> Op
         }
         _ => return None,
     })
+}
+
+fn of_embedded(fence: Fence, is_paused: bool) -> String {
+    let remedy = match fence {
+        Fence::Removed | Fence::Succeeded { .. } => JOIN_AGAIN,
+        _ => &format!("If its own disk exists, start it on that. {EMBEDDED_WITHOUT_DISK}"),
+    };
+    let pause = if is_paused { ". It pauses until the calls of that cluster end" } else { "" };
+    format!("{}{pause}. {remedy}", cause(fence, true))
+}
+
+/// The text of `rejection` has the server's commands.
+pub(crate) fn of_rejection(rejection: &Rejection, setup: &Setup) -> String {
+    match rejection {
+        _ if !setup.is_embedded => rejection.to_string(),
+        Rejection::Certificate(node) => format!("the certificate of node {node} does not name the host of its address"),
+        Rejection::Removed(node) => format!("node {node} was removed from the cluster. {JOIN_AGAIN}"),
+        Rejection::Store(node) => {
+            format!("node {node} has another disk than before. If that is lost, call `Handle::replace`")
+        }
+        Rejection::Level(level, _) => {
+            format!("the cluster has feature level {level}, which the sender's state machine lacks: upgrade the sender")
+        }
+        _ => rejection.to_string(),
+    }
 }

@@ -13,7 +13,7 @@
 //! | the digest of its founders | the same |
 //! | whether it reads probes | flow control |
 //! | whether it lacks a quorum, and how much data it has | feature level 4 |
-//! | whether it reads delegations | release 0.5.0 |
+//! | whether it reads delegations, the kind of its digests | release 0.5.0 |
 //!
 //! An answer has `Ok` before its `Hello`, or else is a [`Rejection`]. A caller that sent an
 //! addendum, and is refused for a store, gets a whole handshake after the rejection: it may be
@@ -26,6 +26,7 @@ use crate::wire::codec::Hello;
 use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::HELLO_MAX;
 use crate::wire::versions::Versions;
+use paxos_model::encoding::DigestKind;
 use paxos_model::identity::succession::Predecessors;
 use paxos_model::identity::{Abandoned, Greeting, Refusal, Testimony};
 use paxos_model::replica::registration::TEXT_MAX;
@@ -68,6 +69,7 @@ pub(crate) struct Handshake {
     pub(crate) extent: Option<Extent>,
     /// Whether the sender reads the frames of `node/requests/delegation.rs`.
     pub(crate) reads_delegations: bool,
+    pub(crate) digests: DigestKind,
 }
 
 fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
@@ -104,6 +106,7 @@ impl Handshake {
             lacks_quorum: take(rest).unwrap_or_default(),
             extent: take(rest).unwrap_or_default(),
             reads_delegations: take(rest).unwrap_or_default(),
+            digests: take(rest).unwrap_or_default(),
         })
     }
 
@@ -120,6 +123,7 @@ impl Handshake {
                 &(&hosts, self.draft, self.successor, self.reads_reports, &self.predecessors, self.founders),
             );
             let whole = append(whole, &(self.reads_probes, self.lacks_quorum, self.extent, self.reads_delegations));
+            let whole = if self.digests == DigestKind::default() { whole } else { append(whole, &self.digests) };
             if whole.len() <= HELLO_MAX || hosts.pop_first().is_none() {
                 return whole;
             }

@@ -2,6 +2,7 @@
 //! other, so both must tell the operator enough to see which one has the data.
 
 use super::refused_stores::REPEATED_WITHIN;
+use crate::advice::Setup;
 use crate::machine::{Extent, Hosted};
 use crate::node::NodeHandle;
 use crate::util::mutex::Mutex;
@@ -79,13 +80,14 @@ impl OtherClusters {
         self.noted.notify_one();
     }
 
-    pub(crate) fn note(&self, own: ClusterSketch, other: ClusterSketch) {
+    pub(crate) fn note(&self, setup: Option<&Setup>, own: ClusterSketch, other: ClusterSketch) {
         let heard = &mut *self.recent();
         let before = heard.others.extract_if(.., |(_, known)| known.address == other.address).last();
         if heard.others.len() < NODES_MAX {
             if before.is_none_or(|(_, known)| known.extent.is_none() && other.extent.is_some()) {
+                let hint = if setup.is_some_and(|it| it.is_embedded) { "" } else { ": see `kv doctor`" };
                 tracing::warn!(
-                    "this node, {own}, refuses a node of another cluster, {other}. Either may have your data: see `kv doctor`"
+                    "this node, {own}, refuses a node of another cluster, {other}. Either may have your data{hint}"
                 );
             }
             heard.others.push((Instant::now(), other));

@@ -225,6 +225,12 @@ impl Pins {
         self.fence().is_some() && self.lock().identity.record().clone().init(true)
     }
 
+    /// Whether this node has a fence that does not end by itself.
+    #[doc(hidden)]
+    pub fn is_fenced_for_good(&self) -> bool {
+        self.fence().is_some() && !self.apply(|identity, view| identity.is_paused(view))
+    }
+
     /// Says whose pins these are. A store that has no record gets one.
     pub(crate) fn adopt(&self, (node, store): (u64, StoreId), opened: Opened) -> Result<(), String> {
         let (mut state, history) = (self.lock(), opened.history());

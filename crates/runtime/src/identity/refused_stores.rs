@@ -162,6 +162,10 @@ impl RefusedStores {
 fn advice(setup: &Setup, peer: u64, reason: Reason) -> String {
     let this_node = setup.node;
     match reason {
+        Reason::Unexpected | Reason::NotEmpty | Reason::Copy if setup.is_embedded => format!(
+            "node {peer} has another disk than before, or a copy, and this node refuses it. Give it the disk that it \
+             had. If that is lost, call `Handle::replace`"
+        ),
         Reason::Unexpected if setup.is_etcd() => format!(
             "node {peer} has another store than before, and this node refuses it. Give it the disk that it had. If \
              that is lost, `kv doctor` prints the commands that replace the member"

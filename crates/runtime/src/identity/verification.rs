@@ -80,6 +80,7 @@ impl AddressBook {
             reads_reports: true,
             reads_probes: true,
             reads_delegations: true,
+            digests: pins.versions.of(self.me.from).digests,
             lacks_quorum,
             extent: pins.extent(),
             predecessors: pins.predecessors(),
@@ -129,7 +130,9 @@ impl AddressBook {
         }
         pins.conclude(&greeting, judged)?;
         pins.refused.other_clusters.forget(&told.address);
-        pins.versions.note(hello.from, |it| (it.draft, it.reads_reports) = (peer.draft, peer.reads_reports));
+        pins.versions.note(hello.from, |it| {
+            (it.draft, it.reads_reports, it.digests) = (peer.draft, peer.reads_reports, peer.digests)
+        });
         pins.predecessors.adopt(&peer.predecessors);
         pins.versions.admit(hello.from, *versions).map_err(Refused::Outright)?;
         let mut state = pins.lock();
@@ -203,7 +206,10 @@ impl AddressBook {
             Refused::Store(refusal) => explanation::of_refusal(*refusal, (self.me.from, hello.from)),
             Refused::Outright(_) => None,
         };
-        advice.map(|(_, why)| why).or(in_words).unwrap_or_else(|| rejection.to_string())
+        advice
+            .map(|(_, why)| why)
+            .or(in_words)
+            .unwrap_or_else(|| explanation::of_rejection(&rejection, pins.refused.setup_of(self.me.from)))
     }
 }
 
@@ -232,6 +238,7 @@ impl Pins {
         }
         if is_foreign {
             self.refused.other_clusters.note(
+                self.refused.setup.get(),
                 ClusterSketch { address: self.roster.own_address(), cluster_id: record.cluster, extent: self.extent() },
                 ClusterSketch { address: peer.told.address.clone(), cluster_id: greeting.cluster, extent: peer.extent },
             );

@@ -28,6 +28,7 @@ pub(super) fn key_on_disk(key: &str) -> &[u8] {
 
 impl Hosted for Kv {
     const NAME: &'static str = "kv";
+    const IS_BUILT_IN: bool = true;
 
     fn probe() -> Query {
         Query::Get(Arc::default())

@@ -1,10 +1,9 @@
 //! The laws of [`Hosted`], on which the disk relies.
 
 use super::Hosted;
+use super::readable::{KEY_MAX, check_command, check_item, check_reply};
 use std::collections::BTreeMap;
 
-/// LMDB takes no longer keys.
-const KEY_MAX: usize = 511;
 /// How many commands are applied.
 const STEPS: usize = 200;
 
@@ -26,8 +25,12 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
     let steps = (0..STEPS).filter(|step| commands.len() < 2 || step % (2 * commands.len() + 1) != 0);
     for command in steps.filter_map(|step| commands.get(step % commands.len().max(1))) {
         let before = machine.clone();
-        machine.apply(command);
+        let reply = machine.apply(command);
         let why = misreported(&before, &machine).or_else(|| miswritten(&machine));
+        let why = why.or_else(|| {
+            let items = || machine.items(None).try_for_each(|(place, item)| check_item::<M>(&place, &item));
+            check_command::<M>(command).and(check_reply::<M>(&reply)).and_then(|()| items()).err()
+        });
         if let Some(why) = why {
             return Some(format!("{why}\nafter {command:?}, in the state {before:?}"));
         }

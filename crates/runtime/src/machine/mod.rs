@@ -35,12 +35,16 @@ mod counts;
 mod kv;
 mod laws;
 pub(crate) mod mvcc;
+#[doc(hidden)]
+pub mod readable;
 mod serials;
 pub(crate) mod sizes;
 #[doc(hidden)]
 pub mod users;
 
 pub use laws::broken_law;
+#[doc(inline)]
+pub use paxos_model::encoding::{COMMAND_MAX, ITEM_MAX};
 
 #[doc(hidden)]
 pub use counts::OperationCounts;
@@ -54,8 +58,6 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// The largest command of a machine of one's own, by [`StateMachine::size`], and the largest item.
-pub const COMMAND_MAX: usize = 1 << 20;
 /// A key of a table has at most this many bytes. LMDB allows 511.
 const KEY_BYTES_MAX: usize = 480;
 
@@ -90,12 +92,23 @@ pub struct Extent {
 
 /// A state machine that nodes run.
 ///
-/// Only `NAME` and `probe` are required. The defaults for the rest suit a state of up to some ten
-/// thousand items. For a larger state, implement [`Hosted::changes`], because its default compares
-/// all items at every snapshot.
+/// Only `NAME` and `probe` are required. A machine that knows what has changed can shorten the
+/// pause of a snapshot by implementing [`Hosted::changes`].
 pub trait Hosted: StateMachine {
     /// The name of the machine. A node refuses the stores of another machine, and its nodes.
     const NAME: &'static str;
+
+    /// Raise this if a new version of the machine has other items for the same log. Embedded nodes
+    /// compare their states only with peers of the same version.
+    const VERSION: u32 = 0;
+
+    /// Whether this is the key-value store, whose clones are cheap and whose values are readable.
+    #[doc(hidden)]
+    const IS_BUILT_IN: bool = false;
+
+    /// Whether `paxos-embed` runs it. The server's commands are then no remedy.
+    #[doc(hidden)]
+    const IS_EMBEDDED: bool = false;
 
     /// How deeply the parts of a message may be nested: fields, elements and the contents of
     /// variants count. Set it if a type of the machine is recursive, or a peer can overflow the
@@ -172,6 +185,12 @@ pub trait Hosted: StateMachine {
         Intake::default()
     }
 
+    /// What background tasks get in place of this machine, beside the sessions and settings.
+    #[doc(hidden)]
+    fn for_tasks(&self) -> Self {
+        self.clone()
+    }
+
     /// How much data this state has. It may look at all of it.
     #[doc(hidden)]
     fn extent(&self) -> Option<Extent> {
@@ -201,7 +220,7 @@ pub trait Hosted: StateMachine {
 
     /// Whether the snapshot of another node may have this item, or go on after this place.
     fn is_allowed_at(place: &Self::Place, item: Option<&Self::Item>) -> bool {
-        item.is_none_or(|item| Self::item_size(place, item) <= COMMAND_MAX)
+        item.is_none_or(|item| Self::item_size(place, item) <= ITEM_MAX)
     }
 
     /// About how many bytes of memory `command` takes. Queues are bounded by it.

@@ -29,6 +29,7 @@ const TABLES: u8 = 0xfe;
 
 impl Hosted for Mvcc {
     const NAME: &'static str = Kv::NAME;
+    const IS_BUILT_IN: bool = true;
     /// A nested transaction takes three levels.
     const NESTING_MAX: usize = 32 + 3 * DEPTH_MAX;
 

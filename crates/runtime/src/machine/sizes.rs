@@ -15,6 +15,8 @@ use stateright::actor::Id;
 
 /// What a request, operation or message takes beside its keys and values.
 pub(crate) const OVERHEAD_BYTES: usize = 128;
+/// A decoder counts an element once for each this many bytes that it takes in memory.
+pub(crate) const ELEMENT_BYTES: usize = 80;
 
 /// About how many bytes of memory `request` takes.
 pub(crate) fn of_request<M: Hosted>(request: &RequestOf<M>) -> usize {

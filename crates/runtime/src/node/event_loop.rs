@@ -12,6 +12,7 @@ use super::health::leadership::Leadership;
 use super::health::member_events;
 use super::health::peer_contact::PeerContact;
 use super::health::vitals::{EventKind, OfLoop};
+use super::kept_log::KeptLog;
 use super::memory_guard::MemoryGuard;
 use super::stale_snapshot::StaleSnapshot;
 use crate::errors::Failure;
@@ -19,6 +20,7 @@ use crate::machine::Hosted;
 use crate::memory::Pressure;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError};
 use paxos_model::identity::Participation;
+use paxos_model::replica::Options;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::settings::Settings as CommonSettings;
@@ -61,7 +63,9 @@ pub(super) struct EventLoop<M: Hosted> {
     memory_due: Instant,
     memory_guard: MemoryGuard,
     stale_snapshot: StaleSnapshot,
-    resend: Duration,
+    kept_log: KeptLog,
+    disagreement: differing_state::Disagreement<M>,
+    options: Options,
 }
 
 impl<M: Hosted> EventLoop<M> {
@@ -91,7 +95,9 @@ impl<M: Hosted> EventLoop<M> {
             vitals_due: begin,
             memory_due: begin,
             stale_snapshot: StaleSnapshot::new(begin),
-            resend: options.resend,
+            kept_log: KeptLog::default(),
+            disagreement: Default::default(),
+            options: options.clone(),
         };
         new.follow_admission();
         new
@@ -181,7 +187,10 @@ impl<M: Hosted> EventLoop<M> {
         if now >= self.memory_due {
             self.memory_due = now + if pressure == Pressure::Tight { TIGHT_INTERVAL } else { CHECK_INTERVAL };
             self.memory_guard.follow(&self.signals.stays_out, now);
-            if pressure >= Pressure::Tight || self.stale_snapshot.is_due(self.driver.state(), now) {
+            let has_long_log =
+                M::IS_EMBEDDED && !M::IS_BUILT_IN && self.kept_log.is_due(self.driver.state(), &self.options, now);
+            self.router.vitals.no_snapshot.send_replace(self.kept_log.fault.clone());
+            if has_long_log || pressure >= Pressure::Tight || self.stale_snapshot.is_due(self.driver.state(), now) {
                 self.driver.free_log();
             }
         }
@@ -324,6 +333,8 @@ impl<M: Hosted> EventLoop<M> {
     fn publish_vitals(&mut self, now: Instant) {
         if now >= self.vitals_due {
             self.vitals_due = now + CHECK_INTERVAL;
+            self.router.vitals.missed.send_replace(self.contact.missed());
+            self.router.vitals.disagreement.store(self.disagreement.follow(self.driver.state()));
             if self.driver.state().following.is_some() {
                 self.router.vitals.leader_known_at.store(Some(now));
             }
@@ -331,9 +342,10 @@ impl<M: Hosted> EventLoop<M> {
             let (durable, heard, silent_time) =
                 (&self.driver.state().durable, self.contact.last_heard(), self.contact.silent_time);
             let votes = durable.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
-            self.router
-                .vitals
-                .publish(OfLoop { heard, silent_time, resend: self.resend, decided: durable.decided, votes }, now);
+            self.router.vitals.publish(
+                OfLoop { heard, silent_time, resend: self.options.resend, decided: durable.decided, votes },
+                now,
+            );
         }
     }
 
@@ -353,7 +365,7 @@ impl<M: Hosted> EventLoop<M> {
                     .into_iter()
                     .for_each(|text| self.router.vitals.note_event(EventKind::Other, text));
             }
-            self.differences.look(settings);
+            self.differences.look(settings, M::IS_EMBEDDED);
             self.contact.follow(settings.latest().members.keys().copied(), now());
         }
         self.publish.common.send_replace(common);
@@ -377,5 +389,12 @@ impl<M: Hosted> EventLoop<M> {
             self.status = node;
         }
         differs
+    }
+}
+
+/// A node that has ended leads nobody, even if it has panicked.
+impl<M: Hosted> Drop for EventLoop<M> {
+    fn drop(&mut self) {
+        self.publish.status.send_modify(|status| (status.role, status.leader) = ("follower", None));
     }
 }

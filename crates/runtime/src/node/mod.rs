@@ -42,6 +42,8 @@ pub mod fake;
 mod flow;
 mod handle;
 pub(crate) mod health;
+#[doc(hidden)]
+pub mod kept_log;
 mod memory_guard;
 mod notifier;
 pub(crate) mod requests;

@@ -16,12 +16,13 @@ use crate::errors::Failure;
 use crate::machine::Hosted;
 use crate::options::Options;
 use crate::storage::Store;
+use crate::telemetry::group;
 use crate::telemetry::trace::Trace;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 use paxos_model::replica::configuration::Configurations;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, PoisonError, Weak};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -49,7 +50,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     let ((jobs, for_disk), (done, completions), shared) = (bounded(1), bounded(1), handle.shared.clone());
     let disk = spawn("disk", move || run_disk(&mut *store, &of_disk, &shared, (&for_disk, &done)))?;
     let ((keeps_alive, ended), pause, shared) = (bounded::<()>(0), settings.options.resend, handle.shared.clone());
-    spawn("keepalive", move || {
+    let keepalive = spawn("keepalive", move || {
         while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             of_keepalive.keep_alive(pause, now());
         }
@@ -72,6 +73,8 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
         };
         let hangs = ended.is_err() && lock().as_ref().is_some_and(EventLoop::awaits_disk);
         drop(closing);
+        // It keeps the sockets open.
+        let _ = keepalive.join();
         if !hangs {
             let _ = disk.join();
         }
@@ -121,7 +124,7 @@ fn run_disk<M: Hosted>(
 }
 
 fn spawn<T: Send + 'static>(name: &str, work: impl FnOnce() -> T + Send + 'static) -> Result<JoinHandle<T>, String> {
-    thread::Builder::new().name(name.into()).spawn(work).map_err(|error| no_thread(&error))
+    group::spawn(name, work).map_err(|error| no_thread(&error))
 }
 
 pub(crate) fn no_thread(error: &std::io::Error) -> String {

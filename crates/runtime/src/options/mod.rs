@@ -229,6 +229,9 @@ options! {
 
     /// Whether the data did not fit into the memory, so that the node only tells its status.
     #[serde(skip)] stays_out: bool = false;
+
+    /// The whole name of an embedded cluster, if a ticket has it. A recovery changes the name.
+    #[serde(skip)] whole_name: Option<String> = None;
 }
 
 /// The defaults of the replica.
@@ -326,7 +329,8 @@ impl Options {
     /// The cluster's name in handshakes and stores. A custom state machine's name is appended, so
     /// that its nodes are never mistaken for those of the key-value store.
     pub fn cluster_of<M: Hosted>(&self) -> String {
-        if M::NAME == Kv::NAME { self.cluster.clone() } else { format!("{}/{}", self.cluster, M::NAME) }
+        let usual = || if M::NAME == Kv::NAME { self.cluster.clone() } else { format!("{}/{}", self.cluster, M::NAME) };
+        self.whole_name.clone().unwrap_or_else(usual)
     }
 
     /// Lowers `store_max_mib` if `nodes` stores of that size would exceed the process's resource

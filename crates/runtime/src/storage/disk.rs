@@ -17,6 +17,7 @@ use super::space::reserve::with_reserve;
 use super::{CommitError, OpenError, Store, Usage, journal};
 use crate::machine::Hosted;
 use crate::memory::Gauge;
+use crate::util::mutex::Mutex;
 use crate::{Stored, StoredOf};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configurations;
@@ -197,9 +198,29 @@ pub fn peek_locked<M: Hosted>(
     path: &Path,
     lock: Option<&super::Lock>,
 ) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
-    let (identity, stored, records) =
-        peek::peek((path, lock), |identity, start, has_writer| journal::records(path, identity, start, has_writer))?;
-    Ok((identity, journal::replay(path, stored, &records)?))
+    let read = || {
+        let (identity, stored, records) = peek::peek((path, lock), |identity, start, has_writer| {
+            journal::records(path, identity, start, has_writer)
+        })?;
+        Ok((identity, journal::replay(path, stored, &records)?))
+    };
+    read().map_err(|error| match error {
+        OpenError::Damaged(path, why) => undecodable::<M>(&path, &why).unwrap_or(OpenError::Damaged(path, why)),
+        error => error,
+    })
+}
+
+/// If all checksums of a store match, another machine or version has written what `M` cannot read.
+fn undecodable<M: Hosted>(path: &Path, why: &str) -> Option<OpenError> {
+    // Only the name of an embedded cluster ends with that of its machine.
+    let cluster = super::identity_in(path).ok().filter(|it| it.cluster.contains('/'))?.cluster;
+    let scrub = Scrub { path: path.into(), writer: Arc::new(Mutex::new(Some(0))), memory: Gauge::default() };
+    scrub.pass(&|_| true).ok()?;
+    let why = format!(
+        "it is intact, but this version of the state machine {:?} cannot decode what {cluster:?} has stored ({why})",
+        M::NAME
+    );
+    Some(OpenError::Foreign { path: path.into(), why })
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ fn check(path: &Path, network: Option<String>, allows: bool) -> Result<(), Strin
         tracing::warn!("{why}. Move the data directory to a local disk");
         return Ok(());
     }
-    Err(format!("{why}. Name a directory on a local disk, or insist with --allow-network-disk"))
+    Err(format!("{why}. Name a directory on a local disk. Only the server can insist, with --allow-network-disk"))
 }
 
 #[cfg(test)]

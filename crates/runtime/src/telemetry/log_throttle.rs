@@ -4,6 +4,7 @@
 //! A state that changes back and forth needs a different limit, because the log must show how it
 //! ended up. `ChangeLimit` suppresses frequent changes, but the final state is always logged.
 
+use crate::telemetry::group;
 use crate::util::mutex::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -128,7 +129,7 @@ pub const DROP_REASONS: &[(&str, &str)] = &[
 /// Counts a dropped message or connection in the metrics. `reason` becomes a metrics label, so keep
 /// the set of reasons small, and list each one in [`DROP_REASONS`].
 pub(crate) fn count_dropped(reason: &'static str) {
-    metrics::counter!("paxos_dropped_total", "reason" => reason).increment(1);
+    metrics::counter!("paxos_dropped_total", group::labels(&[("reason", &reason)])).increment(1);
 }
 
 /// Counts a dropped message or connection in the metrics, and logs a throttled warning. `why`

@@ -1,5 +1,6 @@
 //! Sets the gauges of a node's process, peers and certificates.
 
+use crate::telemetry::group;
 use metrics::gauge;
 
 /// Sets the metrics of this process. They have the names that all programs use for them.
@@ -20,22 +21,22 @@ pub fn tell_process() {
 
 /// The gauge for the bytes that wait at `node` to be sent to `peer`.
 pub(crate) fn peer_queue_bytes(node: u64, peer: u64) -> metrics::Gauge {
-    gauge!("paxos_peer_queue_bytes", "node" => node.to_string(), "peer" => peer.to_string())
+    gauge!("paxos_peer_queue_bytes", group::labels(&[("node", &node), ("peer", &peer)]))
 }
 
 /// Sets the gauge that tells whether `node` refuses the store of `peer`.
 pub fn tell_refused(node: u64, peer: u64, is_refused: bool) {
-    let gauge = gauge!("paxos_peer_store_refused", "node" => node.to_string(), "peer" => peer.to_string());
+    let gauge = gauge!("paxos_peer_store_refused", group::labels(&[("node", &node), ("peer", &peer)]));
     gauge.set(f64::from(u8::from(is_refused)));
 }
 
 /// Sets the gauge that tells whether `node` is fenced.
 pub fn tell_fenced(node: u64, is_fenced: bool) {
-    gauge!("paxos_fenced", "node" => node.to_string()).set(f64::from(u8::from(is_fenced)));
+    gauge!("paxos_fenced", group::labels(&[("node", &node)])).set(f64::from(u8::from(is_fenced)));
 }
 
 /// Sets the gauge of a certificate of `node`. `None` stands for one that is gone.
 pub(crate) fn tell_certificate(node: u64, file: &'static str, subject: &str, days: Option<u64>) {
-    let labels = [("node", node.to_string()), ("file", file.to_owned()), ("subject", subject.to_owned())];
-    gauge!("paxos_certificate_days", &labels).set(days.map_or(f64::NAN, |days| days as f64));
+    gauge!("paxos_certificate_days", group::labels(&[("node", &node), ("file", &file), ("subject", &subject)]))
+        .set(days.map_or(f64::NAN, |days| days as f64));
 }

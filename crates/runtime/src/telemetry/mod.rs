@@ -1,5 +1,7 @@
 //! What a node says about itself: its log, its metrics and its traces.
 
+#[doc(hidden)]
+pub mod group;
 pub mod line_queue;
 pub mod log_throttle;
 pub mod metrics;

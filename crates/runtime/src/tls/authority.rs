@@ -8,7 +8,7 @@ use super::issuer::{Issuer, Key};
 use super::revocation::List;
 use super::{material, names};
 use crate::util::private_files::{NewFile, create_directory};
-use paxos_client::pem;
+use paxos_certificates::pem;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, KeyUsagePurpose, RevocationReason, RevokedCertParams, SerialNumber,

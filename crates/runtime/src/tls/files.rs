@@ -2,7 +2,7 @@
 
 use super::revocation::List;
 use crate::options::TlsOptions;
-use paxos_client::pem::{self, Part, certificates, key, read_pem};
+use paxos_certificates::pem::{self, Part, certificates, key, read_pem};
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};

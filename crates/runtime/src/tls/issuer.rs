@@ -1,7 +1,7 @@
 //! Signs certificates and revocation lists as a CA, which any tool may have made.
 
 use super::signed::Signed;
-use paxos_client::tls::load_key;
+use paxos_certificates::load_key;
 use rcgen::{CertificateParams, CertificateRevocationListParams, KeyIdMethod, KeyPair, SignatureAlgorithm};
 use std::time::SystemTime;
 use tokio_rustls::rustls::SignatureScheme;

@@ -6,8 +6,8 @@ use super::names::{self, Content};
 use super::revocation::{Revoked, UnlessRevoked};
 use super::rules;
 use crate::options::{TlsMode, TlsOptions, TlsRules};
-use paxos_client::tls::{self as agent, check_pair, provider, root_store};
-use paxos_client::tls_errors::of_refused;
+use paxos_certificates::tls_errors::of_refused;
+use paxos_certificates::{check_pair, provider, root_store};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -64,6 +64,7 @@ pub(crate) struct Material {
     /// For connections of clients.
     pub(super) of_clients: Arc<ServerConfig>,
     /// For questions to other nodes over HTTP.
+    #[cfg(feature = "server")]
     pub(super) questions: ureq::tls::TlsConfig,
     /// Each certificate in the files, with the name of the option.
     pub(super) certificates: Vec<(&'static str, PathBuf, Content)>,
@@ -154,7 +155,8 @@ impl Material {
             revoked,
             verifies_nobody,
             of_clients: Arc::new(of_clients),
-            questions: agent::of_node(&roots, &chain, texts.key_text())?,
+            #[cfg(feature = "server")]
+            questions: super::agent::of_node(&roots, &chain, texts.key_text())?,
             chain,
             certificates,
         };

@@ -20,10 +20,13 @@
 //! lists when their files change; if any file is invalid, all the old ones stay in use. An open
 //! connection survives a reload if its certificates are still valid.
 
+#[cfg(feature = "server")]
 pub mod authority;
 mod client_certificate;
 mod files;
+#[cfg(feature = "server")]
 mod https;
+#[cfg(feature = "server")]
 mod issuer;
 mod like_etcd;
 mod material;
@@ -33,6 +36,7 @@ mod rules;
 mod secured;
 mod shown;
 mod signed;
+#[cfg(feature = "server")]
 pub mod simulated;
 
 #[cfg(test)]
@@ -44,14 +48,17 @@ pub(crate) use material::{Chain, Material};
 pub(crate) use secured::WritingHalf;
 pub(crate) use shown::Shown;
 #[doc(hidden)]
-pub use {client_certificate::ClientCertificate, names::Holder, paxos_client::tls_errors::of_io, secured::Secured};
+pub use {
+    client_certificate::ClientCertificate, names::Holder, paxos_certificates::tls_errors::of_io, secured::Secured,
+};
 
 use crate::memory::shares;
 use crate::options::{Options, TlsMode, TlsOptions, TlsRules, split};
-use crate::telemetry::{log_throttle, metrics};
+use crate::telemetry::{group, log_throttle, metrics};
 use crate::util::mutex::Mutex;
 use files::Texts;
 use material::Node;
+#[cfg(feature = "server")]
 pub use paxos_client::tls as agent;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -65,6 +72,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+#[cfg(feature = "server")]
 use ureq::{config::ConfigBuilder, typestate::AgentScope};
 
 /// The time that a handshake may take once it has begun.
@@ -99,6 +107,8 @@ pub enum Welcomed<S> {
 /// The certificates of a node, and whom it believes.
 #[doc(hidden)]
 pub struct Tls {
+    /// For metrics, since any thread may reload the files.
+    group: Option<Arc<str>>,
     /// Each client that reads nothing keeps this much.
     buffer_bytes: usize,
     options: TlsOptions,
@@ -129,6 +139,7 @@ impl Tls {
             log_throttle::warn("peers will refuse this member, so it can only serve alone", "own certificate", why);
         }
         Ok(Tls {
+            group: group::current(),
             buffer_bytes: 64 << 10,
             options,
             node,
@@ -254,6 +265,7 @@ impl Tls {
     }
 
     /// A client for one request over HTTPS to the node at `address`.
+    #[cfg(feature = "server")]
     pub(crate) fn agent(&self, address: &str, config: ConfigBuilder<AgentScope>) -> ureq::Agent {
         https::agent(&self.present(), self.options.revoked.is_some() || self.rules().verifies_nobody, address, config)
     }
@@ -302,7 +314,9 @@ impl Tls {
             Ok(material) => {
                 // What is gone must not be taken for something that ends soon.
                 for (option, _, subject, _) in self.present().days(SystemTime::UNIX_EPOCH) {
-                    metrics::tell_certificate(self.node.number, option, subject, None);
+                    group::within(self.group.clone(), || {
+                        metrics::tell_certificate(self.node.number, option, subject, None)
+                    });
                 }
                 self.present.send_replace(Arc::new(material));
                 *unusable = None;
@@ -354,13 +368,16 @@ impl Tls {
             }
         }
         for ((option, subject), days) in first {
-            metrics::tell_certificate(self.node.number, option, subject, Some(days));
+            group::within(self.group.clone(), || {
+                metrics::tell_certificate(self.node.number, option, subject, Some(days))
+            });
         }
     }
 }
 
 /// The certificates of node `number`, which others reach at `address`.
-pub(crate) fn open(
+#[doc(hidden)]
+pub fn open(
     config: &Options,
     (options, rules): (&TlsOptions, TlsRules),
     number: u64,
@@ -368,7 +385,11 @@ pub(crate) fn open(
 ) -> Result<Tls, String> {
     let host = split(address).map_or("", |(host, _)| host).to_owned();
     let tls = Tls::open(options, Node { cluster: config.cluster.clone(), number, host, rules })?;
-    Ok(Tls { buffer_bytes: config.memory.share(shares::TLS_BUFFER, tls.buffer_bytes).max(17 << 10), ..tls })
+    Ok(Tls {
+        group: group::current(),
+        buffer_bytes: config.memory.share(shares::TLS_BUFFER, tls.buffer_bytes).max(17 << 10),
+        ..tls
+    })
 }
 
 /// Fails if node `number` at `address` could not start with the certificates of `config`.

@@ -3,7 +3,7 @@
 //! rustls is not given the lists, because it reads only the first one of each CA.
 
 use super::signed::Signed;
-use paxos_client::pem;
+use paxos_certificates::pem;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;

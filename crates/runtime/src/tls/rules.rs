@@ -3,7 +3,7 @@
 use super::material::{Chain, has_name};
 use super::names::Content;
 use crate::options::TlsRules;
-use paxos_client::tls::provider;
+use paxos_certificates::provider;
 use std::sync::Arc;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::ServerName;

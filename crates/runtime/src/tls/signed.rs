@@ -3,7 +3,7 @@
 //! Its fields stay in DER. `x509-cert` cannot read lists of version 1, which `openssl ca` writes by
 //! default, and `rcgen` cannot write every name that a CA may have.
 
-use paxos_client::tls::provider;
+use paxos_certificates::provider;
 use x509_cert::der::asn1::{Any, BitString};
 use x509_cert::der::{Decode, Encode, Result, Tag, Tagged};
 use x509_cert::name::Name;

@@ -2,7 +2,7 @@
 
 use super::authority::{Authority, Wanted};
 use super::*;
-use paxos_client::pem;
+use paxos_certificates::pem;
 use rcgen::CertificateParams;
 use std::fs;
 use std::io::Write;

@@ -11,7 +11,7 @@ use crate::wire::codec::Seal;
 use crate::wire::tcp_frames::{HELLO_MAX, read, write};
 use futures_util::future::{join_all, select_all};
 use futures_util::{StreamExt, stream};
-use paxos_client::tls_errors::of_io;
+use paxos_certificates::tls_errors::of_io;
 use paxos_model::identity::Vacancy;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -19,6 +19,7 @@ use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::NodeHandle;
 use crate::options::split;
+use crate::telemetry::group;
 use crate::telemetry::log_throttle::{self, LossReasons, dropped};
 use crate::tls::{self, Material, Secured, Shown};
 use crate::transport::probe::rival_answers;
@@ -26,6 +27,7 @@ use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
 use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::{HELLO_MAX, SILENT, read, read_observed, write};
+use crate::wire::versions::compares_unlike;
 use crate::wire::versions::{NEWEST, Versions};
 use paxos_model::identity::lineage::{are_different_restores, are_related, descends_from};
 use paxos_model::identity::{Contact, Refusal};
@@ -81,7 +83,8 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
     pins.roster.started().await;
     let (mut reached_at, links) = (None, queue.links.clone());
     let [own, peer] = [book.me.from, node].map(|number| number.to_string());
-    let failures = metrics::counter!("paxos_peer_connect_failures_total", "node" => own, "peer" => peer);
+    let failures =
+        metrics::counter!("paxos_peer_connect_failures_total", group::labels(&[("node", &own), ("peer", &peer)]));
     failures.increment(0);
     loop {
         let call = Call { node, address: &address, is_probe: false };
@@ -169,7 +172,7 @@ async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd, 
     let mut urgent = queue.open_urgent(reads_urgent);
     let (mut from_peer, to_peer) = stream.into_halves();
     let mut mine = Some(to_peer);
-    let (mut buffer, sent_bytes) = (Vec::new(), metrics::counter!("paxos_peer_sent_bytes_total"));
+    let (mut buffer, sent_bytes) = (Vec::new(), metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[])));
     loop {
         queue.lend(&mut mine, seal);
         let mut first_urgent = None;
@@ -383,7 +386,8 @@ async fn receive_frames<M: Hosted>(
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
     let shown = Shown::of(pins.tls.as_ref(), &stream);
     let links = to.upgrade()?.node.links.clone();
-    let (mut body, received_bytes) = (Vec::new(), metrics::counter!("paxos_peer_received_bytes_total"));
+    let (mut body, received_bytes) =
+        (Vec::new(), metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[])));
     let mut stream = BufReader::with_capacity(WRITE_BYTES, stream);
     loop {
         let observe = |sizes, waited, now| links.arrived(id(peer), sizes, waited, now);
@@ -415,6 +419,9 @@ async fn receive_frames<M: Hosted>(
             }
             return Some(Ok(("undecodable", format!("{} bytes are no message", body.len()))));
         };
+        if compares_unlike::<M>(&envelope.0, || handshake.digests) {
+            continue;
+        }
         if !to.upgrade()?.node.deliver_envelope(id(peer), envelope, true) {
             dropped("inputs_full", "too many messages wait for the node");
         }

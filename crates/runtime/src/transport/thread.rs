@@ -4,6 +4,7 @@
 //! longer than an election timeout, and heartbeats would wait unread.
 
 use crate::node::no_thread;
+use crate::telemetry::group;
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -15,12 +16,13 @@ use tokio::sync::oneshot;
 pub(crate) struct PeerThread {
     /// Spawns tasks on it.
     pub(crate) runtime: Handle,
-    _alive: oneshot::Sender<()>,
+    alive: oneshot::Sender<()>,
+    closed: oneshot::Receiver<()>,
 }
 
 impl PeerThread {
     pub(crate) fn start() -> Result<PeerThread, String> {
-        let (alive, ended) = oneshot::channel();
+        let ((alive, ended), (open, closed)) = (oneshot::channel(), oneshot::channel());
         let (tell, told) = std::sync::mpsc::sync_channel(1);
         let work = move || match Builder::new_current_thread().enable_io().enable_time().build() {
             Ok(runtime) => {
@@ -28,12 +30,19 @@ impl PeerThread {
                 let _ = runtime.block_on(ended);
                 // The look-up of a peer's name cannot be cancelled.
                 runtime.shutdown_background();
+                drop(open);
             }
             Err(error) => drop(tell.send(Err(format!("cannot start: {error}")))),
         };
-        std::thread::Builder::new().name("peers".into()).spawn(work).map_err(|error| no_thread(&error))?;
+        group::spawn("peers", work).map_err(|error| no_thread(&error))?;
         let runtime = told.recv().map_err(|_| "the thread for peers has panicked")??;
-        Ok(PeerThread { runtime, _alive: alive })
+        Ok(PeerThread { runtime, alive, closed })
+    }
+
+    /// Ends the thread, and waits until the sockets of its tasks are closed.
+    pub(crate) async fn close(self) {
+        drop(self.alive);
+        let _ = self.closed.await;
     }
 
     /// The same socket, for which this thread waits.

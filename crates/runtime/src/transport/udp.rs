@@ -9,8 +9,10 @@ use crate::identity::verification::Refused;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::NodeHandle;
+use crate::telemetry::group;
 use crate::telemetry::log_throttle::dropped;
 use crate::wire::codec::{self, HEADER, Hello, Seal};
+use crate::wire::versions::compares_unlike;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -78,7 +80,8 @@ pub(crate) fn queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge
 /// Sends what is queued for one peer, until the queue is closed.
 async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets: UdpSockets) {
     let hello = postcard::to_stdvec(&hello).expect("a hello has a form in bytes");
-    let (mut name, sent_bytes) = (Name::new(address.clone()), metrics::counter!("paxos_peer_sent_bytes_total"));
+    let (mut name, sent_bytes) =
+        (Name::new(address.clone()), metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[])));
     // Use the first resolved address until a TCP connection shows which one works.
     let mut first: Option<SocketAddr> = None;
     let mut looked_up: Option<Instant> = None;
@@ -104,7 +107,8 @@ async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets
 
 /// Receives datagrams until the task is aborted.
 pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, pins: Arc<Pins>, node: NodeHandle<M>) {
-    let (mut buffer, received) = (vec![0; RECEIVED_MAX], metrics::counter!("paxos_peer_received_bytes_total"));
+    let (mut buffer, received) =
+        (vec![0; RECEIVED_MAX], metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[])));
     loop {
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
@@ -148,7 +152,8 @@ fn take<M: Hosted>(
     let envelope =
         codec::decode_envelope::<M>(message).ok_or_else(fault("undecodable", "its message cannot be decoded"))?;
     node.links.arrived(src, (message.len(), message.len()), Duration::ZERO, Instant::now().into_std());
-    if node.deliver_envelope(src, envelope, true) {
+    let is_ignored = compares_unlike::<M>(&envelope.0, || pins.versions.of(hello.from).digests);
+    if is_ignored || node.deliver_envelope(src, envelope, true) {
         Ok(())
     } else {
         Err(fault("inputs_full", "too many messages wait for the node")())

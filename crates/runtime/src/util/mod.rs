@@ -1,6 +1,5 @@
 //! Helpers that know nothing of a node.
 
-pub(crate) mod element_limit;
 pub(crate) mod mutex;
 pub mod private_files;
 pub mod strict_json;

@@ -148,7 +148,8 @@ impl NewFile {
     }
 
     /// Begins a file that a user named. If it replaces another one, it keeps the owner of that.
-    fn of_user(path: &Path) -> io::Result<NewFile> {
+    #[doc(hidden)]
+    pub fn of_user(path: &Path) -> io::Result<NewFile> {
         // A link stays, and the file that it leads to is replaced.
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.into());
         let file = NewFile::beside(&path)?;

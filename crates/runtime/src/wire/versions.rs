@@ -16,7 +16,10 @@
 
 use super::codec::PROTOCOL;
 use super::rejection::Rejection;
+use crate::MessageOf;
+use crate::machine::Hosted;
 use crate::util::mutex::Mutex;
+use paxos_model::encoding::DigestKind;
 use paxos_model::machine::Value;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::settings::LEVEL;
@@ -75,10 +78,20 @@ pub(crate) struct Peer {
     pub(crate) draft: u32,
     /// Whether it reads a report after a message. Older releases close the connection instead.
     pub(crate) reads_reports: bool,
+    pub(crate) digests: DigestKind,
     /// How many connections it has to this node.
     connections: usize,
     /// The most slots between snapshots for which its store has space.
     pub(crate) snapshot_every_max: Option<u64>,
+}
+
+pub(crate) fn digests_of<M: Hosted>() -> DigestKind {
+    DigestKind { form: M::FORM, version: M::VERSION }
+}
+
+/// Whether `message` compares states with a peer whose digests differ even for equal states.
+pub(crate) fn compares_unlike<M: Hosted>(message: &MessageOf<M>, of_peer: impl FnOnce() -> DigestKind) -> bool {
+    matches!(message, Message::Compare { .. } | Message::Compared { .. }) && of_peer() != digests_of::<M>()
 }
 
 /// Counts a peer as connected as long as it lives.

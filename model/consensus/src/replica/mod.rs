@@ -249,11 +249,11 @@ pub struct State<S: StateMachine> {
     /// recorded traces contain the name `gateway`.
     pub gateway: ClientRequests<S>,
     /// The comparison of states that this replica began last, as a leader.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub comparison: Option<Comparison<S>>,
     /// The slot of the snapshot in which this replica's state was found to differ from a quorum's.
     /// Once this is set, the replica has stopped: it ignores messages and timers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub differs: Option<Slot>,
 }
 

@@ -9,6 +9,7 @@
 //! again and compares the digests.
 
 use super::{Input, OutputOf};
+use crate::encoding::in_trace;
 use crate::machine::{StateMachine, Value};
 use crate::replica::configuration::Configuration;
 use crate::replica::durable::Durable;
@@ -122,6 +123,7 @@ pub struct Begin<S: StateMachine> {
     /// The options of the replica.
     pub options: Options,
     /// The state of the replica.
+    #[serde(serialize_with = "in_trace::write::<S, _, _>", deserialize_with = "in_trace::read::<S, _, _>")]
     pub at: At<S>,
 }
 
@@ -153,6 +155,7 @@ pub struct Taken<S: StateMachine> {
     /// The time of the step, in microseconds since the node began its trace.
     pub us: u64,
     /// The input.
+    #[serde(serialize_with = "in_trace::write::<S, _, _>", deserialize_with = "in_trace::read::<S, _, _>")]
     pub input: Input<MessageOf<S>, Timer>,
     /// The outputs.
     pub out: Outputs,

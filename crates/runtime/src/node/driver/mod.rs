@@ -549,7 +549,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.awaits_disk = false;
         self.router.keepalive.set_writes_snapshot(false);
         self.router.keepalive.allow_commit(Duration::ZERO);
-        self.store_wants_applied = completion.wants_applied;
+        // For the machine of a user, `kept_log.rs` weighs the cost of an early snapshot.
+        self.store_wants_applied = completion.wants_applied && (M::IS_BUILT_IN || !M::IS_EMBEDDED);
         self.flow.iter_mut().for_each(|flow| flow.end_commit(completion.at));
         let (was_refusing, was_full) = (self.space.free() == 0, self.space.is_full());
         self.follow_space(completion.usage.unwrap_or_else(|| self.router.vitals.space().0));

@@ -13,6 +13,7 @@ use crate::node::health::round_trips::RoundTrips;
 use crate::node::health::vitals::Vitals;
 use crate::node::requests::pending_requests::{ClientAnswer, PendingRequests};
 use crate::storage::Store;
+use crate::telemetry::group;
 use crate::telemetry::trace::Trace;
 use crate::util::mutex::Mutex;
 use crate::{MessageOf, StoredOf};
@@ -90,7 +91,7 @@ impl<M: Hosted> OutputRouter<M> {
     pub(crate) fn with_memory(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>, memory: Gauge) -> Self {
         let (vitals, clients) = (Arc::<Vitals>::default(), Arc::new(PendingRequests::new(memory)));
         let (round_trips, (outbound, keepalive, granted)) = (RoundTrips::new(id, vitals.clone()), Default::default());
-        let commit_seconds = metrics::histogram!("paxos_commit_seconds");
+        let commit_seconds = metrics::histogram!("paxos_commit_seconds", group::labels(&[]));
         OutputRouter {
             commit_seconds,
             id,

@@ -44,7 +44,7 @@ impl DifferenceLog {
     }
 
     /// Compares the settings in the log with the file.
-    pub(crate) fn look(&mut self, common: &Settings) {
+    pub(crate) fn look(&mut self, common: &Settings, is_embedded: bool) {
         let differ = differences(common, &self.file);
         if differ == self.logged {
             return;
@@ -52,7 +52,8 @@ impl DifferenceLog {
         self.logged.clone_from(&differ);
         if !differ.is_empty() {
             let differ = Value::from(differ);
-            tracing::warn!(%differ, "the configuration file has other settings than the cluster, which goes by its own: see `kv config get`");
+            let hint = if is_embedded { "" } else { ": see `kv config get`" };
+            tracing::warn!(%differ, "the configuration file has other settings than the cluster, which goes by its own{hint}");
         }
     }
 }

@@ -5,8 +5,12 @@
 
 pub use crate::compat::start::refuse;
 use crate::errors::Failure;
+use crate::machine::Hosted;
+use crate::telemetry::log_throttle;
 use crate::util::private_files::NewFile;
+use paxos_model::replica::State;
 use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::snapshot_items::SnapshotKeyOf;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
@@ -40,5 +44,26 @@ pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
         // Whether there is a data directory at all is checked elsewhere.
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
         Err(error) => Err(Failure::unreadable(format!("{FILE} in its data directory"), &error, Failure::Lost)),
+    }
+}
+
+/// The comparison in which states differed and no quorum agreed: its slot, and its range. It is
+/// kept until a quorum agrees on that range.
+#[derive(Default)]
+pub(crate) struct Disagreement<M: Hosted>(Option<(Slot, Option<SnapshotKeyOf<M>>)>);
+
+impl<M: Hosted> Disagreement<M> {
+    pub(crate) fn follow(&mut self, state: &State<M>) -> Option<Slot> {
+        let (comparison, settings) = state.comparison.as_ref().zip(state.executor.settings.as_ref())?;
+        match comparison.is_agreed(settings.latest()) {
+            Some(true) => _ = self.0.take_if(|(_, after)| *after == comparison.after),
+            Some(false) if self.0.as_ref().is_none_or(|(slot, _)| *slot != comparison.slot) => {
+                self.0 = Some((comparison.slot, comparison.after.clone()));
+                let why = "no majority agrees, so no node stops. The state machine may not be deterministic";
+                log_throttle::warn("the states of the nodes differ", "states", why);
+            }
+            _ => {}
+        }
+        self.0.as_ref().map(|(slot, _)| *slot)
     }
 }

@@ -1,6 +1,7 @@
 //! Sets the metrics that show a node's status.
 
 use crate::node::channels::Status;
+use crate::telemetry::group;
 use metrics::gauge;
 
 /// Sets the gauges of a node from its status, from the lengths of its queues, and from the size of
@@ -23,9 +24,9 @@ pub fn tell_node(node: u64, status: &Status, queued: [(&'static str, usize); 2],
         ("paxos_store_full", f64::from(u8::from(status.full))),
         ("paxos_store_bytes", store_bytes.map_or(f64::NAN, |bytes| bytes as f64)),
     ] {
-        gauge!(name, "node" => node.to_string()).set(value);
+        gauge!(name, group::labels(&[("node", &node)])).set(value);
     }
     for (queue, length) in queued {
-        gauge!("paxos_queue_length", "node" => node.to_string(), "queue" => queue).set(length as f64);
+        gauge!("paxos_queue_length", group::labels(&[("node", &node), ("queue", &queue)])).set(length as f64);
     }
 }

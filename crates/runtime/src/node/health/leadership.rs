@@ -6,6 +6,7 @@
 
 use super::timeouts::Timeouts;
 use super::vitals::{EventKind, Vitals};
+use crate::telemetry::group;
 use crate::telemetry::log_throttle::ChangeLimit;
 use metrics::Counter;
 use paxos_model::replica::ballot::Ballot;
@@ -96,7 +97,7 @@ impl Leadership {
             restarted: false,
             timeouts: Timeouts::default(),
             limit: ChangeLimit::default(),
-            changes: metrics::counter!("paxos_leader_changes_total", "node" => usize::from(id).to_string()),
+            changes: metrics::counter!("paxos_leader_changes_total", group::labels(&[("node", &usize::from(id))])),
         }
     }
 

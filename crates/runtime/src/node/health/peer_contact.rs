@@ -60,6 +60,11 @@ impl PeerContact {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.heard?))).collect()
     }
 
+    /// The peers that should be heard, and are not.
+    pub(crate) fn missed(&self) -> Vec<Id> {
+        self.peers.iter().filter_map(|(id, peer)| peer.silent.map(|_| *id)).collect()
+    }
+
     /// Notes that a message of `peer` has arrived.
     pub(crate) fn heard(&mut self, peer: Id, now: Instant) {
         let Some(known) = self.peers.get_mut(&peer) else { return };

@@ -4,6 +4,7 @@
 use super::vitals::{Trip, Vitals};
 use crate::MessageOf;
 use crate::machine::Hosted;
+use crate::telemetry::group;
 use crate::util::mutex::Mutex;
 use metrics::Histogram;
 use paxos_model::replica::ballot::{Ballot, Slot};
@@ -79,7 +80,7 @@ impl RoundTrips {
 
     fn histogram(&self, peer: Id) -> Histogram {
         let [node, peer] = [self.node, peer].map(|id| usize::from(id).to_string());
-        metrics::histogram!("paxos_peer_round_trip_seconds", "node" => node, "peer" => peer)
+        metrics::histogram!("paxos_peer_round_trip_seconds", group::labels(&[("node", &node), ("peer", &peer)]))
     }
 }
 

@@ -6,6 +6,7 @@ pub use super::retention::RetentionLoss;
 use super::timeouts::Timeouts;
 use crate::machine::{Intake, OperationCounts};
 use crate::node::driver::timers::now;
+use crate::node::kept_log::NoSnapshot;
 use crate::node::requests::waiter::WriteQueues;
 use crate::storage::Usage;
 use crate::util::mutex::Mutex;
@@ -49,6 +50,12 @@ pub struct Vitals {
     pub leader_known_at: AtomicCell<Option<Instant>>,
     /// For one task. The status changes with every request, and would wake it each time.
     pub leader_changed: tokio::sync::Notify,
+    /// Why the node takes no snapshot.
+    pub no_snapshot: watch::Sender<Option<NoSnapshot>>,
+    /// The slot at which this node, as the leader, has found that no quorum has the same state.
+    pub disagreement: AtomicCell<Option<Slot>>,
+    /// The peers that this node should hear, and does not.
+    pub missed: tokio::sync::watch::Sender<Vec<Id>>,
     pub operations: OperationCounts,
     pub write_queues: WriteQueues,
     /// Whether the node has just started, and is about to register its store in the log.

@@ -5,11 +5,12 @@
 //! that they are to avoid. To the leader's replica, a delegation is a client's request.
 
 use super::pending_requests::ClientAnswer;
+use crate::machine::sizes::ELEMENT_BYTES;
 use crate::machine::{Hosted, in_bytes};
 use crate::node::{NodeHandle, Peers};
 use crate::telemetry::log_throttle::count_dropped;
-use crate::util::element_limit;
 use crate::util::mutex::Mutex;
+use paxos_model::encoding::{self, Bounds};
 use paxos_model::mvcc::delegation::{Delegations, Ticket};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request};
@@ -107,7 +108,8 @@ impl<M: Hosted> NodeHandle<M> {
     pub(crate) fn take_delegation(&self, src: Id, body: &[u8]) -> bool {
         let Some(bytes) = body.strip_prefix(&[TAG]).filter(|_| body.len() <= FRAME_BYTES_MAX) else { return false };
         let bytes = &mut postcard::Deserializer::from_bytes(bytes);
-        match element_limit::deserialize(bytes, FRAME_BYTES_MAX, M::NESTING_MAX) {
+        let bounds = Bounds { elements: FRAME_BYTES_MAX, element_bytes: ELEMENT_BYTES, nesting: M::NESTING_MAX };
+        match encoding::deserialize(bytes, bounds) {
             Ok(Frame::Request { ticket, session, command }) if M::is_delegable(&command) && M::is_allowed(&command) => {
                 self.perform_for(src, ticket, Request::Write { session, act: Act::Apply(command) });
             }

@@ -1,7 +1,8 @@
 //! Runs the transaction of a checkpoint beside the commits.
 
+use crate::telemetry::group;
 use std::io;
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 
 pub(crate) enum Checkpoint<T> {
     /// Dropping it waits, since the thread must not outlive the store's lock.
@@ -17,10 +18,10 @@ impl<T: Send + 'static> Checkpoint<T> {
         }
         let timed = move || {
             let (begin, ended) = (tokio::time::Instant::now(), write());
-            metrics::histogram!("paxos_checkpoint_seconds").record(begin.elapsed());
+            metrics::histogram!("paxos_checkpoint_seconds", group::labels(&[])).record(begin.elapsed());
             ended
         };
-        Builder::new().name("checkpoint".into()).spawn(timed).map(|thread| Checkpoint::Thread(Some(thread)))
+        group::spawn("checkpoint", timed).map(|thread| Checkpoint::Thread(Some(thread)))
     }
 
     pub(crate) fn is_finished(&self) -> bool {

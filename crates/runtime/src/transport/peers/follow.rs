@@ -84,9 +84,11 @@ fn abandon_addresses(book: &AddressBook, named: Addresses, pins: &Pins, stored: 
         let (mut calling, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
         pins.roster.prepare(&mut calling, stored);
         if have_all_moved {
+let is_embedded = pins.refused.setup_of(book.me.from).is_embedded;
+let joined = if is_embedded { "" } else { ". Start a node that has joined with --peer" };
             tracing::warn!(
                 "all nodes have new addresses, so this node may be a copy and does not call the old ones. To move one node at a time, \
-                 keep the present addresses of the others in its configuration. Start a node that has joined with --peer"
+                 keep the present addresses of the others in its configuration{joined}"
             );
         }
         pins.roster.known.send_modify(|known| (known.calling, known.named) = (calling, named));

@@ -10,6 +10,7 @@ use crate::identity::address_book::AddressBook;
 use crate::memory::Gauge;
 use crate::memory::shares;
 use crate::node::Links;
+use crate::telemetry::group;
 use crate::telemetry::log_throttle::{count_dropped, dropped};
 use crate::tls::WritingHalf;
 use crate::util::mutex::Mutex;
@@ -179,7 +180,7 @@ impl PeerQueue {
         let end = PeerQueueEnd { receiver, writer, queued, reached, urgent, links };
         let (queued, writer) = (end.queued.clone(), end.writer.clone());
         let (reached, urgent) = (end.reached.clone(), end.urgent.clone());
-        let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total");
+        let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
         (PeerQueue { sent_bytes, bytes_max, sender, queued, writer, reached, urgent }, end)
     }
 

@@ -246,7 +246,8 @@ async fn introduce(
     }
     verdict.map_err(|rejection| {
         let why = refusal.and_then(|refusal| explanation::of_refusal(refusal, (node, book.me.from)));
-        format!("this node was rejected: {}", why.unwrap_or_else(|| rejection.to_string()))
+        let why = why.unwrap_or_else(|| explanation::of_rejection(&rejection, pins.refused.setup_of(book.me.from)));
+        format!("this node was rejected: {why}")
     })?;
     let peer = peer.ok_or_else(no_handshake)?;
     checked.map_err(|refused| book.explain(&refused, &peer.hello, pins))?;

@@ -8,9 +8,10 @@ use crate::Msg;
 use crate::machine::Hosted;
 use crate::machine::mvcc::COMMAND_BYTES_MAX;
 use crate::machine::sizes;
+use crate::machine::sizes::ELEMENT_BYTES;
 use crate::node::Envelope;
 use crate::storage::identity::StoreId;
-use crate::util::element_limit;
+use paxos_model::encoding::{self, Bounds};
 use paxos_model::kv::Kv;
 use paxos_model::replica::acceptor::VOTES_BYTES_MAX;
 use paxos_model::replica::message::MessageOf;
@@ -96,8 +97,12 @@ pub fn with_report(encoded: &[u8], report: &Report) -> Vec<u8> {
 /// Like [`decode_for`], for a message that its sender's report may follow.
 #[doc(hidden)]
 pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
+    let bounds = match M::IS_BUILT_IN {
+        true => Bounds { elements: ELEMENTS_MAX, element_bytes: ELEMENT_BYTES, nesting: M::NESTING_MAX },
+        false => Bounds::by_length(bytes.len(), ELEMENTS_MAX, M::NESTING_MAX),
+    };
     let mut bytes = postcard::Deserializer::from_bytes(bytes);
-    let message = element_limit::deserialize(&mut bytes, ELEMENTS_MAX, M::NESTING_MAX).ok()?;
+    let message = encoding::deserialize(&mut bytes, bounds).ok()?;
     let (report, rest) = match bytes.finalize().ok()? {
         rest if rest.is_empty() || !Report::goes_with::<M>(&message) => (None, rest),
         rest => postcard::take_from_bytes(rest).ok().map(|(report, rest)| (Some(report), rest))?,

@@ -6,15 +6,18 @@
 //! snapshot's comparison covers the next range.
 //!
 //! If a quorum agrees on a digest, any replica with a different digest stops. It ignores all
-//! further input, and its node reports the reason. Its earlier votes remain valid.
+//! further input, and its node reports the reason. Its earlier votes remain valid. If no quorum
+//! agrees, nobody stops, and the leader's node reports that.
 //!
 //! A replica that no longer has, or does not yet have, a snapshot of that slot gives no answer.
 
 use super::executor::Executor;
 use super::snapshot_items::SnapshotKeyOf;
 use crate::coverage::CoveragePoint;
+use crate::encoding::{Digest, Form};
 use crate::machine::StateMachine;
 use crate::replica::ballot::Slot;
+use crate::replica::configuration::Configuration;
 use crate::replica::message::Message;
 use crate::replica::{Handler, Role};
 use serde::{Deserialize, Serialize};
@@ -40,21 +43,50 @@ pub struct Comparison<S: StateMachine> {
     pub digests: BTreeMap<Id, u64>,
 }
 
+impl<S: StateMachine> Comparison<S> {
+    /// `Some(true)` if a quorum has one digest. Otherwise `Some(false)` if digests differ.
+    #[doc(hidden)]
+    pub fn is_agreed(&self, members: &Configuration) -> Option<bool> {
+        let mut by_digest: BTreeMap<u64, BTreeSet<Id>> = BTreeMap::new();
+        self.digests.iter().for_each(|(node, digest)| _ = by_digest.entry(*digest).or_default().insert(*node));
+        let has_quorum = by_digest.values().any(|nodes| members.is_quorum(nodes));
+        (has_quorum || by_digest.len() > 1).then_some(has_quorum)
+    }
+}
+
 /// Hashes the items of `state` that follow the key `after`, and stops once it has covered about
 /// `COMPARED_BYTES` bytes. Returns the digest and the key of the last item hashed, after which the
 /// next range begins. The key is `None` if the range reached the end of the state. The digest does
 /// not depend on the compiler, so nodes from different builds can compare theirs.
 fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>) -> (u64, Option<SnapshotKeyOf<S>>) {
+    if const { matches!(S::FORM, Form::Nameless) } {
+        return nameless_digest(state, after);
+    }
     let (mut hasher, mut bytes) = (Fnv::default(), 0);
     let mut items = state.pieces(after).peekable();
     while let Some((key, item)) = items.next() {
         bytes += Executor::<S>::piece_bytes(&key, &item);
-        serde_json::to_writer(&mut hasher, &(&key, &item)).expect("every item has a form in JSON");
+        // An item that JSON cannot express ends at the same byte on every replica.
+        let _ = serde_json::to_writer(&mut hasher, &(&key, &item));
         if bytes >= COMPARED_BYTES && items.peek().is_some() {
             return (hasher.0, Some(key));
         }
     }
     (hasher.0, None)
+}
+
+/// The same, where neither the hash nor the end of the range depends on names or on estimated
+/// sizes.
+fn nameless_digest<S: StateMachine>(
+    state: &Executor<S>,
+    after: Option<&SnapshotKeyOf<S>>,
+) -> (u64, Option<SnapshotKeyOf<S>>) {
+    let (mut digest, mut items) = (Digest::default(), state.pieces(after).peekable());
+    let last = items.find(|item| {
+        digest.push(&Some(item));
+        digest.bytes >= COMPARED_BYTES
+    });
+    (digest.hash, items.peek().and(last).map(|(key, _)| key))
 }
 
 /// The hash FNV-1a. It need not resist an attack: members do not lie.

@@ -2,7 +2,8 @@
 //!
 //! A snapshot is the applied state at one slot. Each replica takes one at every multiple of
 //! [`Options::snapshot_every`], so all replicas take the same ones. One that is short of
-//! memory takes others in between.
+//! memory takes others in between. A machine may leave out snapshots: most of them if its state is
+//! large, and all while its state cannot be stored.
 //!
 //! A replica that needs entries which the others have truncated receives a snapshot instead, and so
 //! does a node that joins the cluster:
@@ -140,6 +141,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(crate) fn take_snapshot(&mut self) {
         let (every, applied) = (self.state.executor.snapshot_every(&self.replica.options), self.state.executor.applied);
         if every != 0 && applied.is_multiple_of(every) {
+            // The longest of the doubled intervals that ends here.
+            let slots = every << (applied / every).trailing_zeros();
+            if !self.state.executor.machine.affords_snapshot(slots) {
+                return;
+            }
             self.replace_snapshot();
         }
     }
@@ -155,6 +161,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     fn replace_snapshot(&mut self) {
+        if S::check_snapshot(&self.state.executor, &self.state.durable.snapshot).is_err() {
+            return;
+        }
         CoveragePoint::SnapshotTaken.hit();
         let snapshot = self.state.executor.clone();
         self.durable_mut().snapshot = snapshot;

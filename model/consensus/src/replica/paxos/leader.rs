@@ -52,11 +52,11 @@ pub struct Leader<C: Value> {
     pub rounds: BTreeMap<u64, (Slot, Vec<(Id, ReadId)>)>,
     /// For each member, the highest feature level that it supports, if it has said so since the
     /// election timer last fired.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default)]
     pub levels: BTreeMap<Id, u32>,
     /// The learners that are close enough to be promoted to voters. Since the election timer last
     /// fired, each has reported a first undecided slot at most `horizon` slots below `next`.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(default)]
     pub caught_up: BTreeSet<Id>,
 }
 

@@ -3,6 +3,7 @@
 use super::audit::{AuditKeyOf, AuditOf, ItemOf, Tagged};
 use super::specified::Specified;
 use crate::display::Words;
+use paxos_model::encoding::Form;
 use paxos_model::kv::{self, Kv, Written};
 use paxos_model::machine::StateMachine;
 
@@ -10,6 +11,10 @@ use paxos_model::machine::StateMachine;
 /// functions for the sizes of keys and values, so that the rule `bounded` need not trust the sizes
 /// that the replica computes.
 pub trait Judged: StateMachine + Words {
+    /// The form in which nodes compare the states of this machine.
+    #[doc(hidden)]
+    const COMPARED_AS: Form = Self::FORM;
+
     /// The bytes of the keys and values in a command.
     fn text(command: &Self::Command) -> usize;
 

@@ -4,6 +4,7 @@ use super::judged::Judged;
 use super::sequential::{Itself, OpOf, RetOf, Store};
 use crate::display::{Fields, Words};
 use crate::scopes::ScopeOf;
+use paxos_model::encoding::Form;
 use paxos_model::kv::{self, Kv, Put, Written};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::Mode;
@@ -29,6 +30,18 @@ pub trait Checkable: StateMachine {
     ///
     /// The check panics if there are none.
     fn queries() -> Vec<Self::Query>;
+
+    /// What must hold in every state that the commands lead to. The error says what is wrong, and
+    /// is printed with the state and the shortest list of commands that leads there.
+    fn invariant(&self) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// The same for a rule about two states, such as "a transfer keeps the total". `command` has
+    /// led from `before` to this state, and has got `reply`.
+    fn postcondition(&self, _before: &Self, _command: &Self::Command, _reply: &Self::Reply) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Extra scopes (bounded systems to check) for this machine, beyond the standard ones.
     /// [`ScopeOf::own`] builds a scope from its bounds. Give each scope a unique name; its other
@@ -104,7 +117,7 @@ pub(crate) const SIZE_SLACK: usize = 16;
 
 /// The number of bytes in which nodes write `value`, in their stores and in messages.
 pub(crate) fn written(value: &impl Serialize) -> usize {
-    postcard::to_allocvec(value).map_or(0, |bytes| bytes.len())
+    paxos_model::encoding::encoded_bytes(value)
 }
 
 fn nth<T>(mut all: Vec<T>, number: u8) -> T {
@@ -128,6 +141,8 @@ impl<M: Checkable> Words for M {
 }
 
 impl<M: Checkable> Judged for M {
+    const COMPARED_AS: Form = Form::Nameless;
+
     fn text(command: &M::Command) -> usize {
         written(command).saturating_sub(SIZE_SLACK)
     }

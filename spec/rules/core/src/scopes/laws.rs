@@ -11,6 +11,7 @@ use crate::display::Words;
 use crate::engine::panic_text;
 use crate::properties::effect::digest;
 use crate::properties::specified::{Checkable, SIZE_SLACK, written};
+use paxos_model::encoding::{COMMAND_MAX, ITEM_MAX, read_back};
 use paxos_model::machine::{StateMachine, Value};
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
@@ -26,7 +27,7 @@ type Items<M> = Vec<(<M as StateMachine>::Place, <M as StateMachine>::Item)>;
 pub const fn scope<M: Checkable>() -> Alone {
     Alone {
         name: "machine-laws",
-        description: "The state machine is deterministic, and its items, sizes and bytes are right.",
+        description: "The state machine keeps its invariant, is deterministic, and has the right items, sizes and bytes.",
         bounds: "no replicas; the first 2,000 states that the commands of the machine lead to",
         default: true,
         property: "machine-laws",
@@ -93,8 +94,19 @@ fn carried_out<M: Checkable>(before: &M, after: &mut M, command: &M::Command) ->
         };
         return Some(format!("it is not deterministic: two equal machines {how}"));
     }
-    misread("a command", command)
-        .or_else(|| misread("a reply", &reply))
+    if let Err(why) = after.postcondition(before, command, &reply) {
+        return Some(format!(
+            "its postcondition is violated: {why}\nbefore: {}\nreply: {}\nafter: {}",
+            shown(before),
+            shown(&reply),
+            shown(after)
+        ));
+    }
+    if M::size(command) > COMMAND_MAX {
+        return Some(format!("`size` says {} bytes for a command, and the limit is {COMMAND_MAX}", M::size(command)));
+    }
+    misread("a command", command, ITEM_MAX)
+        .or_else(|| misread("a reply", &reply, ITEM_MAX))
         .or_else(|| mismeasured("size", command, M::size(command)))
         .or_else(|| mismeasured("reply_size", &reply, M::reply_size(&reply)))
         .or_else(|| unequal(before, after))
@@ -118,6 +130,9 @@ fn unequal<M: StateMachine>(one: &M, other: &M) -> Option<String> {
 
 /// Describes a fault in a state's snapshot items or in its answers, if there is one.
 fn misstated<M: Checkable>(machine: &M) -> Option<String> {
+    if let Err(why) = machine.invariant() {
+        return Some(format!("its invariant is violated: {why}\nin the state {}", shown(machine)));
+    }
     let items = items_of(machine);
     if let Some(pair) = items.windows(2).find(|pair| pair[0].0 >= pair[1].0) {
         return Some(format!("`items` has {:?} before {:?}, which is not their order", pair[0].0, pair[1].0));
@@ -126,7 +141,7 @@ fn misstated<M: Checkable>(machine: &M) -> Option<String> {
         if !machine.items(Some(place)).eq(items[index + 1..].iter().cloned()) {
             return Some(format!("`items` after {place:?} has other items than those that follow it"));
         }
-        let wrong = misread("a key", place).or_else(|| misread("an item", item));
+        let wrong = misread("a key", place, ITEM_MAX).or_else(|| misread("an item", item, ITEM_MAX - written(place)));
         let wrong = wrong.or_else(|| mismeasured("item_size", &(place, item), M::item_size(place, item)));
         if wrong.is_some() {
             return wrong;
@@ -142,18 +157,18 @@ fn misstated<M: Checkable>(machine: &M) -> Option<String> {
     M::queries().iter().find_map(|query| {
         let (answer, again) = (machine.query(query), whole.query(query));
         let differs = || format!("the same state answers `{query:?}` with {answer:?} and with {again:?}");
-        (answer != again).then(differs).or_else(|| misread("a query", query)).or_else(|| misread("an answer", &answer))
+        (answer != again).then(differs)
     })
 }
 
 /// A value that is written, as nodes write it, and read again is the same.
-fn misread<T: Value>(what: &str, value: &T) -> Option<String> {
-    let read: Result<T, _> = postcard::to_allocvec(value).and_then(|bytes| postcard::from_bytes(&bytes));
-    match read {
-        Ok(read) if read == *value => None,
-        Ok(read) => Some(format!("{what} is written as {value:?} and read as {read:?}")),
-        Err(error) => Some(format!("{what} cannot be read as it is written, {value:?}: {error}")),
-    }
+fn misread<T: Value>(what: &str, value: &T, bytes_max: usize) -> Option<String> {
+    read_back(value, bytes_max, usize::MAX).err().map(|why| format!("{what} {why}\nit is {}", shown(value)))
+}
+
+/// The beginning of `value`, which may be huge.
+fn shown(value: &impl Debug) -> String {
+    format!("{:.2000}", format!("{value:?}"))
 }
 
 /// Describes the violation if `size`, which `function` reported for `value`, is more than

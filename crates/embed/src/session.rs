@@ -1,10 +1,12 @@
 //! Writes that are done at most once, however often they are sent.
 
+use crate::Handle;
+use crate::shared::Shared;
+use paxos_model::machine::StateMachine;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, SessionId, Uncertainty};
 use paxos_runtime::cluster::maintenance::submit;
-use paxos_runtime::machine::{COMMAND_MAX, Hosted};
-use paxos_runtime::node::deadlines::DefaultTimeout;
-use paxos_runtime::node::{ClientAnswer, NodeHandle};
+use paxos_runtime::machine::Hosted;
+use paxos_runtime::node::ClientAnswer;
 use paxos_runtime::{OutcomeOf, RequestOf};
 use std::fmt;
 use std::time::Duration;
@@ -35,42 +37,45 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Submits `request`, and retries until it is carried out, `time` has passed, or the node has
-/// ended. If an attempt's outcome is unknown, `may_repeat` decides whether to retry.
-pub(super) async fn ask<M: Hosted>(
-    node: &NodeHandle<M>,
-    request: RequestOf<M>,
-    time: DefaultTimeout,
-    may_repeat: impl Fn(Option<Uncertainty>) -> bool,
-) -> Result<OutcomeOf<M>, Error> {
-    let bytes = if let Request::Write { act: Act::Apply(command), .. } = &request { M::size(command) } else { 0 };
-    let deadline = Instant::now() + time.for_request(node.timeouts(), bytes);
-    // Once an attempt was left open, a later refusal says nothing about it.
-    let mut open = false;
-    loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-        let answer = match node.queue_for((time.waiter(), true), request.clone(), left_ms.max(1)) {
-            Ok(answer) => time.waiter().wait(answer, deadline + GRACE, || node.timeouts()).await.ok_or(()),
-            Err(_) if node.has_ended() => {
-                let why = "this node has ended".into();
-                return Err(if open { Error::Unknown(why) } else { Error::NotDone(why) });
+impl<M: Hosted> Handle<M> {
+    /// Submits `request`, and retries until it is carried out, its time has passed, or the node has
+    /// ended. If an attempt's outcome is unknown, `may_repeat` decides whether to retry.
+    pub(crate) async fn ask(
+        &self,
+        request: RequestOf<Shared<M>>,
+        may_repeat: impl Fn(Option<Uncertainty>) -> bool,
+    ) -> Result<OutcomeOf<Shared<M>>, Error> {
+        let (node, time) = (&self.node, self.timeout);
+        let bytes =
+            if let Request::Write { act: Act::Apply(command), .. } = &request { Shared::<M>::size(command) } else { 0 };
+        let deadline = Instant::now() + time.for_request(node.timeouts(), bytes);
+        // Once an attempt was left open, a later refusal says nothing about it.
+        let mut open = false;
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
+            let answer = match node.queue_for((time.waiter(), true), request.clone(), left_ms.max(1)) {
+                Ok(answer) => time.waiter().wait(answer, deadline + GRACE, || node.timeouts()).await.ok_or(()),
+                Err(_) if node.has_ended() => {
+                    let why = self.why_ended();
+                    return Err(if open { Error::Unknown(why) } else { Error::NotDone(why) });
+                }
+                Err(_) => Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Busy)))),
+            };
+            let (why, uncertain) = match answer {
+                Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(reason)))) => (refused(reason), None),
+                Ok(Ok(ClientAnswer::Full)) => ("the disk of this node is full", None),
+                Ok(Ok(ClientAnswer::Outcome(Outcome::Unknown(reason)))) => (uncertain(reason), Some(Some(reason))),
+                Ok(Ok(ClientAnswer::Outcome(outcome))) => return Ok(outcome),
+                Ok(Ok(ClientAnswer::Interrupted) | Err(_)) | Err(_) => ("the node was interrupted", Some(None)),
+            };
+            open |= uncertain.is_some();
+            let ends = uncertain.is_some_and(|reason| !may_repeat(reason)) || Instant::now() + PAUSE >= deadline;
+            if ends {
+                return Err(if open { Error::Unknown(why.into()) } else { Error::NotDone(why.into()) });
             }
-            Err(_) => Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Busy)))),
-        };
-        let (why, uncertain) = match answer {
-            Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(reason)))) => (refused(reason), None),
-            Ok(Ok(ClientAnswer::Full)) => ("the disk of this node is full", None),
-            Ok(Ok(ClientAnswer::Outcome(Outcome::Unknown(reason)))) => (uncertain(reason), Some(Some(reason))),
-            Ok(Ok(ClientAnswer::Outcome(outcome))) => return Ok(outcome),
-            Ok(Ok(ClientAnswer::Interrupted) | Err(_)) | Err(_) => ("the node was interrupted", Some(None)),
-        };
-        open |= uncertain.is_some();
-        let ends = uncertain.is_some_and(|reason| !may_repeat(reason)) || Instant::now() + PAUSE >= deadline;
-        if ends {
-            return Err(if open { Error::Unknown(why.into()) } else { Error::NotDone(why.into()) });
+            sleep(PAUSE).await;
         }
-        sleep(PAUSE).await;
     }
 }
 
@@ -99,32 +104,29 @@ fn uncertain(reason: Uncertainty) -> &'static str {
 /// write with an unknown outcome, the next write first ends the session in the cluster and opens a
 /// new one. The caller keeps using the same `Session`.
 pub struct Session<M: Hosted> {
-    node: NodeHandle<M>,
+    handle: Handle<M>,
     id: SessionId,
     /// The number of the next write.
     next: u64,
     used: Instant,
-    timeout: DefaultTimeout,
-    lasts: Duration,
     /// Whether the session may have ended, or the outcome of its last write is unknown.
     is_lost: bool,
 }
 
 impl<M: Hosted> Session<M> {
-    pub(super) async fn open(node: NodeHandle<M>, timeout: DefaultTimeout, lasts: Duration) -> Result<Self, Error> {
-        let id = open(&node, timeout).await?;
-        Ok(Session { node, id, next: 1, used: Instant::now(), timeout, lasts, is_lost: false })
+    pub(crate) async fn open(handle: Handle<M>) -> Result<Self, Error> {
+        Ok(Session { id: open(&handle).await?, handle, next: 1, used: Instant::now(), is_lost: false })
     }
 
     /// Applies `command`, and returns its reply once the write is on the disks of a majority.
     pub async fn write(&mut self, command: M::Command) -> Result<M::Reply, Error> {
-        let act = allowed::<M>(command)?;
-        if self.is_lost || self.used.elapsed() >= self.lasts {
+        let act = self.handle.admit(command).await?;
+        if self.is_lost || self.used.elapsed() >= self.handle.session_lasts {
             // End the old session first, so that its last write cannot be applied after this one.
-            if submit(&self.node, Act::ExpireSession(self.id)).await.is_none() {
+            if submit(&self.handle.node, Act::ExpireSession(self.id)).await.is_none() {
                 return Err(Error::NotDone("the session of an earlier write cannot be ended yet".into()));
             }
-            let id = open(&self.node, self.timeout).await.map_err(|error| Error::NotDone(error.to_string()))?;
+            let id = open(&self.handle).await.map_err(|error| Error::NotDone(error.to_string()))?;
             (self.id, self.next, self.is_lost) = (id, 1, false);
         }
         let operation = OperationId { session: self.id, sequence: self.next };
@@ -133,7 +135,7 @@ impl<M: Hosted> Session<M> {
         let may_repeat = |reason| !matches!(reason, Some(Uncertainty::SessionExpired | Uncertainty::Acknowledged));
         // If the caller drops this future, the outcome stays unknown.
         self.is_lost = true;
-        let outcome = ask(&self.node, request, self.timeout, may_repeat).await;
+        let outcome = self.handle.ask(request, may_repeat).await;
         self.used = Instant::now();
         self.is_lost = !matches!(outcome, Ok(_) | Err(Error::NotDone(_)));
         reply::<M>(outcome?).inspect(|_| self.next += 1)
@@ -141,7 +143,7 @@ impl<M: Hosted> Session<M> {
 
     /// Lets the cluster forget the session. It would do so by itself after a while.
     fn end(&self) {
-        let (node, id) = (self.node.clone(), self.id);
+        let (node, id) = (self.handle.node.clone(), self.id);
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move { submit(&node, Act::ExpireSession(id)).await });
         }
@@ -154,32 +156,17 @@ impl<M: Hosted> Drop for Session<M> {
     }
 }
 
-fn allowed<M: Hosted>(command: M::Command) -> Result<Act<M::Command>, Error> {
-    let refusal = || Error::NotDone(format!("the command is larger than {COMMAND_MAX} bytes, or not allowed"));
-    Some(command).filter(M::is_allowed).map(Act::Apply).ok_or_else(refusal)
-}
-
-fn reply<M: Hosted>(outcome: OutcomeOf<M>) -> Result<M::Reply, Error> {
+pub(crate) fn reply<M: Hosted>(outcome: OutcomeOf<Shared<M>>) -> Result<M::Reply, Error> {
     match outcome {
         Outcome::Done(Done::Applied(reply)) => Ok(reply),
         other => Err(Error::Unknown(format!("unexpected: {other:?}"))),
     }
 }
 
-/// A write in the node's own session. A second attempt would be a second write, so only a refusal
-/// is retried.
-pub(super) async fn write<M: Hosted>(
-    node: &NodeHandle<M>,
-    command: M::Command,
-    time: DefaultTimeout,
-) -> Result<M::Reply, Error> {
-    reply::<M>(ask(node, Request::Write { session: None, act: allowed::<M>(command)? }, time, |_| false).await?)
-}
-
 /// Opens a session.
-async fn open<M: Hosted>(node: &NodeHandle<M>, time: DefaultTimeout) -> Result<SessionId, Error> {
+async fn open<M: Hosted>(handle: &Handle<M>) -> Result<SessionId, Error> {
     // Retrying is safe: a session whose reply was lost simply expires.
-    match ask(node, Request::Write { session: None, act: Act::OpenSession }, time, |_| true).await? {
+    match handle.ask(Request::Write { session: None, act: Act::OpenSession }, |_| true).await? {
         Outcome::Done(Done::Opened(id)) => Ok(id),
         other => Err(Error::NotDone(format!("unexpected: {other:?}"))),
     }

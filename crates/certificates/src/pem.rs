@@ -174,7 +174,8 @@ pub fn key(text: &str) -> Result<PrivateKeyDer<'static>, String> {
 }
 
 /// The one part of a text that is a private key.
-pub(crate) fn key_text(text: &str) -> Result<String, String> {
+#[doc(hidden)]
+pub fn key_text(text: &str) -> Result<String, String> {
     let keys: Vec<Part> = parts(text.as_bytes())?.into_iter().filter(Part::is_key).collect();
     match &keys[..] {
         [] => Err("it has no private key (`BEGIN PRIVATE KEY`)".into()),

@@ -5,30 +5,34 @@
 //! message. And each level of a recursive type takes a few bytes of the frame, but stack as well.
 //!
 //! [`Counted`] wraps each deserializer, visitor and accessor of serde, and passes every call on. So
-//! it sees all sequences, however deep they are nested, and counts their elements.
+//! it sees all sequences and maps, however deep they are nested, and counts their elements.
 
-use serde::de::{Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, SeqAccess, VariantAccess, Visitor};
+use serde::de::{
+    Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
+};
 use std::cell::Cell;
 use std::fmt;
 
-/// An element counts once for each this many bytes that it takes in memory, without its heap data.
-const ELEMENT_BYTES: usize = 80;
+/// What a decoder accepts.
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    /// The elements of all sequences and maps together.
+    pub elements: usize,
+    /// An element counts once for each this many bytes that it takes without its heap data.
+    pub element_bytes: usize,
+    /// Within how many others a part may lie.
+    pub nesting: usize,
+}
 
-/// Decodes a value from `from`. Fails if its sequences have more than `elements_max` elements
-/// together, or if a part lies within more than `nesting_max` others.
-pub(crate) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
-    from: D,
-    elements_max: usize,
-    nesting_max: usize,
-) -> Result<T, D::Error> {
-    let left = Cell::new(elements_max);
-    T::deserialize(Counted { inner: from, left: &left, nesting_left: nesting_max, counts: false })
+/// Decodes a value from `from`, unless it exceeds the `bounds`.
+pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D, bounds: Bounds) -> Result<T, D::Error> {
+    T::deserialize(Counted { inner: from, left: &Cell::new(bounds), nesting_left: bounds.nesting, counts: false })
 }
 
 /// One of serde's objects, and the number of elements that may still come.
 struct Counted<'a, T> {
     inner: T,
-    left: &'a Cell<usize>,
+    left: &'a Cell<Bounds>,
     nesting_left: usize,
     /// Whether this object reads the elements of a sequence. The fields of structs and tuples are
     /// read in the same way, but are not counted: their number is fixed.
@@ -38,6 +42,14 @@ struct Counted<'a, T> {
 impl<'a, T> Counted<'a, T> {
     fn with<U>(&self, inner: U) -> Counted<'a, U> {
         Counted { inner, left: self.left, nesting_left: self.nesting_left, counts: false }
+    }
+
+    fn count<Element, E: Error>(&self) -> Result<(), E> {
+        let left = self.left.get();
+        let weight = size_of::<Element>().div_ceil(left.element_bytes).max(1);
+        let elements = left.elements.checked_sub(weight).ok_or_else(|| E::custom("too many elements"))?;
+        self.left.set(Bounds { elements, ..left });
+        Ok(())
     }
 
     /// Wraps the deserializer of a part: a field, an element, or the content of a variant.
@@ -112,8 +124,6 @@ macro_rules! found {
     )*};
 }
 
-/// There is no `visit_map`, because no message holds a map: decoding one fails, so its elements
-/// need not be counted.
 impl<'de, V: Visitor<'de>> Visitor<'de> for Counted<'_, V> {
     type Value = V::Value;
 
@@ -167,6 +177,11 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Counted<'_, V> {
         self.inner.visit_seq(elements)
     }
 
+    fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<Self::Value, A::Error> {
+        let entries = self.with(entries);
+        self.inner.visit_map(entries)
+    }
+
     fn visit_enum<A: EnumAccess<'de>>(self, variant: A) -> Result<Self::Value, A::Error> {
         let variant = self.with(variant);
         self.inner.visit_enum(variant)
@@ -180,11 +195,28 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Counted<'_, A> {
         let seed = self.with(seed);
         let element = self.inner.next_element_seed(seed)?;
         if self.counts && element.is_some() {
-            let weight = size_of::<T::Value>().div_ceil(ELEMENT_BYTES).max(1);
-            let left = self.left.get().checked_sub(weight).ok_or_else(|| A::Error::custom("too many elements"))?;
-            self.left.set(left);
+            self.count::<T::Value, A::Error>()?;
         }
         Ok(element)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        self.inner.size_hint()
+    }
+}
+
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for Counted<'_, A> {
+    type Error = A::Error;
+
+    fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
+        let seed = self.with(seed);
+        self.inner.next_key_seed(seed)
+    }
+
+    fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, A::Error> {
+        self.count::<T::Value, A::Error>()?;
+        let seed = self.with(seed);
+        self.inner.next_value_seed(seed)
     }
 
     fn size_hint(&self) -> Option<usize> {

@@ -1,0 +1,108 @@
+//! A saved state, and its file.
+//!
+//! The file has [`MAGIC`]; then, in `postcard`, the machine's name, its version, the feature level,
+//! `Some((place, item))` for each item, and `None`; and last the CRC-32 of all that.
+
+use crate::{Error, Handle};
+use paxos_runtime::machine::Hosted;
+use paxos_runtime::machine::readable::check_item;
+use paxos_runtime::util::private_files::NewFile;
+use std::fs;
+use std::io::{self, BufWriter, ErrorKind, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+const MAGIC: &[u8] = b"paxos-embed backup 1\n";
+
+/// A state from which [`Node::restore`](crate::Node::restore) makes a new cluster.
+#[derive(Clone, Debug)]
+pub struct Backup<M> {
+    pub(crate) state: Arc<M>,
+    /// The machine must be told of each feature level only once.
+    pub(crate) level: u32,
+}
+
+impl<M: Hosted> Handle<M> {
+    /// A backup with every write that was acknowledged before this call. It costs what
+    /// [`Handle::state`] does.
+    pub async fn backup(&self) -> Result<Backup<M>, Error> {
+        loop {
+            let (level, state) = (self.level(), self.state().await?);
+            if level == self.level() {
+                return Ok(Backup { state, level });
+            }
+        }
+    }
+}
+
+impl<M: Hosted> Backup<M> {
+    /// A state that you have built or saved yourself, for the machine's highest feature level.
+    pub fn of(state: impl Into<Arc<M>>) -> Self {
+        Backup { state: state.into(), level: M::highest_level() }
+    }
+
+    /// The state in it.
+    pub fn state(&self) -> &M {
+        &self.state
+    }
+
+    /// Writes and syncs the file `path`, which only its owner may read. An older file stays until
+    /// the new one is whole. This blocks, so call it outside the threads of tokio.
+    pub fn save(&self, path: impl AsRef<Path>) -> io::Result<()> {
+        let save = || {
+            let (mut file, mut sum) = (BufWriter::new(NewFile::of_user(path.as_ref())?), crc32fast::Hasher::new());
+            let mut write = |bytes: postcard::Result<Vec<u8>>| {
+                let bytes = bytes.map_err(invalid)?;
+                sum.update(&bytes);
+                file.write_all(&bytes)
+            };
+            write(postcard::to_extend(&(M::NAME, M::VERSION, self.level), MAGIC.to_vec()))?;
+            for (place, item) in self.state.items(None) {
+                check_item::<M>(&place, &item).map_err(invalid)?;
+                write(postcard::to_stdvec(&Some((place, item))))?;
+            }
+            write(postcard::to_stdvec(&None::<()>))?;
+            file.write_all(&sum.finalize().to_le_bytes())?;
+            file.into_inner()?.finish(true)
+        };
+        let is_special = path.as_ref().metadata().is_ok_and(|it| !it.is_file());
+        in_file(path.as_ref(), if is_special { Err(invalid("it is no regular file")) } else { save() })
+    }
+
+    /// Reads the file `path`, whole or not at all. This blocks.
+    pub fn load(path: impl AsRef<Path>) -> io::Result<Self> {
+        in_file(path.as_ref(), fs::read(&path).and_then(|bytes| Backup::decode(&bytes).map_err(invalid)))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, String> {
+        if !bytes.starts_with(MAGIC) {
+            return Err("it is no file of `Backup::save`, or it was compressed or converted as text".into());
+        }
+        let whole = bytes.split_last_chunk().filter(|(content, sum)| crc32fast::hash(content).to_le_bytes() == **sum);
+        let header = whole
+            .and_then(|(content, _)| postcard::take_from_bytes::<(&str, u32, u32)>(content.strip_prefix(MAGIC)?).ok());
+        let ((name, version, level), mut rest) = header.ok_or("the backup is incomplete or damaged")?;
+        let mut state = M::default();
+        while name == M::NAME && level <= M::highest_level() {
+            match postcard::take_from_bytes(rest) {
+                Ok((Some((place, item)), after)) => {
+                    state.put(place, item);
+                    rest = after;
+                }
+                Ok((None, [])) => return Ok(Backup { state: state.into(), level }),
+                _ => break,
+            }
+        }
+        Err(format!(
+            "the backup is intact, but this machine cannot decode it. Version {version} of {name:?} wrote it, at feature level {level}"
+        ))
+    }
+}
+
+fn invalid(why: impl ToString) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, why.to_string())
+}
+
+fn in_file<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
+    result.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+}

@@ -1,0 +1,177 @@
+//! Writes, reads and subscriptions. `members.rs` and `backup.rs` have the handle's other methods.
+
+use crate::session::reply;
+use crate::shared::{Answer, Local, Measured, Query, Shared};
+use crate::{Error, Health, NodeState, Session};
+use paxos_model::replica::message::{Act, Outcome, Request};
+use paxos_runtime::RequestOf;
+use paxos_runtime::cluster::Members;
+use paxos_runtime::machine::Hosted;
+use paxos_runtime::machine::readable::check_command;
+use paxos_runtime::node::deadlines::DefaultTimeout;
+use paxos_runtime::node::{NodeHandle, Status};
+use paxos_runtime::options::Options;
+use paxos_runtime::running::Running;
+use paxos_runtime::transport::AddressBook;
+use paxos_runtime::transport::pins::Pins;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// The way to a running [`Node`](crate::Node). Every call works at every member. Once the node has
+/// ended, calls fail at once.
+#[derive(Clone)]
+pub struct Handle<M: Hosted> {
+    pub(crate) node: NodeHandle<Shared<M>>,
+    pub(crate) members: Members,
+    pub(crate) book: Arc<AddressBook>,
+    pub(crate) pins: Arc<Pins>,
+    pub(crate) timeout: DefaultTimeout,
+    /// A session that was not used for this long is opened again.
+    pub(crate) session_lasts: Duration,
+    health: watch::Receiver<Health>,
+}
+
+impl<M: Hosted> Handle<M> {
+    pub(crate) fn new(running: &Running<Shared<M>>, options: &Options, health: watch::Receiver<Health>) -> Self {
+        Handle {
+            node: running.node.clone(),
+            members: running.members.clone(),
+            book: running.book.clone(),
+            pins: running.pins.clone(),
+            timeout: DefaultTimeout::of(options),
+            session_lasts: options.limits().session_timeout.map_or(Duration::MAX, |time| time / 2),
+            health,
+        }
+    }
+
+    /// Applies `command` at most once, and returns its reply once a majority has it on disk. Such
+    /// writes run side by side, in any order. A command that peers could not decode is refused.
+    pub async fn write(&self, command: M::Command) -> Result<M::Reply, Error> {
+        // A second attempt would be a second write, so only a refusal is retried.
+        reply::<M>(self.ask(Request::Write { session: None, act: self.admit(command).await? }, |_| false).await?)
+    }
+
+    /// Opens a session, whose writes keep their order even after an unknown outcome. A cluster has
+    /// up to 4,096 sessions, each with one write in flight.
+    pub async fn session(&self) -> Result<Session<M>, Error> {
+        Session::open(self.clone()).await
+    }
+
+    /// A linearizable read: it sees every write that any node acknowledged before this call. The
+    /// node does nothing else during the query, so use [`Handle::state`] for a long one.
+    pub async fn read(&self, query: M::Query) -> Result<M::Answer, Error> {
+        self.answer(Request::Read(Query::Of(query))).await.map(of_query)
+    }
+
+    /// Answers `query` from what this node has applied, which may lag behind.
+    pub async fn read_local(&self, query: M::Query) -> Result<M::Answer, Error> {
+        self.answer(Request::LocalRead(Query::Of(query))).await.map(of_query)
+    }
+
+    /// The whole state, by a linearizable read. It is shared with the node, which clones it once if
+    /// a write comes while you still have it.
+    pub async fn state(&self) -> Result<Arc<M>, Error> {
+        self.answer(Request::Read(Query::State)).await.map(of_state)
+    }
+
+    /// Subscribes to the state of this node.
+    pub fn states(&self) -> States<M> {
+        States { handle: self.clone(), status: self.node.status(), seen: 0 }
+    }
+
+    /// Whether the node leads, and what is wrong with it. The receiver is told of each change.
+    pub fn health(&self) -> watch::Receiver<Health> {
+        self.health.clone()
+    }
+
+    /// Waits until the node has ended, and returns why.
+    pub async fn ended(&self) -> NodeState {
+        self.health().wait_for(|it| it.state.has_ended()).await.map_or(NodeState::Stopped, |it| it.state.clone())
+    }
+
+    /// The number of this node.
+    pub fn number(&self) -> u64 {
+        self.book.me.from
+    }
+
+    pub(crate) fn level(&self) -> u32 {
+        self.node.common().borrow().settings.as_ref().map_or(0, |it| it.level)
+    }
+
+    /// Refuses a command that would harm the cluster, or that no leader would propose.
+    pub(crate) async fn admit(&self, command: M::Command) -> Result<Act<Measured<M::Command>>, Error> {
+        check_command::<M>(&command).map_err(Error::NotDone)?;
+        let is_kept = self.node.vitals().no_snapshot.borrow().clone();
+        if let Some(kept) = is_kept.filter(|it| it.is_log_full && M::brings_values(&command)) {
+            return Err(Error::NotDone(format!("the log is full, and no snapshot can replace it: {}", kept.why)));
+        }
+        let level = M::command_level(&command);
+        if level > 0 && level > self.level() {
+            let (time, mut status) = (self.timeout.for_request(self.node.timeouts(), 0), self.node.status());
+            if timeout(time, status.wait_for(|it| it.level >= level)).await.is_err() {
+                let remedy = "It rises once all members are up, and run a version that supports it";
+                return Err(Error::NotDone(format!(
+                    "the command needs feature level {level}, and this node has {}. {remedy}",
+                    self.level()
+                )));
+            }
+        }
+        Ok(Act::Apply(command.into()))
+    }
+
+    async fn answer(&self, request: RequestOf<Shared<M>>) -> Result<Answer<M::Answer>, Error> {
+        // A read can be repeated, so it is never unknown whether it was done.
+        match self.ask(request, |_| true).await {
+            Ok(Outcome::Answer { answer, .. }) => Ok(answer),
+            Ok(other) => Err(Error::NotDone(format!("unexpected: {other:?}"))),
+            Err(Error::Unknown(why) | Error::NotDone(why)) => Err(Error::NotDone(why)),
+        }
+    }
+
+    pub(crate) fn why_ended(&self) -> String {
+        let state = &self.health.borrow().state;
+        if state.has_ended() { format!("this node has ended: {state}") } else { "this node has ended".into() }
+    }
+}
+
+fn of_query<A>(answer: Answer<A>) -> A {
+    let Answer::Of(answer) = answer else { unreachable!("the adapter answers in kind") };
+    answer
+}
+
+fn of_state<M: Hosted>(answer: Answer<M::Answer>) -> Arc<M> {
+    let Answer::State(Local(state)) = answer else { unreachable!("the adapter answers in kind") };
+    state.downcast().expect("it is this node's machine")
+}
+
+/// A subscription to the state of a node. It only notifies, and so costs no copy.
+///
+/// A slow subscriber skips states, and so does a node that gets a snapshot. To see every event, keep
+/// recent ones in the state, and ask for those after the last that you saw.
+pub struct States<M: Hosted> {
+    handle: Handle<M>,
+    status: watch::Receiver<Status>,
+    seen: u64,
+}
+
+impl<M: Hosted> States<M> {
+    /// Waits until the node has applied more than at the last call, and returns the position in the
+    /// log. The machine may be unchanged. Fails once the node has ended. It is safe to cancel.
+    pub async fn changed(&mut self) -> Result<u64, Error> {
+        let applied = self.status.wait_for(|status| status.applied > self.seen).await.map(|status| status.applied);
+        self.seen = applied.map_err(|_| Error::NotDone(self.handle.why_ended()))?;
+        Ok(self.seen)
+    }
+
+    /// Asks a state that is at least as new as the last change.
+    pub async fn query(&self, query: M::Query) -> Result<M::Answer, Error> {
+        self.handle.read_local(query).await
+    }
+
+    /// That state itself, at the price of [`Handle::state`].
+    pub async fn latest(&self) -> Result<Arc<M>, Error> {
+        self.handle.answer(Request::LocalRead(Query::State)).await.map(of_state)
+    }
+}

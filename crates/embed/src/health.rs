@@ -1,0 +1,199 @@
+//! Tells every holder of a handle how its node is, and stops a node that can never serve again.
+
+use crate::Handle;
+use crate::shared::Shared;
+use paxos_runtime::advice::EMBEDDED_WITHOUT_DISK;
+use paxos_runtime::errors::Failure;
+use paxos_runtime::machine::Hosted;
+use paxos_runtime::node::gauges;
+use paxos_runtime::running::Running;
+use paxos_runtime::telemetry::{group, metrics};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, watch};
+use tokio::time::timeout;
+
+/// How often health and metrics are renewed. A change of the leader is told at once.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// How a node is: see [`Handle::health`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// What it does.
+    pub state: NodeState,
+    /// What needs an operator, although the node runs.
+    pub warnings: Vec<Warning>,
+}
+
+/// What a node does. Each text has the cause and the remedy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NodeState {
+    /// It leads, as far as it knows. Two nodes may say so for a moment, so this is no lock.
+    Leading,
+    /// It follows the member with this number.
+    Following(u64),
+    /// It knows no leader: there is an election, or it reaches no majority.
+    #[default]
+    NoLeader,
+    /// It serves nobody while another cluster claims its address.
+    Paused(String),
+    /// It has ended, because its peers refuse its disk: that is empty, a copy, or outdated.
+    Refused(String),
+    /// It has ended, because it was removed from the cluster.
+    Removed,
+    /// It has ended with an error, such as a panic of the machine or a fault of the disk.
+    Failed(String),
+    /// It was stopped or dropped.
+    Stopped,
+}
+
+impl NodeState {
+    /// Whether this state is the last.
+    pub fn has_ended(&self) -> bool {
+        matches!(self, Self::Refused(_) | Self::Removed | Self::Failed(_) | Self::Stopped)
+    }
+}
+
+impl fmt::Display for NodeState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Leading => f.write_str("this node leads"),
+            Self::Following(leader) => write!(f, "this node follows node {leader}"),
+            Self::NoLeader => f.write_str("this node knows no leader"),
+            Self::Paused(why) | Self::Refused(why) => write!(f, "this node is fenced: {why}"),
+            Self::Removed => f.write_str("this node was removed from the cluster"),
+            Self::Failed(why) => f.write_str(why),
+            Self::Stopped => f.write_str("this node was stopped"),
+        }
+    }
+}
+
+/// What is wrong at a node that still runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Warning {
+    /// The member with this number does not answer. A follower does not notice that.
+    Silent(u64),
+    /// The disk is nearly full, so commands that [bring values](Hosted::brings_values) are refused.
+    StoreFull,
+    /// An item or a reply cannot be stored, for this reason. The log is kept in place of snapshots.
+    NoSnapshot(String),
+    /// That log has reached its bound, so commands that bring values are refused.
+    LogFull,
+    /// As the leader, this node has found that no majority has the same state. The machine is
+    /// probably not deterministic.
+    StatesDiffer,
+    /// Its files have this damage, so it may not start again. Replace it.
+    Damaged(String),
+}
+
+/// The text of `failure`, with the remedy of the library.
+pub(crate) fn in_words(mut failure: Failure) -> String {
+    let cause = failure.cause().clone();
+    match failure {
+        Failure::Damaged(_) | Failure::DamagedPins(_) | Failure::Lost(_) => format!("{cause}. {EMBEDDED_WITHOUT_DISK}"),
+        Failure::OutOfMemory(_) | Failure::Other(_) => cause,
+    }
+}
+
+/// Owns a running node until it has ended.
+pub(crate) struct Monitor<M: Hosted> {
+    running: Mutex<Option<Running<Shared<M>>>>,
+    handle: Handle<M>,
+    health: watch::Sender<Health>,
+    group: Arc<str>,
+}
+
+impl<M: Hosted> Monitor<M> {
+    pub(crate) fn new(
+        running: Running<Shared<M>>,
+        handle: Handle<M>,
+        health: watch::Sender<Health>,
+        group: Arc<str>,
+    ) -> Self {
+        Monitor { running: Mutex::new(Some(running)), handle, health, group }
+    }
+
+    pub(crate) async fn run(self: Arc<Self>) {
+        let Handle { node, pins, .. } = &self.handle;
+        let last = loop {
+            let status = node.status().borrow().clone();
+            let state = match (node.fenced(), status.leader) {
+                _ if node.is_removed() => break NodeState::Removed,
+                (Some(why), _) if pins.is_fenced_for_good() => break NodeState::Refused(why.to_string()),
+                _ if node.has_ended() => break NodeState::Stopped,
+                (Some(why), _) => NodeState::Paused(why.to_string()),
+                _ if status.role == "leader" => NodeState::Leading,
+                (None, leader) => leader.map_or(NodeState::NoLeader, |it| NodeState::Following(usize::from(it) as u64)),
+            };
+            self.publish(Health { state, warnings: self.warnings(status.full) });
+            let _ = timeout(INTERVAL, node.vitals().leader_changed.notified()).await;
+        };
+        self.finish(last).await;
+    }
+
+    fn warnings(&self, is_full: bool) -> Vec<Warning> {
+        let vitals = self.handle.node.vitals();
+        let (reading, no_snapshot) = (vitals.read(), vitals.no_snapshot.borrow().clone());
+        let own = [
+            is_full.then_some(Warning::StoreFull),
+            no_snapshot.as_ref().map(|it| Warning::NoSnapshot(it.why.clone())),
+            no_snapshot.filter(|it| it.is_log_full).map(|_| Warning::LogFull),
+            vitals.disagreement.load().map(|_| Warning::StatesDiffer),
+            reading.damage.map(Warning::Damaged),
+        ];
+        let silent = vitals.missed.borrow().clone().into_iter().map(|peer| Warning::Silent(usize::from(peer) as u64));
+        own.into_iter().flatten().chain(silent).collect()
+    }
+
+    fn publish(&self, health: Health) {
+        let (node, number) = (&self.handle.node, self.handle.number());
+        let mut status = node.status().borrow().clone();
+        if health.state.has_ended() {
+            (status.role, status.leader) = ("follower", None);
+        }
+        group::within(Some(self.group.clone()), || {
+            gauges::tell_node(number, &status, node.queued(), Some(node.vitals().space().0.used));
+            metrics::tell_fenced(number, node.fenced().is_some());
+        });
+        self.health.send_if_modified(|known| !known.state.has_ended() && std::mem::replace(known, health) != *known);
+    }
+
+    /// Stops the node, and then publishes `state` or the node's failure. So whoever sees the end
+    /// can start a node in its place.
+    async fn finish(&self, state: NodeState) {
+        let mut slot = self.running.lock().await;
+        let Some(running) = slot.as_mut() else { return };
+        let ended = running.shut_down().await;
+        if let Some(running) = slot.take() {
+            running.close().await;
+        }
+        let state = ended.map_or_else(|failure| NodeState::Failed(in_words(failure)), |()| state);
+        if let NodeState::Failed(why) = &state {
+            tracing::error!(why, "the node has failed");
+        }
+        self.publish(Health { state, warnings: Vec::new() });
+    }
+
+    pub(crate) async fn stop(&self) -> Result<(), String> {
+        self.finish(NodeState::Stopped).await;
+        if let NodeState::Failed(why) = &self.health.borrow().state { Err(why.clone()) } else { Ok(()) }
+    }
+
+    /// Ends the node without waiting. If its task has the lock, that is ending it already.
+    pub(crate) fn abandon(&self) {
+        self.running.try_lock().ok().and_then(|mut it| it.take()).iter().for_each(Running::end);
+        if !self.health.borrow().state.has_ended() {
+            self.publish(Health { state: NodeState::Stopped, warnings: Vec::new() });
+        }
+    }
+}
+
+impl<M: Hosted> Drop for Monitor<M> {
+    fn drop(&mut self) {
+        self.running.get_mut().iter().for_each(Running::end);
+    }
+}

@@ -1,0 +1,98 @@
+//! Replicates a state machine of your own, by a Multi-Paxos that is model checked as it ships.
+//! Disk, network, TLS, snapshots, forwarding to the leader and changes of members are included.
+//!
+//! ```
+//! use paxos_embed::{Config, Hosted, Node, StateMachine};
+//! use std::collections::BTreeMap;
+//! use std::ops::Bound::{Excluded, Unbounded};
+//!
+//! #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+//! struct Counters(BTreeMap<String, u64>);
+//!
+//! impl StateMachine for Counters {
+//!     type Command = String; // Count this name.
+//!     type Reply = u64;
+//!     type Query = String;
+//!     type Answer = u64;
+//!     type Place = String; // A snapshot has one item for each name.
+//!     type Item = u64;
+//!
+//!     fn apply(&mut self, name: &String) -> u64 {
+//!         *self.0.entry(name.clone()).and_modify(|count| *count += 1).or_insert(1)
+//!     }
+//!     fn query(&self, name: &String) -> u64 {
+//!         self.0.get(name).copied().unwrap_or(0)
+//!     }
+//!     fn items(&self, after: Option<&String>) -> impl Iterator<Item = (String, u64)> {
+//!         let rest = self.0.range((after.cloned().map_or(Unbounded, Excluded), Unbounded));
+//!         rest.map(|(name, count)| (name.clone(), *count))
+//!     }
+//!     fn put(&mut self, name: String, count: u64) {
+//!         self.0.insert(name, count);
+//!     }
+//! }
+//!
+//! impl Hosted for Counters {
+//!     const NAME: &'static str = "counters";
+//!     fn probe() -> String {
+//!         String::new() // Any cheap query.
+//!     }
+//! }
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     // One node, on any free port. For three, list three addresses, and start
+//!     // the numbers 0, 1 and 2, each with its own directory.
+//!     let (config, data) = (Config::new("visits", ["127.0.0.1:0"]), tempfile::tempdir()?);
+//!     let node = Node::<Counters>::start(&config, 0, data.path()).await?;
+//!
+//!     let handle = node.handle(); // Clone it for each task.
+//!     assert_eq!(handle.write("home".into()).await?, 1);
+//!     assert_eq!(handle.read("home".into()).await?, 1); // Linearizable, at any node.
+//!     Ok(node.stop().await?)
+//! }
+//! ```
+//!
+//! | to | use |
+//! |---|---|
+//! | follow the state, or the leadership | [`Handle::states`], [`Handle::health`] |
+//! | change the members | [`Handle::add`], [`Handle::remove`], [`Node::join`] |
+//! | replace a lost disk | [`Handle::replace`] |
+//! | survive the loss of a majority | [`Handle::backup`], [`Node::restore`], [`Node::recover`] |
+//! | change your types later | [`Json`], [`Hosted::VERSION`] |
+//!
+//! The guide is `docs/library.md` in the repository, and `examples/work_queue` is a whole service.
+
+#![forbid(unsafe_code)]
+
+mod backup;
+mod config;
+mod handle;
+mod health;
+mod json;
+mod members;
+mod new_cluster;
+mod node;
+mod session;
+mod shared;
+#[cfg(test)]
+mod tests;
+mod ticket;
+
+pub use backup::Backup;
+pub use config::Config;
+pub use handle::{Handle, States};
+pub use health::{Health, NodeState, Warning};
+pub use json::Json;
+pub use members::Member;
+pub use node::{Node, StartError};
+#[doc(inline)]
+pub use paxos_model::machine::{StateMachine, Value};
+#[doc(inline)]
+pub use paxos_runtime::config::{Config as Options, TlsOptions};
+#[doc(inline)]
+pub use paxos_runtime::machine::{COMMAND_MAX, Hosted, ITEM_MAX, broken_law};
+#[doc(inline)]
+pub use paxos_runtime::node::Status;
+pub use session::{Error, Session};
+pub use ticket::Ticket;

@@ -1,0 +1,130 @@
+//! Changes the members, by the steps that [`Desired`] plans for the server, too.
+
+use crate::{Error, Handle, Ticket};
+use paxos_model::replica::message::Request;
+use paxos_model::replica::registration::Promotion;
+use paxos_model::replica::settings::Settings;
+use paxos_runtime::cluster::desired::{Desired, Step, new_voters, of_replica};
+use paxos_runtime::machine::Hosted;
+use paxos_runtime::node::Common;
+use paxos_runtime::options::{check_advertised, split};
+use paxos_runtime::transport::has_quorum;
+use stateright::actor::Id;
+use std::sync::Arc;
+use tokio::time::timeout;
+
+/// A change may take as long as so many of its steps are allowed. One may be an election.
+const STEPS: u32 = 4;
+
+/// A member of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Member {
+    /// Its number, which no other member ever gets.
+    pub number: u64,
+    /// Where the others reach it.
+    pub address: String,
+    /// False until a new member has caught up.
+    pub is_voter: bool,
+}
+
+fn id(number: u64) -> Id {
+    Id::from(usize::try_from(number).unwrap_or(usize::MAX))
+}
+
+/// A change names its result, so it is safe to repeat after any error, at any member.
+impl<M: Hosted> Handle<M> {
+    /// The members, as far as this node has applied the log.
+    pub fn members(&self) -> Vec<Member> {
+        let settings = self.node.common().borrow().settings.clone();
+        let is_voter = |number| settings.as_ref().is_none_or(|it| it.latest().is_voter(id(number)));
+        let members = self.members.of(settings.as_deref()).into_iter();
+        members.map(|(number, it)| Member { number, address: it.rpc, is_voter: is_voter(number) }).collect()
+    }
+
+    /// Adds a member at `address`, which is `host:port`. Start it with
+    /// [`Node::join`](crate::Node::join). It votes once it has caught up, so a wrong address costs
+    /// no availability.
+    pub async fn add(&self, address: &str) -> Result<Ticket, Error> {
+        self.ticket(address, Promotion::Votes).await
+    }
+
+    /// The same for a member that takes the place of member `number`, which may have lost its disk.
+    /// That is removed once the new one votes. If it is down, the two may have the same address.
+    pub async fn replace(&self, number: u64, address: &str) -> Result<Ticket, Error> {
+        self.ticket(address, Promotion::Replaces(id(number))).await
+    }
+
+    /// Removes member `number`, unless too few of the others answer. If it runs, it then ends.
+    pub async fn remove(&self, number: u64) -> Result<(), Error> {
+        match self.change(&Desired::Gone(id(number))).await {
+            // A removed node gets no further entry.
+            Err(_) if number == self.number() && self.node.is_removed() => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
+    async fn ticket(&self, address: &str, promotion: Promotion) -> Result<Ticket, Error> {
+        check_advertised(address).map_err(Error::NotDone)?;
+        if self.members().iter().any(|it| split(&it.address).is_some_and(|(_, port)| port == 0)) {
+            return Err(Error::NotDone(
+                "no other node could reach port 0: start this one with a fixed port first".into(),
+            ));
+        }
+        let (node, settings) =
+            self.change(&Desired::Add { rpc: address.into(), http: String::new(), is_told: false, promotion }).await?;
+        let host = |(number, it): (u64, paxos_runtime::cluster::Member)| Some((number, split(&it.rpc)?.0.to_owned()));
+        Ok(Ticket {
+            cluster: self.book.me.cluster.clone(),
+            machine: M::NAME.into(),
+            cluster_id: settings.cluster_id,
+            number: usize::from(node) as u64,
+            address: address.into(),
+            hosts: self.members.of(Some(&settings)).into_iter().filter_map(host).collect(),
+        })
+    }
+
+    /// Returns the member that `desired` is about, and the settings in which it holds.
+    async fn change(&self, desired: &Desired) -> Result<(Id, Arc<Settings>), Error> {
+        // Outdated settings could seem to be as desired.
+        self.read(M::probe()).await?;
+        let (time, mut has_begun) = (STEPS * self.timeout.for_admin(self.node.timeouts()), false);
+        let result = timeout(time, self.take_steps(desired, &mut has_begun)).await;
+        let result = result.unwrap_or_else(|_| Err("a change of the members is not complete; repeat the call".into()));
+        result.map_err(if has_begun { Error::Unknown } else { Error::NotDone })
+    }
+
+    async fn take_steps(&self, desired: &Desired, has_begun: &mut bool) -> Result<(Id, Arc<Settings>), String> {
+        let mut changes = self.node.common();
+        loop {
+            let Common { settings, is_complete } = changes.borrow_and_update().clone();
+            let settings =
+                settings.ok_or("members can be changed from feature level 1 on, which needs all nodes once")?;
+            match desired.step(&settings, is_complete, |node| format!("Handle::remove({node})")) {
+                Step::Done(node) => return Ok((node, settings)),
+                Step::Refused(why) => return Err(why),
+                Step::Wait => changes.changed().await.map_err(|_| self.why_ended())?,
+                Step::Act(act) => {
+                    if let Some(voters) = new_voters(&settings, &act)
+                        && !has_quorum(&voters, &self.book, &self.pins).await
+                    {
+                        return Err(
+                            "too few of the nodes that would vote answer, so the cluster could not decide anything"
+                                .into(),
+                        );
+                    }
+                    *has_begun = true;
+                    // It is conditional on these settings, so a repetition has no effect.
+                    let request =
+                        Request::Write { session: None, act: of_replica(act).expect("no step has a command") };
+                    self.ask(request, |_| true).await.map_err(|(Error::NotDone(why) | Error::Unknown(why))| why)?;
+                    if !changes.has_changed().unwrap_or(true) {
+                        return Err(
+                            "the cluster has refused the change: it may have the most members that it can".into()
+                        );
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Starts and stops a node.
+
+use crate::health::{Monitor, in_words};
+use crate::shared::Shared;
+use crate::{Config, Error, Handle, Session, Ticket};
+use paxos_runtime::addresses::NodeSockets;
+use paxos_runtime::advice::Setup;
+use paxos_runtime::cluster::Member;
+use paxos_runtime::cluster::recovery::{RETIRED_FILE, retired_for};
+use paxos_runtime::machine::Hosted;
+use paxos_runtime::node::Status;
+use paxos_runtime::options::{Options, TlsMode};
+use paxos_runtime::running::{NodeIdentity, Running, open_directory};
+use paxos_runtime::storage::disk::peek_locked;
+use paxos_runtime::storage::{OpenError, STORE_FILE, identity_in, is_in_use, lock_for_reading};
+use paxos_runtime::telemetry::group;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tracing::Instrument;
+
+/// Why a node did not start, or how it failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The configuration or the node's number is wrong, or exceeds the limits of this process.
+    Config(String),
+    /// The node cannot listen at its address. A retry may succeed if the port is still in use.
+    Listen(String),
+    /// The data directory cannot be opened: for example, it is in use, damaged, or another node's.
+    Storage(String),
+    /// The store was opened, but the node did not begin to run: for example, a TLS file is wrong.
+    Launch(String),
+    /// The node ran, and ended with a fatal error. Only [`Node::stop`] returns this.
+    Failed(String),
+}
+
+impl fmt::Display for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Config(why) | Self::Listen(why) | Self::Storage(why) | Self::Launch(why) | Self::Failed(why)) = self;
+        f.write_str(why)
+    }
+}
+
+impl std::error::Error for StartError {}
+
+/// A running node. Dropping it stops it, even if a [`Handle`] is left. For a graceful shutdown call
+/// [`Node::stop`], which hands over leadership and waits until the store is closed.
+///
+/// Every way to start one needs a runtime of tokio, and blocks its thread while the state loads.
+pub struct Node<M: Hosted> {
+    handle: Handle<M>,
+    monitor: Arc<Monitor<M>>,
+    task: JoinHandle<()>,
+}
+
+impl<M: Hosted> Node<M> {
+    /// Starts node `number` of [`Config::addresses`], with its data in `directory`. Nodes with
+    /// empty directories bootstrap a new cluster, so prefer [`Node::open`] for later starts.
+    pub async fn start(config: &Config, number: usize, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
+        let options = config.of_founder::<M>(number, &directory.into()).map_err(StartError::Config)?;
+        let sockets = listen(config, &options, number).await?;
+        Node::launch(config, (options, number), sockets, None)
+    }
+
+    /// Starts the member for which [`Handle::add`] or [`Handle::replace`] has returned `ticket`. It
+    /// gets the state from the others, and votes once it has caught up.
+    pub async fn join(config: &Config, ticket: Ticket, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
+        let options = config.of_joining::<M>(&ticket, &directory.into()).map_err(StartError::Config)?;
+        let sockets = listen(config, &options, 0).await?;
+        Node::launch(config, (options, 0), sockets, Some(&ticket))
+    }
+
+    /// Starts the node in `directory` again, however it was first started. It fails on an empty
+    /// directory, so a disk that is lost or not mounted cannot begin a second cluster.
+    pub async fn open(config: &Config, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
+        let directory = directory.into();
+        if !directory.join(STORE_FILE).exists() {
+            let remedy = "If its disk is not mounted, mount it. If it is lost, call `Handle::replace` at a member";
+            return Err(StartError::Storage(format!("{} has no node's data. {remedy}", directory.display())));
+        }
+        match Ticket::read(&directory).map_err(StartError::Storage)? {
+            Some(ticket) => Node::join(config, ticket, directory).await,
+            None if is_in_use(&directory) => Err(of_store(OpenError::InUse(directory))),
+            None => Node::start(config, identity_in(&directory).map_err(of_store)?.node as usize, directory).await,
+        }
+    }
+
+    pub(crate) fn launch(
+        config: &Config,
+        (mut options, index): (Options, usize),
+        sockets: NodeSockets,
+        ticket: Option<&Ticket>,
+    ) -> Result<Node<M>, StartError> {
+        options.nodes[index].store.clear();
+        let directory = &options.nodes[index].data;
+        refuse_retired(directory)?;
+        refuse_undecodable::<M>(directory)?;
+        let founders = config.addresses.iter().map(|rpc| Member { rpc: rpc.clone(), store: String::new() });
+        let identity = match ticket {
+            Some(ticket) => NodeIdentity { number: ticket.number, file: Vec::new(), cluster_id: ticket.cluster_id },
+            None => NodeIdentity { number: index as u64, file: founders.collect(), cluster_id: 0 },
+        };
+        let (number, name) = (identity.number, Arc::<str>::from(config.group::<M>()));
+        let _span = tracing::error_span!(parent: None, "paxos", group = &*name, node = number).entered();
+        let running = group::within(Some(name.clone()), || {
+            let (store, pins) = open_directory::<Shared<M>>(&options, index, (number, ticket.is_some()), false)
+                .map_err(|failure| StartError::Storage(in_words(failure)))?;
+            ticket.map_or(Ok(()), |ticket| ticket.save(directory)).map_err(StartError::Storage)?;
+            let mut setup = Setup::unknown(number);
+            setup.is_embedded = true;
+            pins.refused.setup.get_or_init(|| setup);
+            Running::launch(
+                (&options, index),
+                identity,
+                (Box::new(store), pins),
+                (sockets.peers, sockets.datagrams),
+                None,
+            )
+            .map_err(|failure| StartError::Launch(in_words(failure)))
+        })?;
+        let health = watch::Sender::default();
+        let handle = Handle::new(&running, &options, health.subscribe());
+        let monitor = Arc::new(Monitor::new(running, handle.clone(), health, name));
+        let task = tokio::spawn(monitor.clone().run().in_current_span());
+        Ok(Node { handle, monitor, task })
+    }
+
+    /// Everything that a service does with its node. Clone it for each task.
+    pub fn handle(&self) -> Handle<M> {
+        self.handle.clone()
+    }
+
+    /// See [`Handle::session`].
+    pub async fn session(&self) -> Result<Session<M>, Error> {
+        self.handle.session().await
+    }
+
+    /// See [`Handle::write`].
+    pub async fn write(&self, command: M::Command) -> Result<M::Reply, Error> {
+        self.handle.write(command).await
+    }
+
+    /// See [`Handle::read`].
+    pub async fn read(&self, query: M::Query) -> Result<M::Answer, Error> {
+        self.handle.read(query).await
+    }
+
+    /// See [`Handle::read_local`].
+    pub async fn read_local(&self, query: M::Query) -> Result<M::Answer, Error> {
+        self.handle.read_local(query).await
+    }
+
+    /// The progress of the node's log. The receiver is told of each change.
+    pub fn status(&self) -> watch::Receiver<Status> {
+        self.handle.node.status()
+    }
+
+    /// See [`Handle::ended`].
+    pub async fn failed(&mut self) -> String {
+        self.handle.ended().await.to_string()
+    }
+
+    /// Stops the node. Its directory and its port are free when this returns.
+    pub async fn stop(self) -> Result<(), StartError> {
+        self.monitor.stop().await.map_err(StartError::Failed)
+    }
+}
+
+impl<M: Hosted> Drop for Node<M> {
+    fn drop(&mut self) {
+        self.task.abort();
+        self.monitor.abandon();
+    }
+}
+
+pub(crate) async fn listen(config: &Config, options: &Options, index: usize) -> Result<NodeSockets, StartError> {
+    let sockets = NodeSockets::bind_without_warning(options, index).await.map_err(StartError::Listen)?;
+    let is_encrypted = options.tls.as_ref().is_some_and(|tls| tls.peers == TlsMode::Required);
+    if !sockets.peers.are_on_loopback() && !is_encrypted && !config.insecure {
+        let why = "other hosts reach this node without TLS. Call `Config::with_tls`, or set `insecure`";
+        return Err(StartError::Config(why.into()));
+    }
+    Ok(sockets)
+}
+
+pub(crate) fn of_store(error: OpenError) -> StartError {
+    StartError::Storage(in_words(error.into()))
+}
+
+/// For an error of a read that names no node, and so finds only another machine's store foreign.
+pub(crate) fn of_peek(error: OpenError) -> StartError {
+    let OpenError::Foreign { path, why } = error else { return of_store(error) };
+    let remedy = "Nothing was changed. Run the version that wrote it, or one whose types have the same encoding";
+    StartError::Storage(format!("{}: {why}. {remedy}", path.display()))
+}
+
+/// Opening a store writes to it, so it is only read first. Other faults are left to the opening,
+/// which mends what a crash has left.
+fn refuse_undecodable<M: Hosted>(directory: &Path) -> Result<(), StartError> {
+    let lock = lock_for_reading(directory).filter(|_| !M::IS_BUILT_IN);
+    match lock.map(|lock| peek_locked::<Shared<M>>(directory, Some(&lock))) {
+        Some(Err(error @ OpenError::Foreign { .. })) => Err(of_peek(error)),
+        _ => Ok(()),
+    }
+}
+
+fn refuse_retired(directory: &Path) -> Result<(), StartError> {
+    let Some(_) = retired_for(directory) else { return Ok(()) };
+    Err(StartError::Storage(format!(
+        "`Node::recover` has replaced the cluster of {}: open the directory that its file `{RETIRED_FILE}` names. To go \
+         back instead, switch the new cluster off for good, and move that file aside",
+        directory.display()
+    )))
+}

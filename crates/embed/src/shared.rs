@@ -1,0 +1,210 @@
+//! The adapter through which a node runs a user's machine.
+//!
+//! The replica clones its state freely. Here a clone shares the machine, and the next write copies
+//! it if another clone still exists: once after each snapshot. The adapter also spaces snapshots by
+//! the size of the state, and checks what goes into them. It changes no byte on disk or wire.
+
+use paxos_model::encoding::{Form, encoded_bytes};
+use paxos_model::machine::StateMachine;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::Done;
+use paxos_runtime::machine::readable::{check_item, check_reply};
+use paxos_runtime::machine::{Hosted, Intake};
+use paxos_runtime::node::kept_log::SLOT_BYTES;
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+use std::any::Any;
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
+use std::sync::{Arc, OnceLock};
+
+/// Visiting an item costs about as much as copying so many bytes. So each slot between two
+/// snapshots pays for up to 32 small items.
+const ITEM_BYTES: u64 = 512;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Shared<M>(pub(crate) Arc<M>);
+
+/// A part of a value that stays in this process, and does not count in comparisons.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Local<T>(pub(crate) T);
+
+impl<T> PartialEq for Local<T> {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl<T> Eq for Local<T> {}
+
+impl<T> PartialOrd for Local<T> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl<T> Ord for Local<T> {
+    fn cmp(&self, _: &Self) -> Ordering {
+        Ordering::Equal
+    }
+}
+
+impl<T> Hash for Local<T> {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+/// A command, with its sizes on the wire and in memory. The replica asks for them often.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Measured<C> {
+    command: C,
+    #[serde(skip)]
+    sizes: Local<OnceLock<(usize, usize)>>,
+}
+
+impl<C> From<C> for Measured<C> {
+    fn from(command: C) -> Self {
+        Measured { command, sizes: Local::default() }
+    }
+}
+
+/// Queries and answers never leave their node.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) enum Query<Q> {
+    Of(Q),
+    State,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) enum Answer<A> {
+    Of(A),
+    #[serde(skip)]
+    State(Local<Arc<dyn Any + Send + Sync>>),
+}
+
+impl<M: Hosted> Shared<M> {
+    /// With an `estimate` that is too low, a batch could outgrow a frame.
+    fn at_least(estimate: usize, value: &impl Serialize) -> usize {
+        if M::IS_BUILT_IN { estimate } else { estimate.max(encoded_bytes(value)) }
+    }
+
+    fn sizes(Measured { command, sizes }: &Measured<M::Command>) -> (usize, usize) {
+        *sizes.0.get_or_init(|| {
+            let size = Self::at_least(M::size(command), command);
+            (size, size.max(M::memory(command)))
+        })
+    }
+
+    /// The state without the adapter, for hooks that only the key-value store has.
+    fn built_in(state: &Executor<Self>) -> Option<Executor<M>> {
+        let machine = M::IS_BUILT_IN.then(|| M::clone(&state.machine.0))?;
+        Some(Executor {
+            applied: state.applied,
+            machine,
+            settings: state.settings.clone(),
+            sessions: Default::default(),
+        })
+    }
+}
+
+/// Defines each method by its body, which calls that of the user's machine.
+macro_rules! forward {
+    ($(fn $name:ident $arguments:tt $(-> $result:ty)? = $body:expr;)*) => {$(
+        fn $name $arguments $(-> $result)? { $body }
+    )*};
+}
+
+impl<M: Hosted> StateMachine for Shared<M> {
+    type Command = Measured<M::Command>;
+    type Reply = M::Reply;
+    type Query = Query<M::Query>;
+    type Answer = Answer<M::Answer>;
+    type Place = M::Place;
+    type Item = M::Item;
+
+    const FORM: Form = if M::IS_BUILT_IN { M::FORM } else { Form::Nameless };
+
+    fn query(&self, query: &Self::Query) -> Self::Answer {
+        match query {
+            Query::Of(query) => Answer::Of(self.0.query(query)),
+            Query::State => Answer::State(Local(self.0.clone())),
+        }
+    }
+
+    /// It stops counting at the budget, so that costs no more than the slots pay for.
+    fn affords_snapshot(&self, slots: u64) -> bool {
+        let pay = |left: u64, (place, item)| left.checked_sub(ITEM_BYTES.max(encoded_bytes(&(place, item)) as u64));
+        M::IS_BUILT_IN || self.0.items(None).try_fold(slots.saturating_mul(SLOT_BYTES), pay).is_some()
+    }
+
+    fn check_snapshot(state: &Executor<Self>, before: &Executor<Self>) -> Result<(), String> {
+        if M::IS_BUILT_IN {
+            return Ok(());
+        }
+        for done in state.sessions.values().filter(|it| it.used >= before.applied).flat_map(|it| it.done.values()) {
+            if let Done::Applied(reply) = done {
+                check_reply::<M>(reply)?;
+            }
+        }
+        let mut changes = state.machine.changes(&before.machine);
+        changes.try_for_each(|(place, item)| item.map_or(Ok(()), |item| check_item::<M>(&place, &item)))
+    }
+
+    forward! {
+        fn apply(&mut self, it: &Self::Command) -> M::Reply = Arc::make_mut(&mut self.0).apply(&it.command);
+        fn put(&mut self, place: M::Place, item: M::Item) = Arc::make_mut(&mut self.0).put(place, item);
+        fn raise_level(&mut self, level: u32) = Arc::make_mut(&mut self.0).raise_level(level);
+        fn seed(&mut self, cluster_id: u64) = Arc::make_mut(&mut self.0).seed(cluster_id);
+        fn items(&self, after: Option<&M::Place>) -> impl Iterator<Item = (M::Place, M::Item)> = self.0.items(after);
+        fn size(it: &Self::Command) -> usize = Self::sizes(it).0;
+        fn reply_size(reply: &M::Reply) -> usize = Self::at_least(M::reply_size(reply), reply);
+        fn item_size(at: &M::Place, item: &M::Item) -> usize = Self::at_least(M::item_size(at, item), &(at, item));
+        fn adds_data(it: &Self::Command) -> bool = M::adds_data(&it.command);
+        fn highest_level() -> u32 = M::highest_level();
+        fn draft() -> u32 = M::draft();
+        fn command_level(it: &Self::Command) -> u32 = M::command_level(&it.command);
+        fn level(&self) -> u32 = self.0.level();
+        fn permissions_version(&self) -> u64 = self.0.permissions_version();
+        fn is_final(reply: &M::Reply) -> bool = M::is_final(reply);
+    }
+}
+
+impl<M: Hosted> Hosted for Shared<M> {
+    const NAME: &'static str = M::NAME;
+    const VERSION: u32 = M::VERSION;
+    const NESTING_MAX: usize = M::NESTING_MAX;
+    const IS_BUILT_IN: bool = M::IS_BUILT_IN;
+    const IS_EMBEDDED: bool = true;
+
+    fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (M::Place, Option<M::Item>)> + 'a {
+        (!Arc::ptr_eq(&self.0, &before.0)).then(|| self.0.changes(&before.0)).into_iter().flatten()
+    }
+
+    /// Sharing it would cost the next write a copy. Only the collection of tombstones needs it.
+    fn for_tasks(&self) -> Self {
+        if M::IS_BUILT_IN || self.tombstones() > 0 { self.clone() } else { Shared::default() }
+    }
+
+    forward! {
+        fn probe() -> Self::Query = Query::Of(M::probe());
+        fn brings_values(it: &Self::Command) -> bool = M::brings_values(&it.command);
+        fn is_urgent(it: &Self::Command) -> bool = M::is_urgent(&it.command);
+        fn is_allowed(it: &Self::Command) -> bool = M::is_allowed(&it.command);
+        fn is_allowed_at(place: &M::Place, item: Option<&M::Item>) -> bool = M::is_allowed_at(place, item);
+        fn memory(it: &Self::Command) -> usize = Self::sizes(it).1;
+        fn intake(state: &Executor<Self>) -> Intake = Self::built_in(state).as_ref().map(M::intake).unwrap_or_default();
+        fn is_fit_to_vote(state: &Executor<Self>, learner: Id) -> bool =
+            Self::built_in(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));
+        fn share_memory(&self, item: &mut M::Item) = self.0.share_memory(item);
+        fn history_bytes(&self) -> u64 = self.0.history_bytes();
+        fn state_bytes(&self) -> Option<u64> = self.0.state_bytes();
+        fn tombstones(&self) -> usize = self.0.tombstones();
+        fn collect(keep: u64) -> Option<Self::Command> = M::collect(keep).map(Measured::from);
+        fn floor(&self) -> u64 = self.0.floor();
+        fn set_floor(&mut self, floor: u64) = Arc::make_mut(&mut self.0).set_floor(floor);
+        fn key(place: &M::Place) -> Option<Cow<'_, [u8]>> = M::key(place);
+        fn write_item(place: &M::Place, item: &M::Item, to: Vec<u8>) -> Vec<u8> = M::write_item(place, item, to);
+        fn read_item(key: &[u8], record: &[u8]) -> Result<(M::Place, M::Item), String> = M::read_item(key, record);
+    }
+}

@@ -1,0 +1,70 @@
+//! Real nodes in the test's process.
+
+use super::machine::{Shapes, put};
+use crate::{Config, Handle, Health, Node};
+use paxos_harness::launcher::Launcher;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::timeout;
+
+pub(super) async fn soon<T>(what: impl Future<Output = T>) -> T {
+    timeout(Duration::from_secs(90), what).await.expect("it takes too long")
+}
+
+pub(super) async fn until_health(node: &Handle<Shapes>, holds: impl FnMut(&Health) -> bool) -> Health {
+    soon(node.health().wait_for(holds)).await.unwrap().clone()
+}
+
+pub(super) async fn until_voters(node: &Handle<Shapes>, voters: &[u64]) {
+    let mut states = node.states();
+    while !node.members().iter().map(|it| (it.number, it.is_voter)).eq(voters.iter().map(|it| (*it, true))) {
+        soon(states.changed()).await.unwrap();
+    }
+}
+
+pub(super) async fn write(node: &Node<Shapes>, keys: Range<u64>) {
+    for key in keys {
+        node.write(put(key)).await.unwrap();
+    }
+}
+
+pub(super) struct Site {
+    pub(super) config: Config,
+    /// Those of the configuration, and more.
+    pub(super) addresses: Vec<String>,
+    data: tempfile::TempDir,
+    _ports: Launcher,
+}
+
+impl Site {
+    pub(super) fn new(nodes: usize) -> Site {
+        let data = tempfile::tempdir().unwrap();
+        let mut _ports = Launcher::new(data.path());
+        let addresses = Vec::from_iter((0..3).map(|_| _ports.address()));
+        let mut config = Config::new("test", &addresses[..nodes]);
+        let options = &mut config.options;
+        (options.snapshot_every, options.tail, options.request_timeout_ms) = (8, 0, 60_000);
+        Site { config, addresses, data, _ports }
+    }
+
+    pub(super) fn path(&self, name: impl ToString) -> PathBuf {
+        self.data.path().join(name.to_string())
+    }
+
+    pub(super) async fn open(&self, name: impl ToString) -> Node<Shapes> {
+        Node::open(&self.config, self.path(name)).await.unwrap()
+    }
+
+    /// Starts all nodes, and waits until the log names the disk of each.
+    pub(super) async fn start<const N: usize>(&self) -> [Node<Shapes>; N] {
+        let mut nodes = Vec::new();
+        for number in 0..N {
+            nodes.push(Node::start(&self.config, number, self.path(number)).await.unwrap());
+        }
+        for mut common in nodes.iter().map(|node| node.handle().node.common()) {
+            soon(common.wait_for(|it| it.settings.as_ref().is_some_and(|it| it.registered.len() == N))).await.unwrap();
+        }
+        nodes.try_into().ok().unwrap()
+    }
+}

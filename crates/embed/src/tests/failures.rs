@@ -1,0 +1,96 @@
+//! What nodes do about the faults of a user's machine.
+
+use super::cluster::{Site, soon, until_health, write};
+use super::machine::{Command, IS_NEXT_VERSION, Shape, Shapes, UNREADABLE, number, put};
+use crate::{Error, Node, NodeState, Warning};
+use paxos_model::mvcc::Mvcc;
+use paxos_runtime::storage::disk::peek_of;
+use std::collections::BTreeMap;
+use std::fs;
+
+#[tokio::test]
+async fn an_unreadable_item_keeps_the_log_until_it_is_removed() {
+    let mut site = Site::new(1);
+    site.config.options.store_max_mib = 32;
+    let [node] = site.start().await;
+    assert!(matches!(node.write(Command::Put(number(0), UNREADABLE)).await, Err(Error::NotDone(_))));
+    node.write(Command::PutUnreadable).await.unwrap();
+    write(&node, 0..20).await;
+    node.stop().await.unwrap();
+
+    let running = site.open(0).await;
+    let node = running.handle();
+    let names_item = |it: &Warning| matches!(it, Warning::NoSnapshot(why) if why.contains("the item at Empty"));
+    until_health(&node, |it| it.warnings.iter().any(names_item)).await;
+    let refusal = loop {
+        if let Err(error) = node.write(Command::Put(number(0), Shape::Text("x".repeat(100_000)))).await {
+            break error;
+        }
+    };
+    assert!(matches!(&refusal, Error::NotDone(why) if why.contains("the log is full")), "{refusal}");
+    until_health(&node, |it| it.warnings.contains(&Warning::LogFull)).await;
+    node.write(Command::Remove(Shape::Empty)).await.unwrap();
+    until_health(&node, |it| it.warnings.is_empty()).await;
+    node.write(put(20)).await.unwrap();
+    assert_eq!(node.read(()).await, Ok(21));
+}
+
+#[tokio::test]
+async fn a_store_that_cannot_be_decoded_is_not_called_damaged_and_not_touched() {
+    // The value is in the journal, or in the snapshot.
+    for snapshot_every in [256, 1] {
+        let mut site = Site::new(1);
+        site.config.options.snapshot_every = snapshot_every;
+        let [node] = site.start().await;
+        node.write(Command::Put(Shape::Empty, Shape::Outdated(1))).await.unwrap();
+        write(&node, 0..3).await;
+        node.stop().await.unwrap();
+        let paths = || fs::read_dir(site.path(0)).unwrap().map(|it| it.unwrap().path());
+        let files =
+            || BTreeMap::from_iter(paths().map(|path| (path.clone(), crc32fast::hash(&fs::read(path).unwrap()))));
+        let before = files();
+
+        IS_NEXT_VERSION.set(true);
+        let of_node = Node::<Shapes>::open(&site.config, site.path(0)).await.err().unwrap().to_string();
+        IS_NEXT_VERSION.set(false);
+        assert_eq!(files(), before);
+        for why in [of_node, peek_of::<Mvcc>(&site.path(0)).unwrap_err().to_string()] {
+            assert!(why.contains("cannot decode") && !why.contains("damaged"), "{why}");
+        }
+        let node = site.open(0).await;
+        assert_eq!(node.read(()).await, Ok(4));
+        node.stop().await.unwrap();
+
+        fs::remove_file(site.path("0/journal")).unwrap();
+        let why = Node::<Shapes>::open(&site.config, site.path(0)).await.err().unwrap().to_string();
+        assert!(why.contains("is damaged") && why.contains("`Handle::replace`") && !why.contains("`node"), "{why}");
+    }
+}
+
+#[tokio::test]
+async fn a_leader_that_panics_tells_every_handle_and_leads_no_more() {
+    let site = Site::new(1);
+    let [node] = site.start().await;
+    until_health(&node.handle(), |it| it.state == NodeState::Leading).await;
+    assert!(matches!(node.write(Command::Panic).await, Err(Error::Unknown(_))));
+    assert!(matches!(soon(node.handle().ended()).await, NodeState::Failed(why) if why.contains("as commanded")));
+    assert_eq!(node.status().borrow().role, "follower");
+    assert!(node.stop().await.is_err());
+}
+
+#[tokio::test]
+async fn states_that_all_differ_are_reported_and_stop_nobody() {
+    let site = Site::new(3);
+    let nodes = site.start::<3>().await;
+    nodes[0].write(Command::PutRandom).await.unwrap();
+    let is_told = |node: &Node<Shapes>| node.handle().health().borrow().warnings.contains(&Warning::StatesDiffer);
+    soon(async {
+        while !nodes.iter().any(is_told) {
+            write(&nodes[0], 0..1).await;
+        }
+    })
+    .await;
+    for node in &nodes {
+        assert_eq!(node.read(()).await, Ok(2));
+    }
+}

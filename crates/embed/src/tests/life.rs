@@ -1,0 +1,121 @@
+//! The life of a cluster: members, lost disks, backups and recovery.
+
+use super::cluster::{Site, soon, until_health, until_voters, write};
+use super::machine::{Command, Shapes};
+use crate::{Backup, Config, Error, Node, NodeState, StartError, Ticket, Warning};
+use std::fs;
+use std::sync::Arc;
+
+#[tokio::test]
+async fn a_lost_disk_is_refused_and_then_replaced_at_its_address() {
+    let site = Site::new(3);
+    let [a, b, c] = site.start().await;
+    a.write(Command::Fill { items: 1, bytes: 2 << 20 }).await.unwrap();
+    write(&a, 1..300).await;
+    c.stop().await.unwrap();
+    assert!(matches!(Node::<Shapes>::open(&site.config, site.path("empty")).await, Err(StartError::Storage(_))));
+    let wiped = Node::<Shapes>::start(&site.config, 2, site.path("empty")).await.unwrap();
+    let NodeState::Refused(why) = soon(wiped.handle().ended()).await else { panic!("it is not refused") };
+    assert!(why.contains("`Handle::replace`") && !why.contains("`kv") && !why.contains("`node"), "{why}");
+    assert!(matches!(b.handle().remove(0).await, Err(Error::NotDone(why)) if why.contains("too few")));
+
+    let ticket = b.handle().replace(2, &site.addresses[2]).await.unwrap();
+    assert_eq!(a.handle().replace(2, &site.addresses[2]).await.as_ref(), Ok(&ticket));
+    let text = ticket.to_string();
+    assert!(text[..text.len() - 4].parse::<Ticket>().is_err());
+    let other = Node::<Shapes>::join(&Config::new("other", ["127.0.0.1:0"]), ticket, site.path(3)).await;
+    assert!(matches!(other, Err(StartError::Config(_))));
+    let pasted = format!("\u{feff}{}\r\n {}\r\n", &text[..40], &text[40..]);
+    let new = Node::<Shapes>::join(&site.config, pasted.parse().unwrap(), site.path(3)).await.unwrap();
+    until_voters(&new.handle(), &[0, 1, 3]).await;
+    assert!(new.handle().state().await.unwrap() == a.handle().state().await.unwrap());
+
+    a.handle().remove(0).await.unwrap();
+    assert_eq!(soon(a.handle().ended()).await, NodeState::Removed);
+    new.stop().await.unwrap();
+    assert_eq!(site.open(3).await.read(()).await, Ok(300));
+}
+
+#[tokio::test]
+async fn a_backup_becomes_a_cluster_that_grows() {
+    let site = Site::new(1);
+    let [old] = site.start().await;
+    write(&old, 0..20).await;
+    old.handle().backup().await.unwrap().save(site.path("backup")).unwrap();
+    old.stop().await.unwrap();
+    let bytes = fs::read(site.path("backup")).unwrap();
+    for length in 0..bytes.len() {
+        fs::write(site.path("cut"), &bytes[..length]).unwrap();
+        assert!(Backup::<Shapes>::load(site.path("cut")).is_err());
+    }
+
+    let backup = Backup::<Shapes>::load(site.path("backup")).unwrap();
+    assert!(Node::restore(&site.config, backup.clone(), &site.addresses[1], site.path(0)).await.is_err());
+    let first = Node::restore(&site.config, backup, &site.addresses[1], site.path("a")).await.unwrap();
+    let ticket = first.handle().add(&site.addresses[2]).await.unwrap();
+    let second = Node::<Shapes>::join(&site.config, ticket, site.path("b")).await.unwrap();
+    until_voters(&second.handle(), &[0, 1]).await;
+    first.stop().await.unwrap();
+    let first = site.open("a").await;
+    write(&first, 20..21).await;
+    assert_eq!(second.read(()).await, Ok(21));
+}
+
+#[tokio::test]
+async fn a_survivor_keeps_what_it_has_served_and_fences_the_old_cluster() {
+    let site = Site::new(3);
+    let [a, b, c] = site.start().await;
+    write(&b, 0..21).await;
+    let recover = || Node::<Shapes>::recover(&site.config, site.path(1), &site.addresses[1], site.path("new"));
+    assert!(matches!(recover().await, Err(StartError::Storage(why)) if why.contains("in use")));
+    for node in [a, c] {
+        node.stop().await.unwrap();
+    }
+    until_health(&b.handle(), |it| it.state == NodeState::NoLeader && it.warnings.contains(&Warning::Silent(0))).await;
+    b.stop().await.unwrap();
+
+    let new = recover().await.unwrap();
+    write(&new, 21..22).await;
+    let old = site.open(0).await;
+    assert!(matches!(soon(old.handle().ended()).await, NodeState::Refused(why) if why.contains("a recovery")));
+    let ticket = new.handle().add(&site.addresses[0]).await.unwrap();
+    let added = Node::<Shapes>::join(&site.config, ticket, site.path(3)).await.unwrap();
+    assert_eq!(added.read(()).await, Ok(22));
+    new.stop().await.unwrap();
+    let retired = Node::<Shapes>::open(&site.config, site.path(1)).await;
+    assert!(matches!(retired, Err(StartError::Storage(why)) if why.contains("has replaced")));
+    assert!(matches!(recover().await, Err(StartError::Storage(why)) if why.contains("nothing was changed")));
+}
+
+#[tokio::test]
+async fn a_subscriber_costs_no_copy_and_a_state_that_is_kept_stays_as_it_is() {
+    let mut site = Site::new(1);
+    site.config.options.snapshot_every = 256;
+    let [node] = site.start().await;
+    write(&node, 0..1).await;
+    let mut states = node.handle().states();
+    let kept = states.latest().await.unwrap();
+    write(&node, 1..2).await;
+    let address = Arc::as_ptr(&states.latest().await.unwrap());
+    let _of_a_task = node.handle().node.applied().await.unwrap();
+    for key in 2..20 {
+        write(&node, key..key + 1).await;
+        soon(states.changed()).await.unwrap();
+        assert_eq!(states.query(()).await, Ok(key as usize + 1));
+        assert_eq!(Arc::as_ptr(&states.latest().await.unwrap()), address);
+    }
+    assert_eq!(kept.0.len(), 1);
+}
+
+#[tokio::test]
+async fn a_stopped_node_starts_again_at_once_although_its_handles_live_on() {
+    let site = Site::new(1);
+    let ([mut node], mut handles) = (site.start().await, Vec::new());
+    for _ in 0..20 {
+        handles.push(node.handle());
+        node.stop().await.unwrap();
+        node = site.open(0).await;
+    }
+    assert_eq!(handles[0].ended().await, NodeState::Stopped);
+    assert!(matches!(handles[0].read(()).await, Err(Error::NotDone(_))));
+}

@@ -1,0 +1,137 @@
+//! A map whose values have every shape of serde's data model, and some that cannot be stored.
+
+use crate::{Hosted, Json, StateMachine};
+use serde::{Deserialize, Deserializer, Serialize, de};
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::CString;
+use std::ops::Bound::{Excluded, Unbounded};
+
+macro_rules! values {
+    ($($item:item)*) => {$(#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)] $item)*};
+}
+
+values! {
+    pub(super) struct Unit;
+    pub(super) struct Newtype(pub(super) Shape);
+    pub(super) struct Pair(pub(super) Shape, pub(super) Shape);
+    pub(super) struct Named { pub(super) first: Shape, pub(super) second: Option<Option<()>> }
+    #[serde(from = "(f32, f64)", into = "(f32, f64)")]
+    pub(super) struct Floats(pub(super) u32, pub(super) u64);
+    #[serde(tag = "type")]
+    pub(super) enum Tagged { Card { digits: u16 }, Cash }
+    pub(super) struct Flat { #[serde(flatten)] pub(super) tagged: Tagged }
+
+    pub(super) enum Shape {
+        Empty,
+        Scalars(bool, char, (), Unit, Floats),
+        Signed((i8, i16, i32, i64, i128)),
+        Unsigned((u8, u16, u32, u64, u128)),
+        Text(String),
+        Bytes(CString),
+        Octets(Vec<u8>),
+        Maybe(Option<Box<Shape>>),
+        Structs { newtype: Box<Newtype>, pair: Box<Pair>, named: Box<Named> },
+        List(Vec<Shape>),
+        Set(BTreeSet<Shape>),
+        Map(BTreeMap<(Shape, u8), Shape>),
+        Wrapped(Json<Flat>),
+        Tagged(Tagged),
+        Flat(Flat),
+        Skipped { #[serde(skip)] cache: u8 },
+        Omitted { #[serde(default, skip_serializing_if = "Option::is_none")] memo: Option<u8> },
+        Units(Vec<()>),
+        Outdated(#[serde(deserialize_with = "unless_next_version")] u8),
+    }
+
+    pub(super) enum Command {
+        Put(Shape, Shape),
+        Remove(Shape),
+        Fill { items: u64, bytes: usize },
+        PutUnreadable,
+        ReplyUnreadable,
+        PutRandom,
+        Panic,
+    }
+}
+
+impl From<(f32, f64)> for Floats {
+    fn from((short, long): (f32, f64)) -> Floats {
+        Floats(short.to_bits(), long.to_bits())
+    }
+}
+
+impl From<Floats> for (f32, f64) {
+    fn from(Floats(short, long): Floats) -> Self {
+        (f32::from_bits(short), f64::from_bits(long))
+    }
+}
+
+thread_local! {
+    /// Stands for a program whose types have another encoding.
+    pub(super) static IS_NEXT_VERSION: Cell<bool> = const { Cell::new(false) };
+}
+
+fn unless_next_version<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+    if IS_NEXT_VERSION.get() { Err(de::Error::custom("unknown")) } else { u8::deserialize(from) }
+}
+
+pub(super) const UNREADABLE: Shape = Shape::Tagged(Tagged::Cash);
+
+pub(super) fn number(number: u64) -> Shape {
+    Shape::Unsigned((0, 0, 0, number, 0))
+}
+
+pub(super) fn put(key: u64) -> Command {
+    Command::Put(number(key), Shape::Map([((number(key), 1), Shape::Empty)].into()))
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Shapes(pub(super) BTreeMap<Shape, Shape>);
+
+impl StateMachine for Shapes {
+    type Command = Command;
+    type Reply = Option<Shape>;
+    type Query = ();
+    type Answer = usize;
+    type Place = Shape;
+    type Item = Shape;
+
+    fn apply(&mut self, command: &Command) -> Option<Shape> {
+        match command.clone() {
+            Command::Put(key, value) => return self.0.insert(key, value),
+            Command::Remove(key) => _ = self.0.remove(&key),
+            Command::Fill { items, bytes } => {
+                self.0.extend((0..items).map(|key| (number(key), Shape::Text("x".repeat(bytes)))))
+            }
+            Command::PutUnreadable => self.put(Shape::Empty, UNREADABLE),
+            Command::ReplyUnreadable => return Some(UNREADABLE),
+            Command::PutRandom => self.put(Shape::Empty, number(rand::random())),
+            Command::Panic => panic!("as commanded"),
+        }
+        None
+    }
+
+    fn query(&self, (): &()) -> usize {
+        self.0.len()
+    }
+
+    fn items(&self, after: Option<&Shape>) -> impl Iterator<Item = (Shape, Shape)> {
+        self.0.range((after.cloned().map_or(Unbounded, Excluded), Unbounded)).map(|(key, it)| (key.clone(), it.clone()))
+    }
+
+    fn put(&mut self, key: Shape, value: Shape) {
+        self.0.insert(key, value);
+    }
+}
+
+impl Hosted for Shapes {
+    const NAME: &'static str = "shapes";
+    const NESTING_MAX: usize = 64;
+
+    fn probe() {}
+
+    fn brings_values(command: &Command) -> bool {
+        !matches!(command, Command::Remove(_))
+    }
+}

@@ -1,0 +1,178 @@
+//! Every shape of serde's data model passes the wire, the disk, a digest and a trace.
+
+use super::machine::{Command, Flat, Floats, Named, Newtype, Pair, Shape, Shapes, Tagged, UNREADABLE, Unit};
+use super::snapshots::{Follower, Machine, entry};
+use crate::{COMMAND_MAX, Json};
+use paxos_model::encoding::Digest;
+use paxos_model::replica::message::{Message, MessageOf, Vote};
+use paxos_model::trace::Input;
+use paxos_model::trace::line::{At, Begin, Line, Taken};
+use paxos_runtime::machine::readable::check_command;
+use paxos_runtime::storage::Store;
+use paxos_runtime::storage::disk::{DiskStore, peek_of};
+use paxos_runtime::transport::codec::{decode_for, encode_for};
+use proptest::collection::{btree_map, btree_set, vec};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use serde::Serialize;
+
+fn shape() -> impl Strategy<Value = Shape> {
+    let leaf = prop_oneof![
+        Just(Shape::Empty),
+        any::<(bool, char, u32, u64)>().prop_map(|(a, b, c, d)| Shape::Scalars(a, b, (), Unit, Floats(c, d))),
+        any::<(i8, i16, i32, i64, i128)>().prop_map(Shape::Signed),
+        any::<(u8, u16, u32, u64, u128)>().prop_map(Shape::Unsigned),
+        any::<String>().prop_map(Shape::Text),
+        any::<std::ffi::CString>().prop_map(Shape::Bytes),
+        any::<u16>().prop_map(|digits| Shape::Wrapped(Json(Flat { tagged: Tagged::Card { digits } }))),
+    ];
+    leaf.prop_recursive(4, 48, 3, |inner| {
+        let structs =
+            ([(); 4].map(|()| inner.clone()), any::<Option<Option<()>>>()).prop_map(|([a, b, c, first], second)| {
+                Shape::Structs {
+                    newtype: Newtype(a).into(),
+                    pair: Pair(b, c).into(),
+                    named: Named { first, second }.into(),
+                }
+            });
+        prop_oneof![
+            structs,
+            proptest::option::of(inner.clone()).prop_map(|it| Shape::Maybe(it.map(Box::new))),
+            vec(inner.clone(), 0..4).prop_map(Shape::List),
+            btree_set(inner.clone(), 0..3).prop_map(Shape::Set),
+            btree_map((inner.clone(), any::<u8>()), inner, 0..3).prop_map(Shape::Map),
+        ]
+    })
+}
+
+fn crosses_the_wire(message: &MessageOf<Machine>) -> bool {
+    decode_for::<Machine>(&encode_for::<Machine>(message).unwrap()).as_ref() == Some(message)
+}
+
+/// The message in which commands lie deepest, and are most.
+fn promise(command: &Command, votes: u64) -> MessageOf<Machine> {
+    let ballot = Default::default();
+    Message::Promise {
+        ballot,
+        first: 0,
+        votes: (0..votes).map(|slot| Vote { slot, ballot, entry: entry(slot, command.clone()) }).collect(),
+    }
+}
+
+fn passes_everywhere(key: Shape, value: Shape, other: Shape) {
+    let command = Command::Put(key.clone(), value.clone());
+    assert_eq!(check_command::<Shapes>(&command), Ok(()));
+    assert!(crosses_the_wire(&promise(&command, 1)));
+
+    // The first write goes to the journal. The second makes a snapshot, which also has its reply.
+    let (mut node, data) = (Follower::new(3), tempfile::tempdir().unwrap());
+    let open = || DiskStore::<Machine>::of_machine(data.path(), "c", 1, 8 << 20).unwrap();
+    open().commit(&node.1.durable).unwrap();
+    for snapshot in [0, 3] {
+        node.decide(command.clone());
+        assert_eq!(node.1.durable.snapshot.applied, snapshot);
+        let mut store = open();
+        store.load().unwrap();
+        store.commit(&node.1.durable).unwrap();
+        drop(store);
+        assert_eq!(peek_of(data.path()).unwrap().1.as_ref(), Some(&node.1.durable));
+    }
+
+    let (chunk, mut behind) = (node.receive(Message::Fetch { from: 0, arriving: None }).remove(0), Follower::empty(3));
+    assert!(crosses_the_wire(&chunk));
+    behind.receive(chunk.clone());
+    assert_eq!(behind.1.executor, node.1.executor);
+
+    let mut differing = Follower::new(3);
+    [command, Command::Put(key, other.clone())].into_iter().for_each(|it| differing.decide(it));
+    let digest = |node: &mut Follower| node.receive(Message::Compare { slot: 3, after: None, agreed: None }).remove(0);
+    assert_eq!(digest(&mut node), digest(&mut behind));
+    assert_eq!(digest(&mut node) == digest(&mut differing), value == other);
+
+    let Follower(replica, state) = node;
+    let at = At::Middle { step: 0, sent: 0, saved: Some(state.durable.clone()), state: state.into() };
+    let begin = Begin {
+        format: 1,
+        protocol: String::new(),
+        cluster: String::new(),
+        node: 1.into(),
+        life: 0,
+        file: 0,
+        after: None,
+        configuration: replica.configurations.at(0).clone(),
+        options: replica.options,
+        at,
+    };
+    let step = Taken { n: 0, us: 0, input: Input::Deliver { src: 0.into(), msg: chunk }, out: Default::default() };
+    for line in [Line::Begin(begin.into()), Line::Step(step)] {
+        assert_eq!(serde_json::from_str::<Line<Machine>>(&serde_json::to_string(&line).unwrap()).unwrap(), line);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(std::env::var("TEST_SEED").map_or(1, |seed| seed.parse().unwrap())),
+        failure_persistence: None,
+        ..ProptestConfig::with_cases(64)
+    })]
+
+    #[test]
+    fn every_shape_passes_wire_journal_snapshot_digest_and_trace(key in shape(), value in shape(), other in shape()) {
+        passes_everywhere(key, value, other);
+    }
+}
+
+#[test]
+fn a_command_that_peers_could_not_read_is_refused_with_the_remedy() {
+    for (value, remedy) in [
+        (UNREADABLE, "`paxos_embed::Json`"),
+        (Shape::Flat(Flat { tagged: Tagged::Cash }), "`flatten`"),
+        (Shape::Omitted { memo: None }, "`skip_serializing_if`"),
+        (Shape::Skipped { cache: 1 }, "without `serde(skip)`"),
+        (Shape::Units(vec![(); 1000]), "empty values"),
+        (Shape::Text("x".repeat(COMMAND_MAX)), "larger than 1048576 bytes"),
+    ] {
+        let why = check_command::<Shapes>(&Command::Remove(value)).unwrap_err();
+        assert!(why.contains(remedy), "{why}");
+    }
+}
+
+#[test]
+fn a_promise_carries_exactly_the_commands_that_are_admitted() {
+    for mut value in [Shape::Empty, Shape::Octets(vec![1])] {
+        for _ in 0..40 {
+            value = Shape::List(vec![value]);
+            let command = Command::Remove(value.clone());
+            assert_eq!(check_command::<Shapes>(&command).is_ok(), crosses_the_wire(&promise(&command, 1)));
+        }
+        assert!(check_command::<Shapes>(&Command::Remove(value)).unwrap_err().contains("NESTING_MAX"));
+    }
+    // Each byte is an element, and together they are more than the key-value store accepts.
+    assert!(crosses_the_wire(&promise(&Command::Remove(Shape::Octets(vec![1; 1_000_000])), 5)));
+}
+
+#[test]
+fn a_digest_has_no_names_and_no_empty_fields() {
+    #[derive(Serialize)]
+    struct First {
+        owner: &'static str,
+        balance: u32,
+    }
+    #[derive(Serialize)]
+    struct Second {
+        holder: &'static str,
+        balance: u64,
+        limit: Option<u64>,
+    }
+    fn of(value: impl Serialize) -> (u64, usize) {
+        value.serialize(Digest::default()).map(|it| (it.hash, it.bytes)).unwrap()
+    }
+
+    let first = of(First { owner: "a", balance: 1 });
+    assert_eq!(first, of(Json(Second { holder: "a", balance: 1, limit: None })));
+    assert_ne!(first, of(Second { holder: "a", balance: 1, limit: Some(0) }));
+    assert_ne!(of((0, 1)), of((1, 0)));
+    assert_ne!(of(vec![0]), of(vec![0, 0]));
+    // Nodes of different releases compare it.
+    assert_eq!(first, (4_698_772_062_961_068_660, 40));
+}

@@ -1,0 +1,104 @@
+//! Which snapshots a replica takes of a user's machine.
+
+use super::machine::number;
+use super::machine::{Command, Shape, Shapes, put};
+use crate::shared::{Measured, Shared};
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, OperationId, SessionId};
+use paxos_model::replica::{Mode, Options, Replica, State};
+use paxos_runtime::storage::Store;
+use paxos_runtime::storage::disk::{DiskStore, peek_of};
+use stateright::actor::{Actor, Command as Output, Out};
+use std::borrow::Cow;
+use std::sync::Arc;
+
+pub(super) type Machine = Shared<Shapes>;
+
+/// The entry of `slot`, in the session that slot 0 opens.
+pub(super) fn entry(slot: u64, command: Command) -> Entry<Measured<Command>> {
+    let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: slot };
+    Entry::Batch(
+        [Operation::InSession { id, by_node: true, acknowledged_below: slot, act: Act::Apply(command.into()) }].into(),
+    )
+}
+
+/// A replica that is told of decisions.
+#[derive(Clone)]
+pub(super) struct Follower(pub(super) Replica<Machine>, pub(super) State<Machine>);
+
+impl Follower {
+    pub(super) fn empty(snapshot_every: u64) -> Follower {
+        let options = Options { snapshot_every, tail: 0, ..Options::default() };
+        let replica = Replica::new(Configuration::of_voters(3), options).in_mode(Mode::CURRENT);
+        let state = replica.on_start(1.into(), &None, &mut Out::new());
+        Follower(replica, state)
+    }
+
+    pub(super) fn new(snapshot_every: u64) -> Follower {
+        let mut new = Follower::empty(snapshot_every);
+        let open = Entry::Batch([Operation::Open { node: 0.into(), incarnation: 1 }].into());
+        new.receive(Message::Decided { from: 0, entries: vec![open] });
+        new
+    }
+
+    pub(super) fn receive(&mut self, message: MessageOf<Machine>) -> Vec<MessageOf<Machine>> {
+        let (mut state, mut out) = (Cow::Borrowed(&self.1), Out::new());
+        self.0.on_msg(1.into(), &mut state, 0.into(), message, &mut out);
+        self.1 = state.into_owned();
+        out.into_iter().filter_map(|it| if let Output::Send(_, message) = it { Some(message) } else { None }).collect()
+    }
+
+    pub(super) fn decide(&mut self, command: Command) {
+        let from = self.1.durable.decided;
+        self.receive(Message::Decided { from, entries: vec![entry(from, command)] });
+    }
+}
+
+#[test]
+fn after_any_five_commands_the_saved_bytes_lead_to_the_applied_state() {
+    fn visit(before: &Follower, depth: u32) {
+        for command in [put(1), Command::PutUnreadable, Command::ReplyUnreadable, Command::Remove(Shape::Empty)] {
+            let mut node = before.clone();
+            node.decide(command.clone());
+            let State { durable, executor, .. } = &node.1;
+            let read: Durable<Machine> = postcard::from_bytes(&postcard::to_stdvec(durable).unwrap()).unwrap();
+            assert_eq!(node.0.on_start(1.into(), &Some(Arc::new(read)), &mut Out::new()).executor, *executor);
+            let is_readable = command != Command::ReplyUnreadable && !executor.machine.0.0.contains_key(&Shape::Empty);
+            assert_eq!(durable.log.is_empty(), is_readable, "{executor:?}");
+            if depth > 1 {
+                visit(&node, depth - 1);
+            }
+        }
+    }
+    visit(&Follower::new(1), 5);
+}
+
+#[test]
+fn a_larger_state_has_rarer_snapshots() {
+    for (items, bytes, interval) in [(96, 1, 3), (97, 1, 6), (300, 1, 12), (2, 150_000, 24)] {
+        let mut node = Follower::new(3);
+        node.decide(Command::Fill { items, bytes });
+        for applied in 3..50 {
+            node.decide(Command::Remove(Shape::Empty));
+            assert_eq!(node.1.durable.snapshot.applied, applied / interval * interval, "{items} items");
+        }
+    }
+}
+
+#[test]
+fn a_full_store_compacts_no_unreadable_item_into_its_snapshot() {
+    for (first, compacts) in [(put(0), true), (Command::PutUnreadable, false)] {
+        let (mut node, data) = (Follower::new(1000), tempfile::tempdir().unwrap());
+        let mut store = DiskStore::<Machine>::of_machine(data.path(), "c", 1, 4 << 20).unwrap();
+        store.allow_compaction(node.0.configurations.clone());
+        node.decide(first);
+        let all_fit = (0..100).all(|_| {
+            node.decide(Command::Put(number(1), Shape::Text("x".repeat(100_000))));
+            store.commit(&node.1.durable).is_ok()
+        });
+        drop(store);
+        let stored = peek_of::<Machine>(data.path()).unwrap().1.unwrap();
+        assert_eq!((all_fit, stored.snapshot.applied > 1), (compacts, compacts));
+    }
+}

@@ -1,0 +1,105 @@
+//! What a node that is not in the configuration needs to start.
+
+use crate::StartError;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use paxos_runtime::util::private_files::NewFile;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use std::collections::BTreeMap;
+use std::io::{ErrorKind, Write};
+use std::path::Path;
+use std::str::FromStr;
+use std::{fmt, fs};
+
+/// The file in the node's data directory.
+const FILE: &str = "ticket";
+/// The text begins with its format.
+const PREFIX: &str = "ticket1-";
+
+/// Says which member a new node is. Carry it to [`Node::join`](crate::Node::join) as text: it is one
+/// word, and no secret. It serves for one data directory only.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ticket {
+    pub(crate) cluster: String,
+    pub(crate) machine: String,
+    pub(crate) cluster_id: u64,
+    pub(crate) number: u64,
+    pub(crate) address: String,
+    /// The hosts that the certificates of the members must name, until the node has the log.
+    pub(crate) hosts: BTreeMap<u64, String>,
+}
+
+impl Ticket {
+    /// The number of the new member.
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    pub(crate) fn read(directory: &Path) -> Result<Option<Ticket>, String> {
+        let path = directory.join(FILE);
+        let read = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) => Err(error.to_string()),
+            Ok(text) => text.parse().map_err(|error: StartError| error.to_string()),
+        };
+        read.map(Some).map_err(|why| format!("{}: {why}", path.display()))
+    }
+
+    pub(crate) fn save(&self, directory: &Path) -> Result<(), String> {
+        // A node must start again on a full disk.
+        if Ticket::read(directory).is_ok_and(|saved| saved.as_ref() == Some(self)) {
+            return Ok(());
+        }
+        write_line(&directory.join(FILE), self)
+    }
+}
+
+/// Replaces a file of a data directory, atomically and durably.
+pub(crate) fn write_line(path: &Path, line: impl fmt::Display) -> Result<(), String> {
+    let written =
+        NewFile::in_data_directory(path).and_then(|mut file| writeln!(file, "{line}").and_then(|()| file.finish(true)));
+    written.map_err(|error| format!("{} cannot be written: {error}", path.display()))
+}
+
+impl fmt::Display for Ticket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Ticket { cluster, machine, cluster_id, number, address, hosts } = self;
+        let mut bytes =
+            postcard::to_stdvec(&(cluster, machine, cluster_id, number, address, hosts)).map_err(|_| fmt::Error)?;
+        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+        write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+    }
+}
+
+impl FromStr for Ticket {
+    type Err = StartError;
+
+    fn from_str(text: &str) -> Result<Ticket, StartError> {
+        let read = || {
+            // Terminals and editors wrap lines.
+            let word = text.replace(|it: char| it.is_whitespace() || "\u{feff}\"'".contains(it), "");
+            let bytes = URL_SAFE_NO_PAD.decode(word.strip_prefix(PREFIX)?).ok()?;
+            let (bytes, _) =
+                bytes.split_last_chunk().filter(|(bytes, sum)| crc32fast::hash(bytes).to_le_bytes() == **sum)?;
+            let (cluster, machine, cluster_id, number, address, hosts) = postcard::from_bytes(bytes).ok()?;
+            Some(Ticket { cluster, machine, cluster_id, number, address, hosts })
+        };
+        read().ok_or_else(|| {
+            StartError::Config(format!(
+                "the ticket is incomplete or altered. It is one word that begins with `{PREFIX}`"
+            ))
+        })
+    }
+}
+
+impl Serialize for Ticket {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Ticket {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Ticket, D::Error> {
+        String::deserialize(from)?.parse().map_err(de::Error::custom)
+    }
+}

@@ -1,0 +1,87 @@
+//! Reads the survivor from which the server or the library makes a new cluster.
+//! [`paxos_model::storage::planner`] decides what is done with it.
+
+use crate::StoredOf;
+use crate::identity::predecessors::PredecessorFile;
+use crate::machine::Hosted;
+use crate::options::Options;
+use crate::storage::disk::peek_locked;
+use crate::storage::identity::Identity;
+use crate::storage::{Lock, OpenError, lock_for_reading};
+use paxos_model::identity::History;
+use paxos_model::identity::succession::{Predecessor, Predecessors};
+use paxos_model::replica::Replica;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::executor::Executor;
+use paxos_model::storage::planner::{Source, Survivor};
+use stateright::actor::{Actor, Id, Out};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// In the old data directory. It holds the command that starts the new node.
+pub const RETIRED_FILE: &str = "retired";
+
+/// The digest of a `command`, as the planner compares it.
+pub fn digest(command: &[u8]) -> u32 {
+    crc32fast::hash(command)
+}
+
+/// The digest of the command of the node that has taken the place of the one in `data`, if one has.
+pub fn retired_for(data: &Path) -> Option<u32> {
+    let path = data.join(RETIRED_FILE);
+    path.exists().then(|| digest(&fs::read(path).unwrap_or_default()))
+}
+
+/// A store as it was read. No node can start on it while this value exists.
+pub struct OldStore<M: Hosted> {
+    pub identity: Identity,
+    pub stored: StoredOf<M>,
+    pub replica: Replica<M>,
+    /// Its state with its votes applied.
+    pub voted: Executor<M>,
+    /// Whether it knows that it was removed.
+    pub has_left: bool,
+    pub facts: Survivor,
+    pub data: PathBuf,
+    _lock: Option<Lock>,
+}
+
+impl<M: Hosted> OldStore<M> {
+    /// Only reads, so a store of an earlier format stays one that its release can open. Its
+    /// cluster began with so many `founders`, which is 0 if the node has joined.
+    pub fn read(data: &Path, founders: usize, config: &Options) -> Result<Self, OpenError> {
+        let _lock = lock_for_reading(data);
+        let (identity, stored) = peek_locked::<M>(data, _lock.as_ref())?;
+        let (id, stored) = (Id::from(identity.node as usize), stored.unwrap_or_default());
+        let replica = Replica::<M>::new(Configuration::of_voters(founders), config.of_replica());
+        let decided = replica.on_start(id, &Some(stored.clone()), &mut Out::new());
+        let voted = replica.with_votes(id, stored.clone());
+        let facts = Survivor {
+            source: Source::of(identity.store.0, &stored, retired_for(data)),
+            ancestors: PredecessorFile::open(data).get().disks(),
+            has_data: History::of_stored(&stored) != History::Blank || stored.snapshot.machine != M::default(),
+            has_peers: [&decided.executor, &voted].into_iter().any(|state| {
+                let all = state.configurations(&replica.configurations);
+                [all.at(state.applied), all.latest().1].into_iter().any(|it| !it.members.keys().eq([&id]))
+            }),
+            is_seeded: false,
+        };
+        Ok(OldStore {
+            has_left: decided.has_left(id),
+            identity,
+            stored,
+            replica,
+            voted,
+            facts,
+            data: data.into(),
+            _lock,
+        })
+    }
+
+    /// The clusters whose nodes the new cluster fences: this one, and those that it has replaced.
+    pub fn predecessors(&self) -> Predecessors {
+        let (cluster, survivor) =
+            (self.voted.settings.as_ref().map(|it| it.cluster_id), Id::from(self.identity.node as usize));
+        PredecessorFile::open(&self.data).get().after(Predecessor { cluster, survivor, store: self.identity.store.0 })
+    }
+}

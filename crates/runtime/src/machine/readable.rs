@@ -1,0 +1,46 @@
+//! Applies [`read_back`] with the limits and the disk format of a machine.
+
+use super::mvcc::COMMAND_BYTES_MAX;
+use super::{COMMAND_MAX, Hosted, ITEM_MAX};
+use paxos_model::encoding::{encoded_bytes, read_back};
+use std::fmt::Debug;
+
+/// LMDB takes no longer keys.
+pub(super) const KEY_MAX: usize = 511;
+
+/// Fails unless every node can take `command`.
+pub fn check_command<M: Hosted>(command: &M::Command) -> Result<(), String> {
+    if !M::is_allowed(command) {
+        return Err(format!("the command is larger than {COMMAND_MAX} bytes, or not allowed"));
+    }
+    // A machine may allow larger commands, as far as a promise carries them.
+    let read = if M::IS_BUILT_IN { Ok(()) } else { read_back(command, COMMAND_BYTES_MAX, M::NESTING_MAX) };
+    read.map_err(|why| format!("the command {why}"))
+}
+
+/// The same for a reply that a session keeps.
+pub fn check_reply<M: Hosted>(reply: &M::Reply) -> Result<(), String> {
+    read_back(reply, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the reply {} {why}", beginning(reply)))
+}
+
+/// The same for an item, both in a message and on disk.
+pub fn check_item<M: Hosted>(place: &M::Place, item: &M::Item) -> Result<(), String> {
+    read_back(place, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the key {} {why}", beginning(place)))?;
+    let fault = |why: &str| format!("the item at {} {why}", beginning(place));
+    read_back(item, ITEM_MAX - encoded_bytes(place), M::NESTING_MAX).map_err(|why| fault(&why))?;
+    if !M::is_allowed_at(place, None) || !M::is_allowed_at(place, Some(item)) {
+        return Err(fault(&format!("is larger than {ITEM_MAX} bytes, or not allowed")));
+    }
+    let Some(key) = M::key(place) else { return Ok(()) };
+    match M::read_item(&key, &M::write_item(place, item, Vec::new())) {
+        _ if !(1..=KEY_MAX).contains(&key.len()) => {
+            Err(fault(&format!("needs a `Hosted::key` of 1 to {KEY_MAX} bytes")))
+        }
+        Ok(read) if (&read.0, &read.1) == (place, item) => Ok(()),
+        _ => Err(fault("is not read by `Hosted::read_item` as `Hosted::write_item` writes it")),
+    }
+}
+
+fn beginning(value: &impl Debug) -> String {
+    format!("{:.100}", format!("{value:?}"))
+}

@@ -1,0 +1,74 @@
+//! Bounds the log of a machine that leaves out snapshots.
+//!
+//! The replica counts slots, so large commands could fill the memory before the next snapshot of a
+//! large state. The node then asks for an early one. While the state cannot be stored at all, the
+//! node says why, and refuses writes once the log has reached its bound.
+
+use crate::machine::Hosted;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::operation::entry_bytes;
+use paxos_model::replica::{Options, State};
+use std::time::{Duration, Instant};
+
+/// So many bytes of commands count as one more slot.
+pub const SLOT_BYTES: u64 = 16 << 10;
+/// What an entry takes in memory beside its commands, in bytes.
+const ENTRY_BYTES: u64 = 256;
+/// The pause before a state that could not be stored is tried again, if it has changed.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// Why the node takes no snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NoSnapshot {
+    pub why: String,
+    /// Whether the log has reached its bound.
+    pub is_log_full: bool,
+}
+
+#[derive(Default)]
+pub(super) struct KeptLog {
+    /// The log from the snapshot up to `counted` has `bytes`.
+    snapshot: Slot,
+    counted: Slot,
+    bytes: u64,
+    /// The longest interval, in slots, that the state was found not to afford.
+    too_short: u64,
+    /// The state that was tried last, and when.
+    tried: Option<(Slot, Instant)>,
+    pub(super) fault: Option<NoSnapshot>,
+}
+
+impl KeptLog {
+    /// Whether the replica should take a snapshot now.
+    pub(super) fn is_due<M: Hosted>(&mut self, state: &State<M>, options: &Options, now: Instant) -> bool {
+        let (snapshot, applied) = (&state.durable.snapshot, &state.executor);
+        // The applied state goes back after a commit that found no space.
+        if self.snapshot != snapshot.applied || self.counted > applied.applied {
+            *self = KeptLog { snapshot: snapshot.applied, counted: snapshot.applied, ..KeptLog::default() };
+        }
+        let entries = state.durable.log.range(self.counted..applied.applied);
+        self.bytes += entries.map(|(_, entry)| ENTRY_BYTES + entry_bytes::<M>(entry) as u64).sum::<u64>();
+        self.counted = applied.applied;
+
+        let is_log_full = self.bytes >= options.kept_bytes as u64;
+        self.fault.iter_mut().for_each(|fault| fault.is_log_full = is_log_full);
+        let interval = applied.snapshot_every(options).max(2 * self.too_short);
+        let is_long = (self.counted - self.snapshot).max(self.bytes / SLOT_BYTES) >= interval;
+        if !is_long && !is_log_full
+            || self.tried.is_some_and(|(slot, at)| slot == self.counted || now < at + RETRY_PAUSE)
+        {
+            return false;
+        }
+        if !is_log_full && self.fault.is_none() && !applied.machine.affords_snapshot(interval) {
+            self.too_short = interval;
+            return false;
+        }
+        self.tried = Some((self.counted, now));
+        let fault = M::check_snapshot(applied, snapshot).err().map(|why| NoSnapshot { why, is_log_full });
+        if let (None, Some(NoSnapshot { why, .. })) = (&self.fault, &fault) {
+            tracing::error!(why, "no snapshot can be taken, so the log grows until writes are refused");
+        }
+        self.fault = fault;
+        self.fault.is_none()
+    }
+}

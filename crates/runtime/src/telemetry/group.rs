@@ -1,0 +1,40 @@
+//! Tells apart the metrics and log lines of embedded nodes that share a process.
+//!
+//! Like a span of `tracing`, the group belongs to the current thread. A node starts [`within`] its
+//! group, and its threads inherit that. The server has none, so its metrics have no such label.
+
+use metrics::Label;
+use std::cell::RefCell;
+use std::io;
+use std::sync::Arc;
+use std::thread::{Builder, JoinHandle};
+
+thread_local! {
+    static GROUP: RefCell<Option<Arc<str>>> = const { RefCell::new(None) };
+}
+
+pub(crate) fn current() -> Option<Arc<str>> {
+    GROUP.with_borrow(Clone::clone)
+}
+
+/// Runs `work`, whose metrics get the label `group`.
+pub fn within<T>(group: Option<Arc<str>>, work: impl FnOnce() -> T) -> T {
+    let (before, result) = (GROUP.replace(group), work());
+    GROUP.set(before);
+    result
+}
+
+/// Starts a thread in the current group and span.
+pub(crate) fn spawn<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<JoinHandle<T>> {
+    let (group, span) = (current(), tracing::Span::current());
+    Builder::new().name(name.into()).spawn(move || span.in_scope(|| within(group, work)))
+}
+
+/// The labels of a metric: its `own`, and the group.
+pub(crate) fn labels(own: &[(&'static str, &dyn ToString)]) -> Vec<Label> {
+    let own = own.iter().map(|(name, value)| Label::new(*name, value.to_string()));
+    current().map(|group| Label::new("group", group)).into_iter().chain(own).collect()
+}

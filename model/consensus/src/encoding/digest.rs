@@ -1,0 +1,135 @@
+//! A digest of any serializable value that survives ordinary changes of its type.
+//!
+//! Fields and variants count by their position, not by their name. A field that is zero, empty or
+//! `None` does not count at all, so one can be appended with such a default. Numbers count by their
+//! value, whatever their width. Nothing depends on the compiler or the CPU.
+
+use serde::ser::{self, Serialize, Serializer};
+use std::fmt::Error;
+
+/// It need not resist an attack: members do not lie.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Digest {
+    pub hash: u64,
+    /// About how much was hashed. It is as independent of names as the hash.
+    pub bytes: usize,
+    /// The position of the next part.
+    parts: u64,
+}
+
+impl Digest {
+    /// Appends `value`. One that cannot be serialized counts as empty.
+    pub fn push<T: Serialize + ?Sized>(&mut self, value: &T) {
+        let part = value.serialize(Digest::default()).unwrap_or_default();
+        self.parts += 1;
+        if part.bytes > 0 {
+            *self = Digest { bytes: self.bytes + part.bytes, ..self.with(self.parts).with(part.hash) };
+        }
+    }
+
+    fn with(self, word: u64) -> Digest {
+        let hash = (self.hash ^ word).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        Digest { hash: hash ^ (hash >> 29), bytes: self.bytes + 8, ..self }
+    }
+
+    fn number(self, number: u128) -> Digest {
+        if number == 0 { self } else { self.with(number as u64).with((number >> 64) as u64) }
+    }
+
+    fn and<T: Serialize + ?Sized>(mut self, value: &T) -> Digest {
+        self.push(value);
+        self
+    }
+}
+
+/// Defines each method by its arguments and its result.
+macro_rules! methods {
+    ($self:ident; $($name:ident$(<$T:ident>)?($($argument:tt: $type:ty),*) => $digest:expr;)*) => {$(
+        fn $name$(<$T: Serialize + ?Sized>)?($self, $($argument: $type),*) -> Result<Digest, Error> {
+            Ok($digest)
+        }
+    )*};
+}
+
+impl Serializer for Digest {
+    type Ok = Digest;
+    type Error = Error;
+    type SerializeSeq = Digest;
+    type SerializeTuple = Digest;
+    type SerializeTupleStruct = Digest;
+    type SerializeTupleVariant = Digest;
+    type SerializeMap = Digest;
+    type SerializeStruct = Digest;
+    type SerializeStructVariant = Digest;
+
+    methods! { self;
+        serialize_bool(value: bool) => self.number(value.into());
+        serialize_char(value: char) => self.number(value.into());
+        serialize_u8(value: u8) => self.number(value.into());
+        serialize_u16(value: u16) => self.number(value.into());
+        serialize_u32(value: u32) => self.number(value.into());
+        serialize_u64(value: u64) => self.number(value.into());
+        serialize_u128(value: u128) => self.number(value);
+        serialize_i8(value: i8) => self.number(value as u128);
+        serialize_i16(value: i16) => self.number(value as u128);
+        serialize_i32(value: i32) => self.number(value as u128);
+        serialize_i64(value: i64) => self.number(value as u128);
+        serialize_i128(value: i128) => self.number(value as u128);
+        serialize_f32(value: f32) => self.number(value.to_bits().into());
+        serialize_f64(value: f64) => self.number(value.to_bits().into());
+        serialize_str(text: &str) => self.serialize_bytes(text.as_bytes())?;
+        serialize_bytes(bytes: &[u8]) => {
+            let words = bytes.chunks(8).map(|chunk| chunk.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)));
+            words.fold(self.number(bytes.len() as u128), Digest::with)
+        };
+        serialize_none() => self;
+        serialize_some<T>(value: &T) => self.and(&true).and(value);
+        serialize_unit() => self;
+        serialize_unit_struct(_: &str) => self;
+        serialize_unit_variant(_: &str, index: u32, _: &str) => self.and(&index);
+        serialize_newtype_struct<T>(_: &str, value: &T) => value.serialize(self)?;
+        serialize_newtype_variant<T>(_: &str, index: u32, _: &str, value: &T) => self.and(&index).and(value);
+        serialize_seq(_: Option<usize>) => self;
+        serialize_tuple(_: usize) => self;
+        serialize_tuple_struct(_: &str, _: usize) => self;
+        serialize_tuple_variant(_: &str, index: u32, _: &str, _: usize) => self.and(&index);
+        serialize_map(_: Option<usize>) => self;
+        serialize_struct(_: &str, _: usize) => self;
+        serialize_struct_variant(_: &str, index: u32, _: &str, _: usize) => self.and(&index);
+    }
+}
+
+/// Implements a trait that takes the parts of a value. In a sequence or a map, even empty parts
+/// count, by their number.
+macro_rules! compounds {
+    ($($name:ident: $($method:ident($($field:ty)?)),+ $(, ~$skip:ident)?; $counts:literal)*) => {$(
+        impl ser::$name for Digest {
+            type Ok = Digest;
+            type Error = Error;
+
+            $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $field,)? value: &T) -> Result<(), Error> {
+                self.push(value);
+                Ok(())
+            })+
+
+            $(fn $skip(&mut self, _: &str) -> Result<(), Error> {
+                self.push(&());
+                Ok(())
+            })?
+
+            fn end(self) -> Result<Digest, Error> {
+                Ok(if $counts { self.number(self.parts.into()) } else { self })
+            }
+        }
+    )*};
+}
+
+compounds! {
+    SerializeSeq: serialize_element(); true
+    SerializeMap: serialize_key(), serialize_value(); true
+    SerializeTuple: serialize_element(); false
+    SerializeTupleStruct: serialize_field(); false
+    SerializeTupleVariant: serialize_field(); false
+    SerializeStruct: serialize_field(&str), ~skip_field; false
+    SerializeStructVariant: serialize_field(&str), ~skip_field; false
+}
