@@ -3,9 +3,11 @@
 //! The file has [`MAGIC`]; then, in `postcard`, the machine's name, its version, the feature level,
 //! `Some((place, item))` for each item, and `None`; and last the CRC-32 of all that.
 
+use crate::shared::Shared;
 use crate::{Error, Handle};
+use paxos_model::machine::StateMachine;
+use paxos_model::replica::executor::Executor;
 use paxos_runtime::machine::Hosted;
-use paxos_runtime::machine::readable::check_item;
 use paxos_runtime::util::private_files::NewFile;
 use std::fs;
 use std::io::{self, BufWriter, ErrorKind, Write};
@@ -50,6 +52,11 @@ impl<M: Hosted> Backup<M> {
     /// the new one is whole. This blocks, so call it outside the threads of tokio.
     pub fn save(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let save = || {
+            Shared::check_snapshot(
+                &Executor { machine: Shared(self.state.clone()), ..Executor::default() },
+                &Executor::default(),
+            )
+            .map_err(invalid)?;
             let (mut file, mut sum) = (BufWriter::new(NewFile::of_user(path.as_ref())?), crc32fast::Hasher::new());
             let mut write = |bytes: postcard::Result<Vec<u8>>| {
                 let bytes = bytes.map_err(invalid)?;
@@ -58,7 +65,6 @@ impl<M: Hosted> Backup<M> {
             };
             write(postcard::to_extend(&(M::NAME, M::VERSION, self.level), MAGIC.to_vec()))?;
             for (place, item) in self.state.items(None) {
-                check_item::<M>(&place, &item).map_err(invalid)?;
                 write(postcard::to_stdvec(&Some((place, item))))?;
             }
             write(postcard::to_stdvec(&None::<()>))?;

@@ -57,6 +57,13 @@ impl Config {
         self
     }
 
+    /// Accepts a certificate for `host` from member `number`. A node needs this if that member was
+    /// added while it was down, and no member that it knows is up.
+    #[must_use]
+    pub fn with_peer_host(self, number: u64, host: &str) -> Config {
+        Config { options: self.options.with_peer_host(number, host.into()), ..self }
+    }
+
     /// The name of the cluster with that of its machine. A recovery appends to it.
     pub(crate) fn group<M: Hosted>(&self) -> String {
         Options::from(&self.options).cluster_of::<M>()
@@ -74,13 +81,12 @@ impl Config {
                 ticket.cluster
             ));
         }
-        let options = options.of_joining(
-            self.options.cluster.clone(),
-            node_at(&ticket.address, directory.into()),
-            Default::default(),
-        );
+        let hosts = ticket.hosts.clone().into_iter().chain(options.peer_hosts.clone()).collect();
+        let listen = options.details(ticket.number as usize).listen;
+        let options =
+            options.of_joining(self.options.cluster.clone(), node_at(&ticket.address, directory.into()), listen);
         let mut options = options.map_err(|error| error.to_string())?;
-        (options.whole_name, options.peer_hosts) = (Some(ticket.cluster.clone()), ticket.hosts.clone());
+        (options.whole_name, options.peer_hosts) = (Some(ticket.cluster.clone()), hosts);
         options.limit_store(1)?;
         Ok(options)
     }

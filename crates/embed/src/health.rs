@@ -2,20 +2,26 @@
 
 use crate::Handle;
 use crate::shared::Shared;
+use paxos_model::replica::message::Act;
 use paxos_runtime::advice::EMBEDDED_WITHOUT_DISK;
+use paxos_runtime::cluster::maintenance::submit;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::gauges;
 use paxos_runtime::running::Running;
 use paxos_runtime::telemetry::{group, metrics};
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// How often health and metrics are renewed. A change of the leader is told at once.
 const INTERVAL: Duration = Duration::from_millis(100);
+
+/// The pause between two attempts to release replies. Writes may be in flight during the first.
+const RELEASE_PAUSE: Duration = Duration::from_secs(20);
 
 /// How a node is: see [`Handle::health`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -118,8 +124,25 @@ impl<M: Hosted> Monitor<M> {
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
+        tokio::select! { last = self.follow() => self.finish(last).await, never = self.release_replies() => match never {}, }
+    }
+
+    /// A reply that cannot be stored is kept until its session's next write, which a full log refuses.
+    /// So this acknowledges the node's own replies, and ends the idle sessions.
+    async fn release_replies(&self) -> Infallible {
+        let (node, mut health) = (&self.handle.node, self.health.subscribe());
+        loop {
+            let _ = health.wait_for(|it| it.warnings.contains(&Warning::LogFull)).await;
+            let applied = node.status().borrow().applied;
+            submit(node, Act::ExpireUnused(applied)).await;
+            sleep(RELEASE_PAUSE).await;
+        }
+    }
+
+    /// Publishes the node's health while it can serve, and returns its last state.
+    async fn follow(&self) -> NodeState {
         let Handle { node, pins, .. } = &self.handle;
-        let last = loop {
+        loop {
             let status = node.status().borrow().clone();
             let state = match (node.fenced(), status.leader) {
                 _ if node.is_removed() => break NodeState::Removed,
@@ -131,8 +154,7 @@ impl<M: Hosted> Monitor<M> {
             };
             self.publish(Health { state, warnings: self.warnings(status.full) });
             let _ = timeout(INTERVAL, node.vitals().leader_changed.notified()).await;
-        };
-        self.finish(last).await;
+        }
     }
 
     fn warnings(&self, is_full: bool) -> Vec<Warning> {

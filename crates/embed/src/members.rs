@@ -73,6 +73,12 @@ impl<M: Hosted> Handle<M> {
         }
         let (node, settings) =
             self.change(&Desired::Add { rpc: address.into(), http: String::new(), is_told: false, promotion }).await?;
+        if settings.registration(node).is_some_and(|it| it.promotion == Promotion::Never) {
+            let number = usize::from(node);
+            return Err(Error::NotDone(format!(
+                "node {number} has this address. If its disk is lost, call `Handle::replace`"
+            )));
+        }
         let host = |(number, it): (u64, paxos_runtime::cluster::Member)| Some((number, split(&it.rpc)?.0.to_owned()));
         Ok(Ticket {
             cluster: self.book.me.cluster.clone(),

@@ -3,7 +3,7 @@
 //! All checks come before the first change. The node's ticket is saved last, so a directory that an
 //! interruption has left never starts.
 
-use crate::node::{listen, of_peek, of_store};
+use crate::node::{listen, of_peek, of_store, refuse_retired};
 use crate::shared::Shared;
 use crate::ticket::write_line;
 use crate::{Backup, Config, Node, StartError, Ticket};
@@ -19,7 +19,7 @@ use paxos_runtime::cluster::recovery::{OldStore, RETIRED_FILE};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::Options;
 use paxos_runtime::storage::disk::DiskStore;
-use paxos_runtime::storage::{OpenError, Store, is_free_for_store, is_in_use, refuse_network};
+use paxos_runtime::storage::{OpenError, STORE_FILE, Store, is_free_for_store, is_in_use, refuse_network};
 use paxos_runtime::tls;
 use paxos_runtime::transport::pins::{Pins, has_joined_in, last_address_in};
 use paxos_runtime::transport::predecessors::PredecessorFile;
@@ -64,6 +64,11 @@ impl<M: Hosted> Node<M> {
         directory: impl Into<PathBuf>,
     ) -> Result<Node<M>, StartError> {
         let (survivor, is_in_use) = (survivor.as_ref(), is_in_use(survivor.as_ref()));
+        if !survivor.join(STORE_FILE).exists() {
+            return Err(StartError::Storage(format!("{} has no node's data", survivor.display())));
+        }
+        // Its successor has the later writes.
+        refuse_retired(survivor)?;
         let founders = if has_joined_in(survivor) == Ok(true) { 0 } else { config.addresses.len() };
         let read = || OldStore::<Shared<M>>::read(survivor, founders, &Options::from(&config.options));
         let old = (!is_in_use).then(read).transpose().map_err(of_peek)?;
@@ -79,7 +84,9 @@ impl<M: Hosted> Node<M> {
             }
         };
         let id = Id::from(old.identity.node as usize);
-        let state = old.replica.recover(id, old.replica.decide_votes(id, old.stored.clone()));
+        let mut state = old.replica.recover(id, old.replica.decide_votes(id, old.stored.clone()));
+        // No client outlives its node, and a reply that cannot be stored must not prevent this.
+        state.snapshot.sessions.clear();
         Node::begin_again(config, state, Some(old), address, &directory.into()).await
     }
 
@@ -109,7 +116,7 @@ impl<M: Hosted> Node<M> {
 
         let options = config.of_joining::<M>(&ticket, directory).map_err(StartError::Config)?;
         if !is_free_for_store(directory) {
-            let remedy = "Name an unused directory, or call `Node::open` to start its node again";
+            let remedy = "If its node has run, call `Node::open`. Otherwise move it aside, or name an unused directory";
             return Err(StartError::Storage(format!(
                 "nothing was changed: {} is not empty. {remedy}",
                 directory.display()

@@ -84,7 +84,20 @@ impl<M: Hosted> Node<M> {
         match Ticket::read(&directory).map_err(StartError::Storage)? {
             Some(ticket) => Node::join(config, ticket, directory).await,
             None if is_in_use(&directory) => Err(of_store(OpenError::InUse(directory))),
-            None => Node::start(config, identity_in(&directory).map_err(of_store)?.node as usize, directory).await,
+            None => {
+                let owner = identity_in(&directory).map_err(of_store)?;
+                let is_founder = owner.cluster == config.group::<M>() && owner.node < config.addresses.len() as u64;
+                if is_founder {
+                    return Node::start(config, owner.node as usize, directory).await;
+                }
+                Err(StartError::Storage(format!(
+                    "{} has node {} of {:?}, which is not in the configuration, and no file `ticket`. If `Node::join` \
+                     made it, call that again. If a restore or recovery was interrupted, move it aside, and repeat that",
+                    directory.display(),
+                    owner.node,
+                    owner.cluster
+                )))
+            }
         }
     }
 
@@ -207,10 +220,10 @@ fn refuse_undecodable<M: Hosted>(directory: &Path) -> Result<(), StartError> {
     }
 }
 
-fn refuse_retired(directory: &Path) -> Result<(), StartError> {
+pub(crate) fn refuse_retired(directory: &Path) -> Result<(), StartError> {
     let Some(_) = retired_for(directory) else { return Ok(()) };
     Err(StartError::Storage(format!(
-        "`Node::recover` has replaced the cluster of {}: open the directory that its file `{RETIRED_FILE}` names. To go \
+        "`Node::recover` has replaced the cluster of {}: use the directory that its file `{RETIRED_FILE}` names. To go \
          back instead, switch the new cluster off for good, and move that file aside",
         directory.display()
     )))

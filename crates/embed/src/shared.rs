@@ -16,6 +16,7 @@ use stateright::actor::Id;
 use std::any::Any;
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
@@ -147,8 +148,21 @@ impl<M: Hosted> StateMachine for Shared<M> {
                 check_reply::<M>(reply)?;
             }
         }
-        let mut changes = state.machine.changes(&before.machine);
-        changes.try_for_each(|(place, item)| item.map_or(Ok(()), |item| check_item::<M>(&place, &item)))
+        let (initial, mut deleted) = (BTreeSet::from_iter(M::default().items(None).map(|(place, _)| place)), None);
+        for (place, item) in state.machine.changes(&before.machine) {
+            match item {
+                Some(item) => check_item::<M>(&place, &item)?,
+                None if initial.contains(&place) => deleted = Some(place),
+                None => {}
+            }
+        }
+        // A snapshot is put into a default machine, so it may be unable to delete what that has.
+        let Some(place) = deleted else { return Ok(()) };
+        let mut again = M::default();
+        state.machine.items(None).for_each(|(place, item)| again.put(place, item));
+        let remedy = "Put it back, or keep an item there that marks it as deleted";
+        let why = || format!("the deleted item at {place:?} would come back, because `Default` has it. {remedy}");
+        again.items(None).all(|(other, _)| other != place).then_some(()).ok_or_else(why)
     }
 
     forward! {

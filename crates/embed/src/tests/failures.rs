@@ -20,15 +20,18 @@ async fn an_unreadable_item_keeps_the_log_until_it_is_removed() {
 
     let running = site.open(0).await;
     let node = running.handle();
+    // Nobody acknowledges this reply.
+    let mut idle = node.session().await.unwrap();
+    idle.write(Command::ReplyUnreadable).await.unwrap();
     let names_item = |it: &Warning| matches!(it, Warning::NoSnapshot(why) if why.contains("the item at Empty"));
-    until_health(&node, |it| it.warnings.iter().any(names_item)).await;
+
     let refusal = loop {
         if let Err(error) = node.write(Command::Put(number(0), Shape::Text("x".repeat(100_000)))).await {
             break error;
         }
     };
     assert!(matches!(&refusal, Error::NotDone(why) if why.contains("the log is full")), "{refusal}");
-    until_health(&node, |it| it.warnings.contains(&Warning::LogFull)).await;
+    until_health(&node, |it| it.warnings.contains(&Warning::LogFull) && it.warnings.iter().any(names_item)).await;
     node.write(Command::Remove(Shape::Empty)).await.unwrap();
     until_health(&node, |it| it.warnings.is_empty()).await;
     node.write(put(20)).await.unwrap();

@@ -19,6 +19,7 @@ async fn a_lost_disk_is_refused_and_then_replaced_at_its_address() {
     assert!(why.contains("`Handle::replace`") && !why.contains("`kv") && !why.contains("`node"), "{why}");
     assert!(matches!(b.handle().remove(0).await, Err(Error::NotDone(why)) if why.contains("too few")));
 
+    assert!(b.handle().add(&site.addresses[2]).await.is_err_and(|it| it.to_string().contains("`Handle::replace`")));
     let ticket = b.handle().replace(2, &site.addresses[2]).await.unwrap();
     assert_eq!(a.handle().replace(2, &site.addresses[2]).await.as_ref(), Ok(&ticket));
     let text = ticket.to_string();
@@ -66,6 +67,7 @@ async fn a_survivor_keeps_what_it_has_served_and_fences_the_old_cluster() {
     let site = Site::new(3);
     let [a, b, c] = site.start().await;
     write(&b, 0..21).await;
+    b.write(Command::ReplyUnreadable).await.unwrap();
     let recover = || Node::<Shapes>::recover(&site.config, site.path(1), &site.addresses[1], site.path("new"));
     assert!(matches!(recover().await, Err(StartError::Storage(why)) if why.contains("in use")));
     for node in [a, c] {
@@ -84,7 +86,11 @@ async fn a_survivor_keeps_what_it_has_served_and_fences_the_old_cluster() {
     new.stop().await.unwrap();
     let retired = Node::<Shapes>::open(&site.config, site.path(1)).await;
     assert!(matches!(retired, Err(StartError::Storage(why)) if why.contains("has replaced")));
-    assert!(matches!(recover().await, Err(StartError::Storage(why)) if why.contains("nothing was changed")));
+    let again = Node::<Shapes>::recover(&site.config, site.path(1), &site.addresses[1], site.path("again")).await;
+    assert!(matches!(again, Err(StartError::Storage(why)) if why.contains("has replaced")));
+    fs::remove_file(site.path("new/ticket")).unwrap();
+    let unfinished = Node::<Shapes>::open(&site.config, site.path("new")).await;
+    assert!(matches!(unfinished, Err(StartError::Storage(why)) if why.contains("move it aside")));
 }
 
 #[tokio::test]

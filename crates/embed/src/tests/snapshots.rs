@@ -3,6 +3,7 @@
 use super::machine::number;
 use super::machine::{Command, Shape, Shapes, put};
 use crate::shared::{Measured, Shared};
+use crate::{Backup, Hosted, StateMachine};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, OperationId, SessionId};
@@ -101,4 +102,39 @@ fn a_full_store_compacts_no_unreadable_item_into_its_snapshot() {
         let stored = peek_of::<Machine>(data.path()).unwrap().1.unwrap();
         assert_eq!((all_fit, stored.snapshot.applied > 1), (compacts, compacts));
     }
+}
+
+#[test]
+fn a_state_without_an_item_of_the_default_is_not_saved() {
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+    struct Admin {
+        is_deleted: bool,
+    }
+    impl StateMachine for Admin {
+        type Command = ();
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+        type Place = ();
+        type Item = ();
+        fn apply(&mut self, (): &()) {
+            self.is_deleted = true;
+        }
+        fn query(&self, (): &()) {}
+        fn items(&self, after: Option<&()>) -> impl Iterator<Item = ((), ())> {
+            (after.is_none() && !self.is_deleted).then_some(((), ())).into_iter()
+        }
+        fn put(&mut self, (): (), (): ()) {
+            self.is_deleted = false;
+        }
+    }
+    impl Hosted for Admin {
+        const NAME: &'static str = "admin";
+        fn probe() {}
+    }
+
+    let data = tempfile::tempdir().unwrap();
+    let save = |is_deleted| Backup::<Admin>::of(Admin { is_deleted }).save(data.path().join("backup"));
+    save(false).unwrap();
+    assert!(save(true).unwrap_err().to_string().contains("would come back"));
 }

@@ -185,6 +185,14 @@ impl Config {
         Options::from(&self).with_peers(peers).map(Config::of)
     }
 
+    /// Accepts a certificate for `host` from `node`, until the log has that member.
+    #[doc(hidden)]
+    pub fn with_peer_host(self, node: u64, host: String) -> Config {
+        let mut options = Options::from(&self);
+        options.peer_hosts.insert(node, host);
+        Config::of(options)
+    }
+
     /// Checks all options.
     pub fn validate(&self) -> Result<(), ConfigError> {
         Options::from(self).validate()

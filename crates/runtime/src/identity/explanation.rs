@@ -153,7 +153,10 @@ fn of_embedded(fence: Fence, is_paused: bool) -> String {
 pub(crate) fn of_rejection(rejection: &Rejection, setup: &Setup) -> String {
     match rejection {
         _ if !setup.is_embedded => rejection.to_string(),
-        Rejection::Certificate(node) => format!("the certificate of node {node} does not name the host of its address"),
+        Rejection::Certificate(node) => format!(
+            "the certificate of node {node} names neither that node nor a host that the receiver knows for it. If the \
+             receiver was down while node {node} was added, start it with `Config::with_peer_host({node}, HOST)`"
+        ),
         Rejection::Removed(node) => format!("node {node} was removed from the cluster. {JOIN_AGAIN}"),
         Rejection::Store(node) => {
             format!("node {node} has another disk than before. If that is lost, call `Handle::replace`")

@@ -231,6 +231,7 @@ pub trait Hosted: StateMachine {
     /// The record that says who may do what, with a version that rises when it changes. A node
     /// publishes it before any answer leaves, so that a read can be authorized against the state
     /// that answers it. It is asked for often, so it must be cheap.
+    #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn permissions(&self) -> PermissionsRecord {
         PermissionsRecord::default()
     }
@@ -254,12 +255,14 @@ pub trait Hosted: StateMachine {
     }
 
     /// The number of deleted items that the machine remembers.
+    #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn tombstones(&self) -> usize {
         0
     }
 
     /// The command that makes the machine forget all but `keep` of its tombstones, the records of
     /// deleted items. `None` if the machine has no such command.
+    #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn collect(_keep: u64) -> Option<Self::Command> {
         None
     }
@@ -267,11 +270,13 @@ pub trait Hosted: StateMachine {
     /// Returns a number from the machine's state that the store saves separately from the snapshot
     /// items. A snapshot item that holds only this number then needs no record on disk. The
     /// key-value store returns its version floor, the version reported for absent keys.
+    #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn floor(&self) -> u64 {
         0
     }
 
     /// Takes over the number that [`Hosted::floor`] gave.
+    #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn set_floor(&mut self, _floor: u64) {}
 
     /// Returns the key under which the snapshot item at `place` is stored on disk. Returns `None`

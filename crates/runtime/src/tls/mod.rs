@@ -436,8 +436,10 @@ pub(crate) async fn follow_files(tls: Arc<Tls>) {
         if warns {
             warned = Some(Instant::now());
         }
+        let span = tracing::Span::current();
         // The disk may hang.
         let looked = tokio::task::spawn_blocking(move || {
+            let _entered = span.enter();
             // What can't be used is told again each day, like what ends soon.
             of_disk.look(is_asked || warns && of_disk.has_unusable());
             of_disk.tell_days(warns);

@@ -113,6 +113,7 @@ impl Content {
     }
 
     /// The hosts that it names, without the names that only nodes have.
+    #[cfg(feature = "server")]
     pub(super) fn hosts(&self) -> Vec<String> {
         let names = self.names.iter().filter(|name| !name.ends_with(DOMAIN)).cloned();
         names.chain(self.addresses.iter().map(IpAddr::to_string)).collect()

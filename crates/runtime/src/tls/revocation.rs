@@ -21,6 +21,7 @@ pub(super) struct List {
     pub(super) issuer: Name,
     pub(super) serials: BTreeSet<Vec<u8>>,
     /// The list in the form PEM.
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the CA needs it"))]
     pub(super) text: String,
     signed: Signed,
 }

@@ -80,6 +80,7 @@ impl Signed {
     }
 
     /// Makes the subject of `ca` the issuer, byte for byte, and signs the result. Returns its DER.
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the CA needs it"))]
     pub(super) fn issued_by(mut self, ca: &Signed, sign: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Result<Vec<u8>> {
         let issuer = self.fields.iter_mut().filter(|field| field.tag() == Tag::Sequence).nth(ISSUER);
         *issuer.ok_or_else(missing)? = ca.sequence(SUBJECT)?.clone();

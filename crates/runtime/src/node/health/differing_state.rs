@@ -8,9 +8,9 @@ use crate::errors::Failure;
 use crate::machine::Hosted;
 use crate::telemetry::log_throttle;
 use crate::util::private_files::NewFile;
-use paxos_model::replica::State;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::snapshot_items::SnapshotKeyOf;
+use paxos_model::replica::{Role, State};
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
@@ -48,12 +48,16 @@ pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
 }
 
 /// The comparison in which states differed and no quorum agreed: its slot, and its range. It is
-/// kept until a quorum agrees on that range.
+/// kept until a quorum agrees on that range, or another node leads.
 #[derive(Default)]
 pub(crate) struct Disagreement<M: Hosted>(Option<(Slot, Option<SnapshotKeyOf<M>>)>);
 
 impl<M: Hosted> Disagreement<M> {
     pub(crate) fn follow(&mut self, state: &State<M>) -> Option<Slot> {
+        if !matches!(state.role, Role::Leading(_)) {
+            self.0 = None;
+            return None;
+        }
         let (comparison, settings) = state.comparison.as_ref().zip(state.executor.settings.as_ref())?;
         match comparison.is_agreed(settings.latest()) {
             Some(true) => _ = self.0.take_if(|(_, after)| *after == comparison.after),

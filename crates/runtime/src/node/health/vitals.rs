@@ -55,7 +55,7 @@ pub struct Vitals {
     /// The slot at which this node, as the leader, has found that no quorum has the same state.
     pub disagreement: AtomicCell<Option<Slot>>,
     /// The peers that this node should hear, and does not.
-    pub missed: tokio::sync::watch::Sender<Vec<Id>>,
+    pub missed: watch::Sender<Vec<Id>>,
     pub operations: OperationCounts,
     pub write_queues: WriteQueues,
     /// Whether the node has just started, and is about to register its store in the log.
