@@ -2,7 +2,8 @@
 //!
 //! One node runs for each size, with a subscriber. A client writes to them in turn, one write at a
 //! time, until the largest has taken three more snapshots. One node without batches is the worst
-//! case: nothing else hides the cost of snapshots. Exits with 1 if a ratio is above 2.
+//! case: nothing else hides the cost of snapshots. Last, a second node joins each.
+//! Exits with 1 if a ratio is above 2.
 
 #![allow(clippy::disallowed_methods, reason = "it measures time")]
 
@@ -59,6 +60,10 @@ struct Measured {
     snapshots: BTreeSet<u64>,
 }
 
+fn free_address() -> std::io::Result<String> {
+    Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string())
+}
+
 /// The CPU time of this process.
 fn cpu() -> Result<Duration, Box<dyn Error>> {
     let stat = procfs::process::Process::myself()?.stat()?;
@@ -71,8 +76,7 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
     let mut all = Vec::new();
     for size in SIZES {
         let state = Backup::of(Names((0..size).map(|key| (key, format!("customer {key}"))).collect()));
-        let node =
-            Node::<Names>::restore(&config, state, &config.addresses[0], data.path().join(size.to_string())).await?;
+        let node = Node::<Names>::restore(&config, state, &free_address()?, data.path().join(size.to_string())).await?;
         for _ in 0..100 {
             node.write((0, "warm".into())).await?;
         }
@@ -93,13 +97,22 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
             measured.cpu += cpu()? - before;
         }
     }
-    println!(
-        "| entries | writes | snapshots | CPU for a write, µs | ratio | longest pause, ms |\n|---|---|---|---|---|---|"
-    );
+    println!("| entries | writes | snapshots | CPU for a write, µs | ratio | longest pause, ms | join, s |");
+    println!("|---|---|---|---|---|---|---|");
     let ratio = |it: &Measured| it.cpu.div_duration_f64(all[0].2.cpu);
-    for (size, _, it) in &all {
+    for (size, node, it) in &all {
+        let (ticket, begin) = (node.handle().add(&free_address()?).await?, Instant::now());
+        let new = Node::<Names>::join(&config, ticket, data.path().join(format!("{size}-new"))).await?;
+        let applied = node.status().borrow().applied;
+        tokio::time::timeout(Duration::from_secs(600), new.status().wait_for(|it| it.applied >= applied)).await??;
         let (snapshots, micros) = (it.snapshots.len() - 1, it.cpu.as_micros() / u128::from(it.writes));
-        println!("| {size} | {} | {snapshots} | {micros} | {:.2} | {} |", it.writes, ratio(it), it.longest.as_millis());
+        println!(
+            "| {size} | {} | {snapshots} | {micros} | {:.2} | {} | {:.1} |",
+            it.writes,
+            ratio(it),
+            it.longest.as_millis(),
+            begin.elapsed().as_secs_f64()
+        );
     }
     Ok(u8::from(all.iter().any(|(.., it)| ratio(it) > 2.0)).into())
 }

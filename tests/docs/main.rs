@@ -21,6 +21,7 @@ use std::process::Command;
 
 /// What pages say of other programs than those of this workspace.
 const OPTIONS_OF_OTHERS: &str = "--backup --all-targets --bin --cacert --example --features --git --help --ignored --include-ignored \
+    --no-default-features \
     --lib --nocapture --path --release --retry --retry-all-errors --root --test --test-threads --timings --tries --version --workspace";
 /// The same for etcd's programs and Kubernetes.
 const OPTIONS_OF_ETCD: &str = "--advertise-client-urls --bump-revision --data-dir --endpoints --etcd-cafile \

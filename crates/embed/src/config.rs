@@ -36,7 +36,8 @@ impl Config {
     }
 
     /// Requires TLS between the nodes. The files are in PEM, and `{node}` in a path stands for the
-    /// node's number. A certificate must name its node's host, and be valid for servers and clients.
+    /// node's number. A certificate must name its node or that node's host, and be valid for
+    /// servers and clients.
     #[must_use]
     pub fn with_tls(
         mut self,

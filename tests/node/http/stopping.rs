@@ -49,7 +49,7 @@ fn a_signal_stops_the_node_which_finishes_what_is_open() {
             metrics.body.as_str()?.contains("paxos_http_connections 3").then_some(())
         });
         assert!(cluster.end(0, signal).success(), "{signal}");
-        refused(&answer(waiting).expect("an answer"), 503, &["stops"]);
+        refused(&answer(waiting).expect("an answer"), 503, &["is shutting down"]);
         assert!(begin.elapsed() < Duration::from_secs(10), "{:?}", begin.elapsed());
         assert!(TcpStream::connect(&address).is_err(), "nobody listens");
         drop(kept);

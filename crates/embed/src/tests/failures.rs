@@ -97,3 +97,21 @@ async fn states_that_all_differ_are_reported_and_stop_nobody() {
         assert_eq!(node.read(()).await, Ok(2));
     }
 }
+
+#[tokio::test]
+async fn a_node_that_has_diverged_never_starts_again_although_nobody_asks() {
+    let site = Site::new(3);
+    let nodes = site.start::<3>().await;
+    nodes[0].write(Command::PutAtOneNode).await.unwrap();
+    let has_failed = |node: &Node<Shapes>| matches!(node.handle().health().borrow().state, NodeState::Failed(_));
+    soon(async {
+        while !nodes.iter().any(has_failed) {
+            for node in &nodes {
+                let _ = node.write(put(0)).await;
+            }
+        }
+    })
+    .await;
+    let again = Node::<Shapes>::open(&site.config, site.path(nodes.iter().position(has_failed).unwrap())).await;
+    assert!(again.err().unwrap().to_string().contains("is not that of a majority"));
+}

@@ -125,3 +125,16 @@ async fn a_stopped_node_starts_again_at_once_although_its_handles_live_on() {
     assert_eq!(handles[0].ended().await, NodeState::Stopped);
     assert!(matches!(handles[0].read(()).await, Err(Error::NotDone(_))));
 }
+
+#[tokio::test]
+async fn every_metric_names_its_group() {
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().install_recorder().unwrap();
+    let mut site = Site::new(2);
+    site.config.options.cluster = "measured".into();
+    let _nodes = site.start::<2>().await;
+    let text = recorder.render();
+    assert_eq!(text.lines().find(|line| line.starts_with("paxos_") && !line.contains("group=")), None);
+    for name in ["leader", "fenced", "commit_seconds", "peer_sent_bytes_total"] {
+        assert!(text.contains(&format!("paxos_{name}{{group=\"measured/shapes\"")), "{name}: {text}");
+    }
+}

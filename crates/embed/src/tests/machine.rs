@@ -51,6 +51,7 @@ values! {
         PutUnreadable,
         ReplyUnreadable,
         PutRandom,
+        PutAtOneNode,
         Panic,
     }
 }
@@ -107,6 +108,10 @@ impl StateMachine for Shapes {
             Command::PutUnreadable => self.put(Shape::Empty, UNREADABLE),
             Command::ReplyUnreadable => return Some(UNREADABLE),
             Command::PutRandom => self.put(Shape::Empty, number(rand::random())),
+            Command::PutAtOneNode => {
+                static ONCE: std::sync::Once = std::sync::Once::new();
+                ONCE.call_once(|| self.put(Shape::Empty, Shape::Empty));
+            }
             Command::Panic => panic!("as commanded"),
         }
         None

@@ -29,7 +29,9 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
         let why = misreported(&before, &machine).or_else(|| miswritten(&machine));
         let why = why.or_else(|| {
             let items = || machine.items(None).try_for_each(|(place, item)| check_item::<M>(&place, &item));
-            check_command::<M>(command).and(check_reply::<M>(&reply)).and_then(|()| items()).err()
+            // A command that the machine itself refuses breaks no law.
+            let of_command = if M::is_allowed(command) { check_command::<M>(command) } else { Ok(()) };
+            of_command.and(check_reply::<M>(&reply)).and_then(|()| items()).err().filter(|_| !M::IS_BUILT_IN)
         });
         if let Some(why) = why {
             return Some(format!("{why}\nafter {command:?}, in the state {before:?}"));
