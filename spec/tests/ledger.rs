@@ -233,7 +233,8 @@ fn every_rule_of_a_replay_has_its_row() {
 
 #[test]
 fn every_name_in_backquotes_exists() {
-    let crates = "agreement client consensus digest faults model rules rules-core runtime spec storage store tests";
+    let crates =
+        "agreement client consensus digest embed faults model rules rules-core runtime spec storage store tests";
     let packages = set(crates.split(' ').map(|name| format!("paxos-{name}")).chain(["mutant-patch".into()]));
     let programs = set(["paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
     let values = set(["abandoned-recovery", "new-number", "no-op", "too-late"]);
@@ -373,6 +374,9 @@ fn every_command_in_the_documentation_exists() {
                 }
                 ["cargo", "bench", "-p", "paxos-spec", "--bench", name] => {
                     assert!(root().join(format!("spec/benches/{name}.rs")).exists(), "{file}: {line}");
+                }
+                ["cargo", "bench", "-p", "paxos-embed"] => {
+                    assert!(read("crates/embed/Cargo.toml").contains("[[bench]]"))
                 }
                 ["cargo", "test", rest @ ..] => {
                     let named = rest.iter().skip_while(|word| **word != "--test").nth(1);
