@@ -232,8 +232,9 @@ def copy_of_repository() -> Iterator[Path]:
     copy.mkdir(parents=True, exist_ok=True)
     git(copy, "init", "--quiet")
     listing = ("ls-files", "-z", "--cached", "--others", "--exclude-standard")
+    files = subprocess.check_output([ROOT / ".ci/files"], text=True).split("\0")
     # Cargo finds .cargo above the copy. With both, it would join the words of each alias.
-    wanted = {f for f in git(ROOT, *listing).split("\0") if (ROOT / f).is_file() and not f.startswith(".cargo/")}
+    wanted = {f for f in files if f and not f.startswith(".cargo/")}
     for file in set(git(copy, *listing).split("\0")) - wanted - {""}:
         (copy / file).unlink(missing_ok=True)
     for file in wanted:

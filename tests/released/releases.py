@@ -23,8 +23,12 @@ def released_sources(commit: str) -> Path:
     """Unpacks the sources of a release from git, if needed, and returns their directory."""
     sources = ROOT / "target" / "released" / commit / "sources"
     if not sources.exists():
-        archive = subprocess.run(["git", "archive", commit], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
-        with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+        # Older releases have no .gitattributes.
+        command = ["git", "-c", "core.autocrlf=false", "archive", commit]
+        archive = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE)
+        if archive.returncode:
+            sys.exit(f"the release {commit} is built from git's history: run this in a full clone")
+        with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
             files.extractall(sources)
     return sources
 

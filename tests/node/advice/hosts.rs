@@ -6,7 +6,6 @@ use paxos_harness::programs::{directory, kv, workspace};
 use paxos_harness::{Cluster, text, until};
 use serde_json::{Value, json};
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::process::Command;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -38,7 +37,9 @@ pub(super) fn remedy(finding: &Value) -> &str {
 impl Hosts {
     pub(super) fn new(binary: Binary, count: usize, fields: &[(&str, Value)]) -> Hosts {
         let cluster = Cluster::new(count, fields);
-        symlink(workspace().join("tests/node/advice/etcdctl.py"), cluster.directory.path().join("etcdctl")).unwrap();
+        // A copy, since the script may have lost its executable bit in a zip.
+        let paths = [workspace().join("tests/node/advice/etcdctl.py"), cluster.directory.path().join("etcdctl")];
+        assert!(Command::new("install").args(paths).status().unwrap().success());
         let config: Value = serde_json::from_slice(&fs::read(&cluster.config).unwrap()).unwrap();
         let peers = Vec::from_iter((0..count).map(|n| config["nodes"][n]["rpc"].as_str().unwrap().to_owned()));
         let list = Vec::from_iter((0..count).map(|n| format!("m{n}=http://{}", peers[n]))).join(",");
