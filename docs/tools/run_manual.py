@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the commands of the operator's pages on real nodes, and compares the output that they show.
 
-Each page gets its own namespaces for the network, mounts and processes, which needs root.
+Each scenario of a page gets its own namespaces for the network, mounts and processes, which needs root.
 docs/internals/manual.md describes the notation and the hosts.
 """
 
@@ -20,7 +20,7 @@ from pathlib import Path
 
 from pages import ROOT, Wrong
 from run_commands import Terminal
-from transcript import BANNER, IDENTIFIER, Step, steps, with_outputs
+from transcript import BANNER, IDENTIFIER, Step, scenarios, steps, with_outputs
 
 HOSTS = Path(__file__).resolve().parent / "hosts"
 UNSHARE = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
@@ -35,12 +35,12 @@ def replaced(text: str, identifiers: dict[str, str]) -> str:
     return IDENTIFIER.sub(lambda found: identifiers.get(found[0], found[0]), text)
 
 
-def follow(page: Path, terminal: Terminal, wait_seconds: float, update: bool = False) -> None:
+def follow(page: Path, terminal: Terminal, wait_seconds: float, update: bool = False, scenario: int = 0) -> None:
     """Raises `Wrong` at the first command that does not end as the page says."""
     text = page.read_text(encoding="utf-8")
     real: dict[str, str] = {}
     updated: list[tuple[Step, str]] = []
-    for step in steps(text):
+    for step in steps(list(scenarios(text))[scenario]):
         if step.why_not_run:
             print(f"-- {page}:{step.line}: not run: {step.why_not_run}")
             continue
@@ -82,13 +82,13 @@ def environment(page: Path, binaries: Path, release: Path | None) -> dict[str, s
     return variables
 
 
-def follow_on_hosts(page: Path, wait_seconds: float, update: bool) -> None:
+def follow_on_hosts(page: Path, wait_seconds: float, update: bool, scenario: int) -> None:
     with contextlib.closing(Workstation(Path("/"), {})) as terminal:
         status, output = terminal.execute(f"source {shlex.quote(str(HOSTS / 'setup'))}")
         if status:
             raise Wrong(f"the hosts cannot be created: {output}")
         try:
-            follow(page, terminal, wait_seconds, update)
+            follow(page, terminal, wait_seconds, update, scenario)
         except Wrong:
             for log in sorted(Path("/run/hosts").glob("*/*.log")):
                 print(f"-- the end of {log}", *log.read_text(errors="replace").splitlines()[-5:], sep="\n")
@@ -102,26 +102,32 @@ def main() -> None:
     parser.add_argument("--release", type=Path, metavar="DIR", help="the binaries of 0.3.0; default: build them")
     parser.add_argument("--update", action="store_true", help="write the real output into the page where it differs")
     parser.add_argument("--wait", type=float, default=45, metavar="SECONDS", help="how long a command is retried")
-    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument("--isolated", type=int, metavar="SCENARIO", help=argparse.SUPPRESS)
     options = parser.parse_args()
     sys.path += [str(ROOT / directory) for directory in ("tests", "tests/etcd", "tests/released")]
     failed = []
     for name in options.pages:
         page = Path(name) if name.endswith(".md") else ROOT / f"docs/operate/{name}.md"
         try:
-            if options.isolated and os.getpid() == 1:
-                follow_on_hosts(page, options.wait, options.update)
-                print(f"== {page} is {'updated' if options.update else 'right'}")
+            if options.isolated is not None and os.getpid() == 1:
+                follow_on_hosts(page, options.wait, options.update, options.isolated)
                 return
-            again = [sys.executable, "-B", __file__, "--isolated", f"--wait={options.wait}", options.binaries, page]
+            again = [sys.executable, "-B", __file__, f"--wait={options.wait}", options.binaries, page]
             again += ["--update"] if options.update else []
-            if subprocess.call([*UNSHARE, *again], env=environment(page, options.binaries, options.release)):
+            variables = environment(page, options.binaries, options.release)
+            statuses = [
+                subprocess.call([*UNSHARE, *again, f"--isolated={scenario}"], env=variables)
+                for scenario, _ in enumerate(scenarios(page.read_text(encoding="utf-8")))
+            ]
+            if any(statuses):
                 failed.append(name)
+            else:
+                print(f"== {page} is {'updated' if options.update else 'right'}", flush=True)
         except (OSError, Wrong) as error:
             print(f"FAILED: {page}: {error}", flush=True)
             failed.append(name)
     if failed:
-        sys.exit(1 if options.isolated else f"These pages are wrong: {' '.join(failed)}")
+        sys.exit(1 if options.isolated is not None else f"These pages are wrong: {' '.join(failed)}")
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from pages import ROOT, Wrong
 from run_manual import Workstation, follow
-from transcript import Step, steps
+from transcript import Step, scenarios, steps
 
 
 def console(code: str) -> str:
@@ -18,17 +18,18 @@ def console(code: str) -> str:
 
 
 class Manual(unittest.TestCase):
-    def follow(self, text: str, update: bool = False) -> str:
+    def follow(self, text: str, update: bool = False, scenario: int = 0) -> str:
         page = Path(self.enterContext(tempfile.TemporaryDirectory()), "page.md")
         page.write_text(text)
         with contextlib.closing(Workstation(page.parent, {})) as terminal, contextlib.redirect_stdout(io.StringIO()):
-            follow(page, terminal, 60, update)
+            follow(page, terminal, 60, update, scenario)
         return page.read_text()
 
     def test_the_blocks_of_each_operators_page_are_well_formed(self) -> None:
         for page in (ROOT / "docs/operate").glob("*.md"):
             with self.subTest(page.name):
-                list(steps(page.read_text()))
+                for scenario in scenarios(page.read_text()):
+                    list(steps(scenario))
 
     def test_wrong_missing_or_additional_output_fails(self) -> None:
         self.follow(console("$ seq 2\n1\n2"))
@@ -65,6 +66,12 @@ class Manual(unittest.TestCase):
         self.follow(procedure + "<!-- again: rmdir made -->")
         for text in procedure + "<!-- again: true -->", procedure, "<!-- again: true -->":
             self.assertRaises(Wrong, self.follow, text)
+
+    def test_each_scenario_runs_alone_and_is_updated_in_its_place(self) -> None:
+        page = console("$ mkdir made") + "<!-- fresh hosts -->\n" + console("$ mkdir made && echo new\n{}")
+        self.follow(page.format("old"), scenario=0)
+        self.assertRaisesRegex(Wrong, "line 6", self.follow, page.format("old"), scenario=1)
+        self.assertEqual(self.follow(page.format("old"), update=True, scenario=1), page.format("new"))
 
     def test_an_update_replaces_only_wrong_output(self) -> None:
         page = console("$ cat <<END\nnew\nEND\n{}\n$ seq 3\n...\n3")

@@ -17,6 +17,7 @@ from run_commands import is_quoted
 
 DIRECTIVE = r"^ *<!-- (?P<name>setup|twice|again|not run|retry|varies|file)\b:?(?P<argument>.*?)-->"
 PART = re.compile(f"{DIRECTIVE}|{BLOCK.pattern}", BLOCK.flags)
+FRESH_HOSTS = "<!-- fresh hosts -->"
 PROMPT = re.compile(r"(?:\$|(?P<host>db\d)#) ")
 # These change nothing, so they can be repeated until the cluster has settled.
 OBSERVES = re.compile(r"(kv|etcdctl) .*\b(doctor|status|health|member list)\b|journalctl |curl .*/(readyz|status)")
@@ -102,6 +103,14 @@ def commands(code: str, has_prompts: bool) -> Iterator[tuple[str, int, str | Non
             at += 1
         if command.strip() and not command.lstrip().startswith("#"):
             yield command.strip(), end, shown, host
+
+
+def scenarios(text: str) -> Iterator[str]:
+    """Splits a page at `fresh hosts`. Leading blank lines give each piece the line numbers of the page."""
+    lines_before = 0
+    for scenario in text.split(FRESH_HOSTS):
+        yield "\n" * lines_before + scenario
+        lines_before += scenario.count("\n")
 
 
 def parts(text: str) -> Iterator[re.Match[str]]:
