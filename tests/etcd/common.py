@@ -6,6 +6,8 @@ Journeys compact the store and some delete every key, so they take loopback endp
 that start a cluster of their own take no argument. `tests/launcher.py` lists the options.
 """
 
+from __future__ import annotations
+
 import fcntl
 import ipaddress
 import os
@@ -28,6 +30,9 @@ __all__ = ["PATIENCE", "Untried", "Wrong", "expect", "same"]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "etcd-users"
 # Version of etcd -> the Debian suite that has it.
 ETCD_SUITES = {"3.4.23": "bookworm", "3.5.16": "trixie", "3.5.30": "sid"}
+# sid keeps only the newest version of a package. Debian's archive keeps sid as it was on this day,
+# when it had the versions that the scripts name.
+SID_SNAPSHOT = "https://snapshot.debian.org/archive/debian/20261030T120000Z"
 # The version that nodes claim to be.
 REFERENCE = "3.5.30"
 ETCDCTL_VERSION = os.environ.get("ETCD_USERS_ETCDCTL", "3.5.16")
@@ -85,7 +90,8 @@ def venv(name, *packages):
 def debian_unpack(folder, suite, packages, needed_too=None):
     """Unpacks packages of a Debian suite from the mirror that apt uses; installs nothing.
 
-    With `needed_too`, also those of their dependencies whose names begin with it.
+    With `needed_too`, also those of their dependencies whose names begin with it. Versions that
+    have left sid come from its snapshot.
     """
     mirrors = setup(
         "apt-get", "indextargets", "--no-release-info", "--format", "$(REPO_URI)"
@@ -93,13 +99,26 @@ def debian_unpack(folder, suite, packages, needed_too=None):
     mirror = next((m for m in mirrors if m.rstrip("/").endswith("/debian")), None)
     if not mirror:
         raise Untried("apt knows no Debian mirror")
+    try:
+        unpack_from(mirror, folder, suite, packages, needed_too)
+    except Untried:
+        if suite != "sid":
+            raise
+        print(f"trying {SID_SNAPSHOT}", flush=True)
+        unpack_from(SID_SNAPSHOT, folder, suite, packages, needed_too)
+
+
+def unpack_from(
+    mirror: str, folder: Path, suite: str, packages: list[str], needed_too: str | tuple[str, ...] | None
+) -> None:
     with tempfile.TemporaryDirectory() as name:
         apt = Path(name)
         for part in ("lists/partial", "cache/archives/partial", "parts", "debs"):
             (apt / part).mkdir(parents=True)
         (apt / "status").touch()
         keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
-        (apt / "list").write_text(f"deb [signed-by={keyring}] {mirror} {suite} main\n")
+        expiry = " check-valid-until=no" if mirror == SID_SNAPSHOT else ""
+        (apt / "list").write_text(f"deb [signed-by={keyring}{expiry}] {mirror} {suite} main\n")
         get = ["apt-get", "-qq", "-o", "Acquire::Languages=none"]
         for option, part in (
             ("Etc::SourceList", "list"), ("Etc::SourceParts", "parts"), ("Cache", "cache"),
