@@ -1,6 +1,7 @@
 """The preprocessor for mdbook. Pages are written for a git host, and this fits them to the site.
 
 - It adds a page for each file outside the book to which a link leads.
+- It fills in the generated tables.
 - A link to a story of a running Explorer becomes a link to that story's page in the site.
 """
 
@@ -15,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from pages import BLOCK, ROOT, Wrong
+from tables import filled
 
 STORIES = "stories"
 STORY = re.compile(r"http://127\.0\.0\.1:8300/story/(?P<name>[\w-]+)/walk")
@@ -49,7 +51,7 @@ class Site:
             return f"# {file}\n\n``````{LANGUAGES.get(Path(file).suffix, 'text')}\n{code.rstrip()}\n``````\n"
         return CODE_OR_LINK.sub(
             lambda match: f"]({self._link(file, match['target'])})" if match["target"] else match[0],
-            (self.root / file).read_text(encoding="utf-8"),
+            filled(self.root, (self.root / file).read_text(encoding="utf-8")),
         )
 
     def _link(self, file: str, target: str) -> str:

@@ -50,7 +50,7 @@ class Program:
         self._check = DIRECTORY / "build/debug/check"
 
     def _sources(self, left_out: set[str]) -> dict[Path, bytes]:
-        listed = subprocess.check_output(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"])
+        listed = subprocess.check_output([".ci/files"])
         paths = map(Path, os.fsdecode(listed).split("\0"))
         sources = {path: path.read_bytes() for path in paths if path.is_file()}
         of_model = [path for path in sources if path.match("*.rs") and set(CRATES) & set(path.parents)]

@@ -1,13 +1,11 @@
 //! Compares the documentation with the programs.
 //!
 //! Every scope, property, mutant and Cargo command that the documentation mentions must exist. In
-//! addition, `spec/README.md` must list every property, and `spec/tables/` every scope, mutant and
-//! message. `tests/docs/main.rs` checks the other references in the documentation, such as files,
-//! links and routes.
-//!
-//! `LEDGER=write cargo test -p paxos-spec --test spec ledger` generates the table of scopes.
+//! addition, `spec/README.md` must list every property, and `spec/tables/` every message.
+//! `tests/docs/main.rs` checks the other references in the documentation, such as files, links and
+//! routes.
 
-use paxos_spec::cli::{Catalogue, ScopeInfo};
+use paxos_spec::cli::Catalogue;
 use paxos_spec::engine::{DEAD_STAYS_DEAD, NO_PANIC};
 use paxos_spec::mutants;
 use paxos_spec::record::{self, Record};
@@ -20,8 +18,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const GUARANTEES: &str = "spec/README.md";
-const SCOPES: &str = "spec/tables/scopes.md";
-const REFRESH: &str = "`LEDGER=write cargo test -p paxos-spec --test spec` generates it";
 
 pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("spec/ lies in the workspace").to_path_buf()
@@ -103,36 +99,6 @@ fn properties() -> BTreeSet<String> {
         names.extend(Scopes.properties(&scope.name, true));
     }
     names
-}
-
-fn scope_table() -> String {
-    let mut table = String::from("\n| scope | what it is for | bounds | run |\n|---|---|---|---|\n");
-    for ScopeInfo { name, description, default, .. } in Scopes.scopes() {
-        let bounds = Scopes.bounds(&name);
-        let run = if default { "default" } else { "`--full`" };
-        table += &format!("| `{name}` | {description} | {bounds} | {run} |\n");
-    }
-    table
-}
-
-/// Compares the marked part `name` of a page with `table`, or with `LEDGER=write` replaces it.
-pub(crate) fn assert_generated(page: &str, name: &str, table: &str) {
-    // Two tests may write one page.
-    static PAGES: std::sync::Mutex<()> = std::sync::Mutex::new(());
-    let _pages = PAGES.lock();
-    let (text, [begin, end]) = (read(page), ["begin", "end"].map(|side| format!("<!-- {name}:{side} -->")));
-    let present = between(&text, &begin, &end);
-    if std::env::var_os("LEDGER").is_some_and(|wanted| wanted == "write") {
-        let marked = |table: &str| format!("{begin}{table}{end}");
-        fs::write(root().join(page), text.replace(&marked(present), &marked(table))).expect("the page can be written");
-    } else {
-        assert!(present == table, "the table of {name} in {page} is out of date; {REFRESH}:\n{table}");
-    }
-}
-
-#[test]
-fn the_table_of_scopes_is_that_of_the_catalogue() {
-    assert_generated(SCOPES, "scopes", &scope_table());
 }
 
 #[test]
@@ -279,9 +245,7 @@ fn the_mutants_are_counted_right_and_each_has_its_row() {
         }
     }
     let text = read("spec/tables/mutants.md");
-    let matrix = between(&text, mutants::BEGIN, mutants::END);
-    let listed = set(rows(matrix).iter().map(|row| row[0].trim_matches('`')));
-    assert_eq!(listed, names, "the kill matrix; `cargo run --bin check -- mutants --write` writes it anew");
+    assert_eq!(between(&text, mutants::BEGIN, mutants::END).trim(), "", "the results of `--write` are not committed");
 }
 
 /// The variants of `Message`, each with the names of its fields, read from the source.
@@ -313,7 +277,7 @@ fn the_table_of_messages_has_every_message_with_what_it_carries() {
 
 #[test]
 fn every_term_of_the_glossary_is_used_in_the_model() {
-    let text = read(GUARANTEES);
+    let text = read("docs/glossary.md");
     let mut sources = String::new();
     let mut pending = vec![root().join("model/consensus/src"), root().join("model/store/src")];
     while let Some(path) = pending.pop() {
@@ -325,7 +289,7 @@ fn every_term_of_the_glossary_is_used_in_the_model() {
             sources += &fs::read_to_string(path).expect("a source").to_lowercase();
         }
     }
-    let lines: Vec<&str> = section(&text, "Glossary").lines().filter(|line| line.starts_with("- **")).collect();
+    let lines: Vec<&str> = section(&text, "The protocol").lines().filter(|line| line.starts_with("- **")).collect();
     assert!(lines.len() > 20, "the glossary is a list of terms in bold");
     for term in lines.iter().flat_map(|line| line.split("**").skip(1).step_by(2)) {
         assert!(sources.contains(&term.to_lowercase()), "`{term}` of the glossary does not occur in the model");

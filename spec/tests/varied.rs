@@ -1,11 +1,11 @@
-//! Generates `spec/tables/varied.md`: which scope varies each field and each constant of the model.
+//! Finds the scope that varies each field and constant of the model: see `spec/tables/varied.md`.
 
 mod consensus;
 mod identity;
 mod store;
 mod values;
 
-use crate::ledger::{assert_generated, read, root};
+use crate::ledger::{read, root};
 use paxos_rules::scopes::{fields, standalone};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -17,6 +17,14 @@ const PAGE: &str = "spec/tables/varied.md";
 const ONLY_WIDTH: &str = "wide-numbers";
 /// The excuse of a field that names a node.
 const NODE: &str = "a node number, below 2^16; only `settings-operations` has large ones";
+
+/// Saves a table for `docs/tools/tables.py`, which puts it into the site.
+fn save_table(section: &str, table: &str) {
+    assert!(read(PAGE).contains(&format!("<!-- {section}:begin -->")), "{PAGE} has no place for {section}");
+    let directory = root().join("target/tables");
+    std::fs::create_dir_all(&directory).unwrap();
+    std::fs::write(directory.join(section), table).unwrap();
+}
 
 /// The variants of an enum, which serde lists when it meets an unknown one.
 fn variants<T: DeserializeOwned>() -> Vec<String> {
@@ -95,11 +103,11 @@ impl Fields {
             table += &row;
         }
         assert!(holes.is_empty(), "give these two values, three elements or more than 32 bits:\n{}", holes.concat());
-        assert_generated(PAGE, section, &table);
+        save_table(section, &table);
     }
 }
 
-/// Fails unless each numeric constant below `directory` has a mutant, and the page names its scope.
+/// Fails unless each numeric constant below `directory` has a mutant.
 /// The `free` ones need none: their names, and why.
 fn assert_constants(section: &str, directory: &str, free: &[(&str, &str)]) {
     let mut mutants = mutant_patch::table::read_all(&root(), paxos_spec::mutants::DIRECTORY).unwrap();
@@ -113,7 +121,7 @@ fn assert_constants(section: &str, directory: &str, free: &[(&str, &str)]) {
     };
     let mut rows = Vec::from_iter(constants(&root().join(directory)).into_iter().map(row));
     rows.sort();
-    assert_generated(PAGE, section, &format!("\n| constant | scope |\n|---|---|\n{}", rows.concat()));
+    save_table(section, &format!("\n| constant | scope |\n|---|---|\n{}", rows.concat()));
 }
 
 /// The names of the numeric constants in a file or a directory, outside of tests.

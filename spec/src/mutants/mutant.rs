@@ -133,7 +133,7 @@ fn read_all(root: &Path) -> Result<Vec<Mutant>, String> {
 pub(super) fn choose(mut mutants: Vec<Mutant>, names: &[String]) -> Result<Vec<Mutant>, String> {
     let known: Vec<&str> = mutants.iter().map(|mutant| mutant.name.as_str()).collect();
     if let Some(name) = names.iter().find(|name| !known.contains(&patch::plain(name))) {
-        let unknown = unknown("mutant", patch::plain(name), &known, super::matrix::PAGE);
+        let unknown = unknown("mutant", patch::plain(name), &known, DIRECTORY);
         return Err(if is_path(name) { format!("there is no file {name}, and {unknown}") } else { unknown });
     }
     mutants.retain(|mutant| names.is_empty() || names.iter().any(|name| patch::plain(name) == mutant.name));
