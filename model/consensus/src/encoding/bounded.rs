@@ -26,7 +26,15 @@ pub struct Bounds {
 
 /// Decodes a value from `from`, unless it exceeds the `bounds`.
 pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D, bounds: Bounds) -> Result<T, D::Error> {
-    T::deserialize(Counted { inner: from, left: &Cell::new(bounds), nesting_left: bounds.nesting, counts: false })
+    deserialize_within(from, &Cell::new(bounds))
+}
+
+/// The same. If the value is nested too deeply, it sets the nesting that is `left` to 0.
+pub(super) fn deserialize_within<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    from: D,
+    left: &Cell<Bounds>,
+) -> Result<T, D::Error> {
+    T::deserialize(Counted { inner: from, left, nesting_left: left.get().nesting, counts: false })
 }
 
 /// One of serde's objects, and the number of elements that may still come.
@@ -54,7 +62,10 @@ impl<'a, T> Counted<'a, T> {
 
     /// Wraps the deserializer of a part: a field, an element, or the content of a variant.
     fn part<'de, D: Deserializer<'de>>(&self, from: D) -> Result<Counted<'a, D>, D::Error> {
-        let nesting_left = self.nesting_left.checked_sub(1).ok_or_else(|| D::Error::custom("nested too deeply"))?;
+        let Some(nesting_left) = self.nesting_left.checked_sub(1) else {
+            self.left.set(Bounds { nesting: 0, ..self.left.get() });
+            return Err(D::Error::custom("nested too deeply"));
+        };
         Ok(Counted { nesting_left, ..self.with(from) })
     }
 }

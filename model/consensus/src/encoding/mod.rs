@@ -13,6 +13,7 @@ pub use digest::Digest;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::cell::Cell;
 
 /// The largest command of a machine of one's own, in bytes.
 pub const COMMAND_MAX: usize = 1 << 20;
@@ -44,7 +45,8 @@ pub struct DigestKind {
 
 impl Bounds {
     /// One element for each of `bytes`, and `more`. These bounds add up, so a message of values
-    /// that were each read back is within its own.
+    /// that were each read back is within its own. The memory that a message can fill is therefore
+    /// its length times the size of the machine's largest element.
     pub fn by_length(bytes: usize, more: usize, nesting: usize) -> Bounds {
         Bounds { elements: bytes + more, element_bytes: usize::MAX, nesting }
     }
@@ -66,17 +68,16 @@ pub fn read_back<T: Serialize + DeserializeOwned + Eq>(
     if bytes.len() > bytes_max {
         return Err(format!("has {} bytes, and the limit is {bytes_max}: split it", bytes.len()));
     }
-    let decode = |nesting: usize| {
-        let mut decoder = postcard::Deserializer::from_bytes(&bytes);
-        let read = deserialize::<T, _>(&mut decoder, Bounds::by_length(bytes.len(), EMPTY_ELEMENTS_MAX, nesting));
-        read.ok().filter(|_| decoder.finalize().is_ok_and(<[u8]>::is_empty))
-    };
-    match decode(nesting_max.saturating_sub(MESSAGE_NESTING)) {
+    let left =
+        Cell::new(Bounds::by_length(bytes.len(), EMPTY_ELEMENTS_MAX, nesting_max.saturating_sub(MESSAGE_NESTING)));
+    let mut decoder = postcard::Deserializer::from_bytes(&bytes);
+    let read = bounded::deserialize_within::<T, _>(&mut decoder, &left);
+    match read.ok().filter(|_| decoder.finalize().is_ok_and(<[u8]>::is_empty)) {
         Some(read) if read == *value => Ok(()),
         Some(_) => {
             Err("is read back as another value: encode every field that `==` compares, without `serde(skip)`".into())
         }
-        None if decode(usize::MAX).is_some() => Err("is nested more deeply than `Hosted::NESTING_MAX` allows".into()),
+        None if left.get().nesting == 0 => Err("is nested more deeply than `Hosted::NESTING_MAX` allows".into()),
         None => Err(needs_names("cannot be read as it is written")),
     }
 }

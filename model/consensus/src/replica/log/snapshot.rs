@@ -353,6 +353,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             Sent::Parts(snapshot, after) => Some((snapshot, after, served)),
             Sent::Entries(_) => None,
         });
+        // A node that joins may be sent the applied state, which has not been checked yet.
+        if kept.is_none() && S::check_snapshot(latest, &self.state.durable.snapshot).is_err() {
+            return;
+        }
         let snapshot = kept.map_or(latest, |(snapshot, ..)| snapshot);
         let after = arriving.filter(|arrived| arrived.slot == snapshot.applied).and_then(|arrived| arrived.after);
         let sent_before = kept.filter(|(_, before, _)| after <= **before);

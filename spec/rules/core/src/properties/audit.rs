@@ -9,6 +9,7 @@ use crate::display::{self, Fields, Words};
 use paxos_model::encoding::Form;
 use paxos_model::kv::{Command, Kv};
 use paxos_model::machine::StateMachine;
+use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Entry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -41,6 +42,13 @@ pub struct AuditOf<M> {
     /// For each command, by its tag, how many times it was applied.
     pub counts: BTreeMap<u8, u8>,
 }
+
+/// After the command with this tag, the state affords a snapshot only every eight slots.
+#[doc(hidden)]
+pub const LARGE: u8 = 253;
+/// After the command with this tag, the state cannot be stored until it is applied a second time.
+#[doc(hidden)]
+pub const UNSTORABLE: u8 = 254;
 
 /// The key of an item in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -145,6 +153,14 @@ impl<M: Specified> StateMachine for AuditOf<M> {
             }
             _ => {}
         }
+    }
+
+    fn affords_snapshot(&self, slots: u64) -> bool {
+        slots >= 8 || !self.counts.contains_key(&LARGE)
+    }
+
+    fn check_snapshot(state: &Executor<Self>, _: &Executor<Self>) -> Result<(), String> {
+        if state.machine.counts.get(&UNSTORABLE) == Some(&1) { Err("it cannot be stored".into()) } else { Ok(()) }
     }
 
     fn permissions_version(&self) -> u64 {

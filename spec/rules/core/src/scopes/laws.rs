@@ -157,7 +157,10 @@ fn misstated<M: Checkable>(machine: &M) -> Option<String> {
     M::queries().iter().find_map(|query| {
         let (answer, again) = (machine.query(query), whole.query(query));
         let differs = || format!("the same state answers `{query:?}` with {answer:?} and with {again:?}");
-        (answer != again).then(differs)
+        (answer != again)
+            .then(differs)
+            .or_else(|| misread("a query", query, usize::MAX))
+            .or_else(|| misread("an answer", &answer, usize::MAX))
     })
 }
 

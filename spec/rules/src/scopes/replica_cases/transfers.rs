@@ -1,16 +1,18 @@
 //! Cases of snapshots that are sent and received.
 
 use super::{Case, Cluster, ballot, elected, fetches, has, heartbeat};
-use crate::properties::audit::Audit;
+use crate::properties::audit::{Audit, LARGE, Tagged, UNSTORABLE};
 use crate::properties::participants::Msg;
-use crate::scopes::probe::{Broken, Probe, Sends, openings, receivers};
+use crate::scopes::probe::{Broken, Probe, Sends, openings, operation, receivers};
+use paxos_model::kv::Command;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Arrived, Entry, Message, SessionId};
+use paxos_model::replica::message::{Act, Arrived, Entry, Message, SessionId};
+use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
 use paxos_model::replica::{Options, Replica, Timer};
 
-pub(super) const CASES: &[Case] = &[progress, kept, later_snapshots, chunks, installs];
+pub(super) const CASES: &[Case] = &[progress, kept, later_snapshots, chunks, installs, left_out];
 pub(super) const WITHOUT_FLOW: &[Case] = &[pauses];
 
 /// A snapshot of four sessions, each an item of 64 bytes.
@@ -194,6 +196,35 @@ fn installs(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for last in [false, true] {
         empty.deliver(1, chunk(cluster, 3, last));
         empty.expect("whether it leads", empty.leads(), last)?;
+    }
+    Ok(())
+}
+
+/// A user's machine may be too large for most snapshots, or in a state that cannot be stored.
+fn left_out(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let replica = cluster.with(Options { snapshot_every: 2, ..options(cluster) });
+    let start = |what| Probe::start(cluster.tally, &replica, 0, cluster.with_sessions(1), what);
+    // Returns the slot of the snapshot.
+    let apply = |node: &mut Probe<'_>, tag| {
+        let (from, command) = (node.state.durable.decided, Command::Write { puts: Vec::new(), atomic: false });
+        let entry = Entry::Batch([operation(from, Act::Apply(Tagged { tag, command }))].into());
+        node.deliver(3, Message::Decided { from, entries: vec![entry] });
+        node.state.durable.snapshot.applied
+    };
+    let mut node = start("node 0 takes a snapshot every 2 slots, but its state affords one every 8");
+    let mut slots = Vec::from_iter((0..25).map(|_| apply(&mut node, LARGE)));
+    slots.dedup();
+    node.expect("the slots of its snapshots", slots, vec![1, 8, 16, 24])?;
+
+    let mut node = start("the state of node 0 cannot be stored from slot 2 to slot 4, and node 4 joins");
+    apply(&mut node, UNSTORABLE);
+    let raise = Act::RaiseLevel(Settings { snapshot_every: 2, ..cluster.settings.clone() }.into());
+    node.deliver(3, Message::Decided { from: 2, entries: vec![Entry::Batch([operation(2, raise)].into())] });
+    for (tag, snapshot, is_sent) in [(2, 1, false), (UNSTORABLE, 1, true), (3, 6, true)] {
+        let slot = apply(&mut node, tag);
+        node.expect("the slot of its snapshot", slot, snapshot)?;
+        let sends = node.clone().deliver(4, fetch(0, None));
+        node.expect("whether it sends its state", has(&sends, |it| matches!(it, Message::Part { .. })), is_sent)?;
     }
     Ok(())
 }
