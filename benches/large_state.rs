@@ -1,8 +1,8 @@
 //! The cost of a write to an embedded machine, by the size of its plain `BTreeMap`.
 //!
 //! One node runs for each size, with a subscriber. A client writes to them in turn, one write at a
-//! time, until the largest has taken three more snapshots. One node without batches is the worst
-//! case: nothing else hides the cost of snapshots. Last, a second node joins each.
+//! time, until the largest has taken three more snapshots. Batches would spread their cost over
+//! more writes. Last, a second node joins each.
 //! Exits with 1 if a ratio is above 2.
 
 #![allow(clippy::disallowed_methods, reason = "it measures time")]

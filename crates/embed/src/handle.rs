@@ -103,9 +103,13 @@ impl<M: Hosted> Handle<M> {
     /// Refuses a command that would harm the cluster, or that no leader would propose.
     pub(crate) async fn admit(&self, command: M::Command) -> Result<Act<Measured<M::Command>>, Error> {
         check_command::<M>(&command).map_err(Error::NotDone)?;
-        let is_kept = self.node.vitals().no_snapshot.borrow().clone();
-        if let Some(kept) = is_kept.filter(|it| it.is_log_full && M::brings_values(&command)) {
-            return Err(Error::NotDone(format!("the log is full, and no snapshot can replace it: {}", kept.why)));
+        let no_snapshot = self.node.vitals().no_snapshot.borrow().clone();
+        if let Some(kept) = no_snapshot.filter(|it| it.is_log_full && M::brings_values(&command)) {
+            let remedy = "To let the command that repairs this pass, return false for it from `Hosted::brings_values`";
+            return Err(Error::NotDone(format!(
+                "the log is full, and no snapshot can replace it: {}. {remedy}",
+                kept.why
+            )));
         }
         let level = M::command_level(&command);
         if level > 0 && level > self.level() {
@@ -148,8 +152,8 @@ fn of_state<M: Hosted>(answer: Answer<M::Answer>) -> Arc<M> {
 
 /// A subscription to the state of a node. It only notifies, and so costs no copy.
 ///
-/// A slow subscriber skips states, and so does a node that gets a snapshot. To see every event, keep
-/// recent ones in the state, and ask for those after the last that you saw.
+/// A slow subscriber skips states, and so does a node that gets a snapshot. To see every event,
+/// keep recent ones in the state, and ask for those after the last that you saw.
 pub struct States<M: Hosted> {
     handle: Handle<M>,
     status: watch::Receiver<Status>,

@@ -127,8 +127,8 @@ impl<M: Hosted> Monitor<M> {
         tokio::select! { last = self.follow() => self.finish(last).await, never = self.release_replies() => match never {}, }
     }
 
-    /// A reply that cannot be stored is kept until its session's next write, which a full log refuses.
-    /// So this acknowledges the node's own replies, and ends the idle sessions.
+    /// A reply that cannot be stored is kept until its session's next write, which a full log
+    /// refuses. So this acknowledges the node's own replies, and ends the idle sessions.
     async fn release_replies(&self) -> Infallible {
         let (node, mut health) = (&self.handle.node, self.health.subscribe());
         loop {

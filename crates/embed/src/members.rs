@@ -13,7 +13,7 @@ use stateright::actor::Id;
 use std::sync::Arc;
 use tokio::time::timeout;
 
-/// A change may take as long as so many of its steps are allowed. One may be an election.
+/// The timeout of a change, in request timeouts. It takes several writes, and may need an election.
 const STEPS: u32 = 4;
 
 /// A member of the cluster.

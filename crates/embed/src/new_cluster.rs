@@ -1,7 +1,7 @@
 //! Makes a cluster of one node from a backup, or from the directory of a survivor.
 //!
-//! All checks come before the first change. The node's ticket is saved last, so a directory that an
-//! interruption has left never starts.
+//! All checks come before the first change. The node's ticket is saved after its data, so a
+//! directory that an interruption has left never starts. The survivor is retired after that.
 
 use crate::node::{listen, of_peek, of_store, refuse_retired};
 use crate::shared::Shared;
@@ -138,7 +138,8 @@ impl<M: Hosted> Node<M> {
             store.load()?;
             Pins::open(Some(directory), 0, false)?;
             old.iter().try_for_each(|old| PredecessorFile::write(directory, &old.predecessors()))?;
-            Ok(store.commit(&Arc::new(state))?)
+            store.commit(&Arc::new(state))?;
+            Ok(ticket.save(directory)?)
         };
         build()
             .map_err(|why| StartError::Storage(format!("{why}. Move {} aside, and try again", directory.display())))?;
@@ -151,6 +152,7 @@ impl<M: Hosted> Node<M> {
 fn retire<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) {
     let in_log = old.voted.settings.as_ref().and_then(|it| it.registration(Id::from(old.identity.node as usize)));
     let before = last_address_in(&old.data, old.identity.node).into_iter().chain(in_log.map(|it| it.rpc.to_string()));
+    let successor = std::path::absolute(successor).unwrap_or_else(|_| successor.into());
     // The survivor's disk may have become read-only.
     if retires_survivor(address, &Vec::from_iter(before))
         && let Err(why) = write_line(&old.data.join(RETIRED_FILE), successor.display())

@@ -78,7 +78,8 @@ impl<M: Hosted> Node<M> {
     pub async fn open(config: &Config, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
         let directory = directory.into();
         if !directory.join(STORE_FILE).exists() {
-            let remedy = "If its disk is not mounted, mount it. If it is lost, call `Handle::replace` at a member";
+            let remedy = "If its disk is not mounted, mount it. If it is lost, call `Handle::replace` at a member. \
+                          If its first start was interrupted, move it aside, and repeat that call";
             return Err(StartError::Storage(format!("{} has no node's data. {remedy}", directory.display())));
         }
         match Ticket::read(&directory).map_err(StartError::Storage)? {

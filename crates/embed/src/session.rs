@@ -14,8 +14,12 @@ use tokio::time::{Instant, sleep};
 
 /// The pause before a request is sent again.
 const PAUSE: Duration = Duration::from_millis(20);
+/// For how long a request is retried while there is no space, which a compaction may free.
+const FULL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much longer than a request the answer may take.
 const GRACE: Duration = Duration::from_millis(500);
+
+const FULL: &str = "the disk of this node is full, or a majority lacks disk space or memory";
 
 /// Why a request has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +52,8 @@ impl<M: Hosted> Handle<M> {
         let (node, time) = (&self.node, self.timeout);
         let bytes =
             if let Request::Write { act: Act::Apply(command), .. } = &request { Shared::<M>::size(command) } else { 0 };
-        let deadline = Instant::now() + time.for_request(node.timeouts(), bytes);
+        let began = Instant::now();
+        let deadline = began + time.for_request(node.timeouts(), bytes);
         // Once an attempt was left open, a later refusal says nothing about it.
         let mut open = false;
         loop {
@@ -64,7 +69,10 @@ impl<M: Hosted> Handle<M> {
             };
             let (why, uncertain) = match answer {
                 Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(reason)))) => (refused(reason), None),
-                Ok(Ok(ClientAnswer::Full)) => ("the disk of this node is full", None),
+                Ok(Ok(ClientAnswer::Full)) if !open && began.elapsed() >= FULL_TIMEOUT => {
+                    return Err(Error::NotDone(FULL.into()));
+                }
+                Ok(Ok(ClientAnswer::Full)) => (FULL, None),
                 Ok(Ok(ClientAnswer::Outcome(Outcome::Unknown(reason)))) => (uncertain(reason), Some(Some(reason))),
                 Ok(Ok(ClientAnswer::Outcome(outcome))) => return Ok(outcome),
                 Ok(Ok(ClientAnswer::Interrupted) | Err(_)) | Err(_) => ("the node was interrupted", Some(None)),

@@ -1,8 +1,9 @@
 //! The adapter through which a node runs a user's machine.
 //!
 //! The replica clones its state freely. Here a clone shares the machine, and the next write copies
-//! it if another clone still exists: once after each snapshot. The adapter also spaces snapshots by
-//! the size of the state, and checks what goes into them. It changes no byte on disk or wire.
+//! it if another clone still exists: once after each snapshot, and for each chunk of an arriving
+//! one. The adapter also spaces snapshots by the size of the state, and checks what goes into them.
+//! It changes no byte on disk or wire.
 
 use paxos_model::encoding::{Form, encoded_bytes};
 use paxos_model::machine::StateMachine;
@@ -148,21 +149,24 @@ impl<M: Hosted> StateMachine for Shared<M> {
                 check_reply::<M>(reply)?;
             }
         }
-        let (initial, mut deleted) = (BTreeSet::from_iter(M::default().items(None).map(|(place, _)| place)), None);
+        let initial = BTreeSet::from_iter(M::default().items(None).map(|(place, _)| place));
+        let mut deleted = BTreeSet::new();
         for (place, item) in state.machine.changes(&before.machine) {
             match item {
                 Some(item) => check_item::<M>(&place, &item)?,
-                None if initial.contains(&place) => deleted = Some(place),
+                None if initial.contains(&place) => _ = deleted.insert(place),
                 None => {}
             }
         }
         // A snapshot is put into a default machine, so it may be unable to delete what that has.
-        let Some(place) = deleted else { return Ok(()) };
+        if deleted.is_empty() {
+            return Ok(());
+        }
         let mut again = M::default();
         state.machine.items(None).for_each(|(place, item)| again.put(place, item));
+        let Some((place, _)) = again.items(None).find(|(place, _)| deleted.contains(place)) else { return Ok(()) };
         let remedy = "Put it back, or keep an item there that marks it as deleted";
-        let why = || format!("the deleted item at {place:?} would come back, because `Default` has it. {remedy}");
-        again.items(None).all(|(other, _)| other != place).then_some(()).ok_or_else(why)
+        Err(format!("the deleted item at {place:?} would come back, because `Default` has it. {remedy}"))
     }
 
     forward! {

@@ -16,8 +16,8 @@ const FILE: &str = "ticket";
 /// The text begins with its format.
 const PREFIX: &str = "ticket1-";
 
-/// Says which member a new node is. Carry it to [`Node::join`](crate::Node::join) as text: it is one
-/// word, and no secret. It serves for one data directory only.
+/// Says which member a new node is. Carry it to [`Node::join`](crate::Node::join) as text: it is
+/// one word, and no secret. It serves for one data directory only.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub(crate) cluster: String,

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-const USAGE: &str = "usage: work-queue                               runs three nodes and two clients
+const USAGE: &str = "usage: work-queue                               runs three nodes, and kills one
        work-queue DIR start NUMBER              starts a node of a new cluster
        work-queue DIR open                      starts a node again
        work-queue DIR join TICKET               starts a node that was added

@@ -115,3 +115,18 @@ async fn a_node_that_has_diverged_never_starts_again_although_nobody_asks() {
     let again = Node::<Shapes>::open(&site.config, site.path(nodes.iter().position(has_failed).unwrap())).await;
     assert!(again.err().unwrap().to_string().contains("is not that of a majority"));
 }
+
+#[tokio::test]
+async fn a_full_store_refuses_a_write_long_before_its_deadline() {
+    let mut site = Site::new(1);
+    (site.config.options.store_max_mib, site.config.options.request_timeout_ms) = (8, 600_000);
+    let [node] = site.start().await;
+    for key in 0..1000 {
+        if let Err(error) = soon(node.write(Command::Put(number(key), Shape::Text("x".repeat(50_000))))).await {
+            assert!(matches!(&error, Error::NotDone(why) if why.contains("is full")), "{error}");
+            node.write(Command::Remove(number(0))).await.unwrap();
+            return;
+        }
+    }
+    panic!("the store took six times its size");
+}

@@ -123,7 +123,7 @@ impl Handshake {
                 &(&hosts, self.draft, self.successor, self.reads_reports, &self.predecessors, self.founders),
             );
             let whole = append(whole, &(self.reads_probes, self.lacks_quorum, self.extent, self.reads_delegations));
-            let whole = if self.digests == DigestKind::default() { whole } else { append(whole, &self.digests) };
+            let whole = append(whole, &self.digests);
             if whole.len() <= HELLO_MAX || hosts.pop_first().is_none() {
                 return whole;
             }
@@ -172,7 +172,7 @@ mod tests {
         let mut bytes = own.write(Vec::new());
         bytes.push(9);
         assert_eq!(Handshake::read(&bytes).as_ref(), Some(&own), "a later version may append more");
-        let of_0_4 = Handshake::read(&bytes[..bytes.len() - 2]);
+        let of_0_4 = Handshake::read(&bytes[..bytes.len() - 4]);
         assert_eq!(of_0_4, Some(Handshake { reads_delegations: false, ..own.clone() }));
         let (released, _) = postcard::take_from_bytes::<(Hello, Versions, Told)>(&bytes).unwrap();
         assert_eq!(released, (me.clone(), Versions::OWN, own.told.clone()));

@@ -228,7 +228,7 @@ impl Pins {
     /// Whether this node has a fence that does not end by itself.
     #[doc(hidden)]
     pub fn is_fenced_for_good(&self) -> bool {
-        self.fence().is_some() && !self.apply(|identity, view| identity.is_paused(view))
+        self.apply(|identity, view| identity.record().fence.is_some() && !identity.is_paused(view))
     }
 
     /// Says whose pins these are. A store that has no record gets one.

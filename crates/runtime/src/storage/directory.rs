@@ -57,7 +57,7 @@ const FILES: [&str; 11] = [
 
 /// Sees to it that nobody but the owner of the directory `path` can use the files in it.
 pub(super) fn make_private(path: &Path) -> io::Result<()> {
-    private_files::adopt(path, |name| FILES.contains(&name))
+    private_files::adopt(path, |name| FILES.contains(&name) || private_files::is_unfinished(name.as_ref()))
 }
 
 /// Creates the directory `path` with its missing parents, and syncs the entry of each in the
@@ -151,4 +151,19 @@ pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
 #[allow(clippy::disallowed_methods, reason = "a file lock cannot be awaited for a bounded time")]
 fn pause(time: Duration) {
     thread::sleep(time);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_file_that_a_kill_has_left_does_not_keep_the_directory_open_to_others() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join(".new-x.part"), "").unwrap();
+        fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();
+        super::make_private(directory.path()).unwrap();
+        assert_eq!(fs::metadata(&directory).unwrap().permissions().mode() & 0o777, 0o700);
+    }
 }

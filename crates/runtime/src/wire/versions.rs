@@ -218,6 +218,19 @@ mod tests {
     use paxos_model::replica::message::Message;
 
     #[test]
+    fn states_are_compared_only_with_a_peer_of_the_same_kind_of_digest() {
+        use paxos_model::encoding::Form;
+        use paxos_model::mvcc::Mvcc;
+        let own = digests_of::<Mvcc>();
+        let kinds =
+            [own, DigestKind::default(), DigestKind { version: 1, ..own }, DigestKind { form: Form::Nameless, ..own }];
+        let is_dropped = |message| kinds.map(|kind| compares_unlike::<Mvcc>(&message, || kind));
+        assert_eq!(is_dropped(Message::Compare { slot: 1, after: None, agreed: Some(7) }), [false, false, true, true]);
+        assert_eq!(is_dropped(Message::Compared { slot: 1, after: None, digest: 7 }), [false, false, true, true]);
+        assert_eq!(is_dropped(Message::Fetch { from: 0, arriving: None }), [false; 4]);
+    }
+
+    #[test]
     fn a_peer_is_refused_if_it_lacks_the_protocol_or_the_level() {
         let versions = PeerVersions::default();
         let peer = |oldest, newest, level| Versions { oldest, newest, level };

@@ -145,7 +145,7 @@ impl Status {
         self.members.iter().find(|member| member.node == self.node)
     }
 
-    /// Releases up to 0.4.1 tell it only by their advice.
+    /// Releases up to 0.4.0 tell it only by their advice.
     pub(super) fn can_unfence(&self) -> bool {
         let reported = self.vitals.as_ref().and_then(|it| it.can_unfence);
         reported.unwrap_or_else(|| self.fenced.as_ref().is_some_and(|why| why.contains("--force`")))

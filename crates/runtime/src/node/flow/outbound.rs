@@ -1,4 +1,5 @@
-//! The one place that decides what goes to a peer, with one [`Progress`] for each.
+//! The one place that decides what goes to a peer, with one [`Progress`] for each. Requests of
+//! clients are repeated by `route.rs`, since they belong to no peer.
 //!
 //! | when | method | decides |
 //! |---|---|---|
