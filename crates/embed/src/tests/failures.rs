@@ -130,3 +130,20 @@ async fn a_full_store_refuses_a_write_long_before_its_deadline() {
     }
     panic!("the store took six times its size");
 }
+
+#[tokio::test]
+async fn deletes_make_room_for_a_large_value_in_a_store_that_was_never_quite_full() {
+    let mut site = Site::new(1);
+    (site.config.options.store_max_mib, site.config.options.snapshot_every) = (4, 256);
+    let [node] = site.start().await;
+    let write = |key| node.write(Command::Put(number(key), Shape::Text("x".repeat(900 << 10))));
+    let mut keys = 0;
+    while !matches!(write(keys).await, Err(Error::NotDone(_))) {
+        keys += 1;
+        assert!(keys < 20, "the store takes everything");
+    }
+    for key in 0..keys {
+        node.write(Command::Remove(number(key))).await.unwrap();
+    }
+    soon(async { while write(0).await.is_err() {} }).await;
+}

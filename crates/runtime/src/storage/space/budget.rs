@@ -167,11 +167,13 @@ impl SpaceBudget {
         let free = if live.is_nearly_full() { 0 } else { fits };
         // Credit goes on beyond the refusals, for the values that were taken just before them.
         let has_disk = usage.used < self.capacity - self.margin() / 2;
+        // Deletes count only once they are compacted, so that must go on while large values are refused.
+        let refuses_large = fits < (self.entry_bytes as u64).min(usage.limit / 4);
         Room {
             held: if has_disk { backed.min(fits).min(below_quota) } else { 0 },
             held_max: self.limit.min(reserve::credit(Limits::SHIPPED.ring_max) as u64),
             free,
-            is_tight: usage.is_nearly_full() || backed < CREDIT_MIN as u64,
+            is_tight: usage.is_nearly_full() || refuses_large || backed < CREDIT_MIN as u64,
         }
     }
 
