@@ -14,12 +14,10 @@ use std::os::fd::AsFd;
 use std::panic::{self, PanicHookInfo};
 use std::sync::OnceLock;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// How long the process waits at exit for its output to be written: first for the log, then for the
-/// standard output. The second wait is short, because the standard output is already being written
-/// during the first.
-const FINISH_TIMES: [Duration; 2] = [Duration::from_secs(1), Duration::from_millis(100)];
+/// How long the process waits at exit for the log and the standard output together.
+const FINISH_TIME: Duration = Duration::from_secs(1);
 
 struct Outputs {
     binary: &'static str,
@@ -70,13 +68,16 @@ pub fn print_line(line: Arguments<'_>) {
 
 /// Says as the last line of the log why the process ends.
 pub fn say_last(why: &str) {
+    // The reason may refer to what was printed, which another thread writes.
+    outputs().printed.finish(FINISH_TIME / 2);
     outputs().log.push_last(&format!("{}: {why}", binary()));
 }
 
 /// Waits a bounded time until everything is written. Must be called before the process ends.
 pub fn finish() {
-    outputs().log.finish(FINISH_TIMES[0]);
-    outputs().printed.finish(FINISH_TIMES[1]);
+    let began = Instant::now();
+    outputs().log.finish(FINISH_TIME);
+    outputs().printed.finish(FINISH_TIME.saturating_sub(began.elapsed()));
 }
 
 fn log_panic(panic: &PanicHookInfo<'_>) {
