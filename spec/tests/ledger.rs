@@ -233,7 +233,7 @@ fn every_name_in_the_review_exists() {
 }
 
 #[test]
-fn the_mutants_are_counted_right_and_each_has_its_row() {
+fn the_mutants_are_counted_right_and_no_results_are_committed() {
     let names = mutant_names();
     for file in pages() {
         let text = read(&file);

@@ -1,7 +1,7 @@
 //! Makes a cluster of one node from a backup, or from the directory of a survivor.
 //!
-//! All checks come before the first change. The node's ticket is saved after its data, so a
-//! directory that an interruption has left never starts. The survivor is retired after that.
+//! All checks come before the first change. The node's ticket is saved last, after the survivor is
+//! retired. So no interruption leaves two directories that both start.
 
 use crate::node::{listen, of_peek, of_store, refuse_retired};
 use crate::shared::Shared;
@@ -139,11 +139,11 @@ impl<M: Hosted> Node<M> {
             Pins::open(Some(directory), 0, false)?;
             old.iter().try_for_each(|old| PredecessorFile::write(directory, &old.predecessors()))?;
             store.commit(&Arc::new(state))?;
+            old.into_iter().for_each(|old| retire(&old, address, directory));
             Ok(ticket.save(directory)?)
         };
         build()
             .map_err(|why| StartError::Storage(format!("{why}. Move {} aside, and try again", directory.display())))?;
-        old.into_iter().for_each(|old| retire(&old, address, directory));
         Node::launch(config, (options, 0), sockets, Some(&ticket))
     }
 }

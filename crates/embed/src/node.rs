@@ -225,7 +225,8 @@ pub(crate) fn refuse_retired(directory: &Path) -> Result<(), StartError> {
     let Some(_) = retired_for(directory) else { return Ok(()) };
     Err(StartError::Storage(format!(
         "`Node::recover` has replaced the cluster of {}: use the directory that its file `{RETIRED_FILE}` names. To go \
-         back instead, switch the new cluster off for good, and move that file aside",
+         back instead, switch the new cluster off for good, and move that file aside. If the recovery was \
+         interrupted and its directory does not open, move both aside, and repeat it",
         directory.display()
     )))
 }

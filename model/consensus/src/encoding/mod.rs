@@ -86,6 +86,6 @@ fn needs_names(fault: &str) -> String {
     format!(
         "{fault}. The encoding has no names or types, which serde's `tag`, `untagged`, `flatten` and \
          `skip_serializing_if` need, and takes no long list of empty values. Remove these, or wrap the type in \
-         `paxos_embed::Json`, whose maps need strings or numbers as keys"
+         `paxos_embed::Json`, which needs strings or numbers as the keys of maps, and less than 128 levels of nesting"
     )
 }
