@@ -74,6 +74,7 @@ pub fn say_last(why: &str) {
 }
 
 /// Waits a bounded time until everything is written. Must be called before the process ends.
+#[allow(clippy::disallowed_methods, reason = "the actor has ended, and both waits share one timeout")]
 pub fn finish() {
     let began = Instant::now();
     outputs().log.finish(FINISH_TIME);
