@@ -37,7 +37,8 @@ RESULTS = {
     r"(Vec|BTreeSet|BTreeMap)<.*|String": ["Default::default()"],
     r"(\w+::)?Result<\(\).*": ["Ok(())"],
 }
-NOT_RUN = ("const_item", "static_item", "function_item", "type_arguments", "macro_invocation", "attribute_item")
+NOT_RUN = {"const_item", "const_block", "static_item", "function_item"}
+NOT_RUN |= {"type_arguments", "macro_invocation", "attribute_item"}
 STORE_STEPS = ("apply", "raise_level", "read", "poll", "get")
 
 

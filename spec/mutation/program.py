@@ -41,7 +41,9 @@ class Program:
 
     def __init__(self, files: Iterable[str]) -> None:
         self.mutants: dict[str, Mutant] = {}
+        self._paths: list[Path] = []
         for file in files:
+            self._paths.append(source(file))
             try:
                 self.mutants |= {f"{file}: {one.name}": one for one in mutants(source(file).read_bytes())}
             except (OSError, ValueError) as error:
@@ -53,8 +55,7 @@ class Program:
         listed = subprocess.check_output([".ci/files"])
         paths = map(Path, os.fsdecode(listed).split("\0"))
         sources = {path: path.read_bytes() for path in paths if path.is_file()}
-        of_model = [path for path in sources if path.match("*.rs") and set(CRATES) & set(path.parents)]
-        wraps = {path: list(steps(sources[path])) for path in of_model}
+        wraps = {path: list(steps(sources[path])) for path in self._paths}
         for name, mutant in self.mutants.items():
             if name not in left_out:
                 wraps[source(name.partition(":")[0])].append(numbered(mutant.wrap, self._numbers[name]))
