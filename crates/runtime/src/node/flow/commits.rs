@@ -74,7 +74,39 @@ impl Commits {
         self.latency_bounds = Some([bound, last]);
         self.latency = self.latency.max(bound.min(last).min(before)).min(time);
         let decay = 1.0 + since(self.ended.replace(at), at).as_secs_f64() / AVERAGED_SECONDS;
-        let writing = (time - self.latency).min(writing_max).as_secs_f64();
-        self.written = (self.written.0 / decay + self.running_bytes as f64, self.written.1 / decay + writing);
+        // A small commit may wait for the checkpoint of the large ones before it. That is a cost of
+        // their bytes, so only the sum is bounded.
+        let bytes = self.written.0 / decay + self.running_bytes as f64;
+        let seconds = self.written.1 / decay + (time - self.latency).as_secs_f64();
+        self.written = (bytes, seconds.min(bytes / DISK_BANDWIDTH_MIN as f64));
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+mod tests {
+    use super::*;
+
+    /// The estimate in MiB/s after many rounds of commits, each with its KiB and milliseconds.
+    fn bandwidth_after(round: &[(usize, u64)]) -> u32 {
+        let (mut commits, mut now) = (Commits::default(), Instant::now());
+        for (kib, ms) in round.repeat(20) {
+            commits.waiting_bytes = kib << 10;
+            commits.begin(now);
+            now += Duration::from_millis(ms);
+            commits.end(now);
+        }
+        commits.speed().bandwidth >> 20
+    }
+
+    #[test]
+    fn a_wait_for_a_checkpoint_counts_whichever_commit_has_it() {
+        assert_eq!(bandwidth_after(&[(64, 8), (8192, 2500)]), 3);
+        assert_eq!(bandwidth_after(&[(8192, 1000), (64, 1508)]), 3);
+    }
+
+    #[test]
+    fn stalls_between_small_commits_say_little_about_the_bandwidth() {
+        assert!(bandwidth_after(&[(1, 1), (1, 2000)]) > 60);
     }
 }
