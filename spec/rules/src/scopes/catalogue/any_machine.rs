@@ -21,6 +21,20 @@ pub fn scopes<M: Specified>() -> Vec<ScopeOf<M>> {
     };
     let command = |number| item(WantOf::Command(Tagged { tag: number + 1, command: M::sample(number) }), &[0]);
     let commands = (0..MISSED).map(command);
+    // Node 2 was cut off while the others carried out the commands and truncated their slots.
+    let lagging = |name, description| ScopeOf {
+        slots: u64::from(MISSED) + 1,
+        restarts: Some(1),
+        options: Options { snapshot_every: 1, bytes_max: 1, ..options() },
+        prefix: [Play::FireWithout(0, Timer::Election, vec![2])]
+            .into_iter()
+            .chain((0..MISSED).map(|_| Play::AdmitWithout(3, vec![2])))
+            .chain([Play::AdmitUnheard(3, vec![2])])
+            .collect(),
+        clients: vec![ClientOf::Script([item(WantOf::Session, &[0])].into_iter().chain(commands.clone()).collect())],
+        witnesses: vec![Witness::AllApplied, Witness::Installed],
+        ..base(name, description)
+    };
     vec![
         own(
             "requests",
@@ -34,23 +48,18 @@ pub fn scopes<M: Specified>() -> Vec<ScopeOf<M>> {
             vec![Witness::Chosen],
             Bounds { crashes: Some(Crashes(Some(1))), lose: Some("heartbeats".into()), ..Bounds::default() },
         ),
-        // Node 2 was cut off while the others carried out the commands and truncated their slots.
+        // With both a new leader and a restart of any node, the search takes many minutes.
         ScopeOf {
             elections: vec![0, 1, 0],
-            slots: u64::from(MISSED) + 1,
-            restarts: Some(1),
-            options: Options { snapshot_every: 1, bytes_max: 1, ..options() },
-            prefix: [Play::FireWithout(0, Timer::Election, vec![2])]
-                .into_iter()
-                .chain((0..MISSED).map(|_| Play::AdmitWithout(3, vec![2])))
-                .chain([Play::AdmitUnheard(3, vec![2])])
-                .collect(),
-            clients: vec![ClientOf::Script([item(WantOf::Session, &[0])].into_iter().chain(commands).collect())],
-            witnesses: vec![Witness::AllApplied, Witness::Installed],
-            ..base(
+            restarting: vec![2],
+            ..lagging(
                 "snapshots",
-                "A replica that missed some commands receives a snapshot item by item, over a change of leader and a restart.",
+                "A replica that missed some commands gets a snapshot item by item, amid its restart and an election.",
             )
+        },
+        ScopeOf {
+            elections: vec![0, 0, 0],
+            ..lagging("snapshots-any-restart", "As snapshots, where any replica may restart, and none is elected.")
         },
     ]
 }
