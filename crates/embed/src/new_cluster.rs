@@ -1,7 +1,8 @@
 //! Makes a cluster of one node from a backup, or from the directory of a survivor.
 //!
 //! All checks come before the first change. The node's ticket is saved last, after the survivor is
-//! retired. So no interruption leaves two directories that both start.
+//! retired. So no interruption leaves two directories that both start. A survivor whose disk is
+//! read-only cannot be retired, which is logged.
 
 use crate::node::{listen, of_peek, of_store, refuse_retired};
 use crate::shared::Shared;

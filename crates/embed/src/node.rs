@@ -226,7 +226,7 @@ pub(crate) fn refuse_retired(directory: &Path) -> Result<(), StartError> {
     Err(StartError::Storage(format!(
         "`Node::recover` has replaced the cluster of {}: use the directory that its file `{RETIRED_FILE}` names. To go \
          back instead, switch the new cluster off for good, and move that file aside. If the recovery was \
-         interrupted and its directory does not open, move both aside, and repeat it",
+         interrupted and the new directory does not open, move that directory and the file aside, and recover again",
         directory.display()
     )))
 }

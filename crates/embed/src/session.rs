@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 /// The pause before a request is sent again.
 const PAUSE: Duration = Duration::from_millis(20);
 /// For how long a request is retried while there is no space, which a compaction may free.
+/// Slow disks and links add to it.
 const FULL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much longer than a request the answer may take.
 const GRACE: Duration = Duration::from_millis(500);
@@ -69,7 +70,7 @@ impl<M: Hosted> Handle<M> {
             };
             let (why, uncertain) = match answer {
                 Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(reason)))) => (refused(reason), None),
-                Ok(Ok(ClientAnswer::Full)) if !open && began.elapsed() >= FULL_TIMEOUT => {
+                Ok(Ok(ClientAnswer::Full)) if !open && began.elapsed() >= FULL_TIMEOUT + node.timeouts().request(0) => {
                     return Err(Error::NotDone(FULL.into()));
                 }
                 Ok(Ok(ClientAnswer::Full)) => (FULL, None),
