@@ -8,7 +8,8 @@
 //! Begin with [`replica`], which follows a write and a read step by step. [`mvcc`] is the key-value
 //! state machine, [`kv`] its form below feature level 2, and [`machine`] says what another one must
 //! provide. [`identity`] decides which stores may take part. `docs/internals/code-map.md` says
-//! where to look for what, and `spec/README.md` has the guarantees. `docs/glossary.md` has the terms.
+//! where to look for what, and `spec/README.md` has the guarantees. `docs/glossary.md` has the
+//! terms.
 //!
 //! Sources of the protocol:
 //!

@@ -34,6 +34,8 @@ pub struct Batch<M: Hosted = Kv> {
     /// The durable state from the latest save in this batch. A replica saves its whole durable
     /// state each time, so the latest save replaces the earlier ones.
     pub(crate) save: Option<StoredOf<M>>,
+    /// The durable state that `save` replaces.
+    pub(crate) replaces: Option<StoredOf<M>>,
     /// The applied state, if the store has asked for it.
     pub(crate) applied: Option<Box<Executor<M>>>,
 }

@@ -90,12 +90,12 @@ fn commit<M: Hosted, S: Store<M> + ?Sized>(
     let outcome = match committed {
         Ok(()) => {
             router.trace().into_iter().for_each(|trace| trace.committed());
-            router.granted().renew(store, Some(&*value));
+            router.granted().renew(store, Some([batch.replaces.as_ref().unwrap_or(&value), &value]));
             Outcome::Committed(router.release(&mut batch.after_save, end), value)
         }
         Err(SaveError::Full(why)) => match store.load() {
             Ok(stored) => {
-                router.granted().renew(store, stored.as_deref());
+                router.granted().renew(store, stored.as_deref().map(|stored| [stored; 2]));
                 Outcome::Full { why, failed: value, stored }
             }
             Err(error) => Outcome::Failed(error.into()),

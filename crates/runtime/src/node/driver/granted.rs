@@ -40,13 +40,13 @@ impl Granted {
         self.renew(store, None);
     }
 
-    /// Asks `store` for its space, and tells it what it owes. `stored` is what it holds, if that
-    /// has changed.
-    pub(crate) fn renew<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: Option<&Durable<M>>) {
+    /// Asks `store` for its space, and tells it what it owes. `change` is what it held and what
+    /// it holds, after a commit.
+    pub(crate) fn renew<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, change: Option<[&Durable<M>; 2]>) {
         store.expect_entries(self.entry_bytes);
         self.room = store.room();
-        match (self.room, stored) {
-            (Some(room), Some(stored)) => self.grant.renew(stored, room),
+        match (self.room, change) {
+            (Some(room), Some([before, stored])) => self.grant.renew(before, stored, room),
             (Some(room), None) => self.grant.offer(room),
             (None, _) => self.follow(store.usage()),
         }

@@ -514,6 +514,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             if self.store_wants_applied {
                 self.batch.applied = Some(Box::new(self.state().executor.clone()));
             }
+            self.batch.replaces = Some(self.stored.clone());
             let next = Batch { before_save: std::mem::take(&mut self.batch.before_save), ..Batch::default() };
             Job::Commit(std::mem::replace(&mut self.batch, next))
         } else {

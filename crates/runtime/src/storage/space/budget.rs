@@ -163,17 +163,19 @@ impl SpaceBudget {
         let below_quota = (self.limit + self.limit / 5 * 2).saturating_sub(usage.used);
         // A value that could never get its credit is refused, and does not wait.
         let largest = if backed < self.entry_bytes as u64 { backed } else { below_quota.max(self.limit / 2) };
-        let fits = live.limit_of_values().saturating_sub(live.used).min(largest);
+        let below_limit = live.limit_of_values().saturating_sub(live.used);
+        let fits = below_limit.min(largest);
         let free = if live.is_nearly_full() { 0 } else { fits };
         // Credit goes on beyond the refusals, for the values that were taken just before them.
         let has_disk = usage.used < self.capacity - self.margin() / 2;
-        // Deletes count only once they are compacted, so that must go on while large values are refused.
-        let refuses_large = fits < (self.entry_bytes as u64).min(usage.limit / 4);
+        let is_tight = usage.is_nearly_full() || backed < CREDIT_MIN as u64;
+        let refuses_large = below_limit < (self.entry_bytes as u64).min(usage.limit / 4);
         Room {
             held: if has_disk { backed.min(fits).min(below_quota) } else { 0 },
             held_max: self.limit.min(reserve::credit(Limits::SHIPPED.ring_max) as u64),
             free,
-            is_tight: usage.is_nearly_full() || refuses_large || backed < CREDIT_MIN as u64,
+            is_tight,
+            compacts: is_tight || refuses_large,
         }
     }
 
@@ -217,7 +219,7 @@ impl SpaceBudget {
     pub(crate) fn is_tight(&self) -> bool {
         self.capacity < self.small_disk
             || self.left() < TIGHT_MARGINS * self.margin()
-            || self.room(self.usage()).is_tight
+            || self.room(self.usage()).compacts
     }
 
     /// Treats the disk as tight or not, whatever its capacity is.

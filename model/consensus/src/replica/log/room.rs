@@ -37,6 +37,8 @@ pub struct Room {
     pub free: u64,
     /// Whether it needs that space back now.
     pub is_tight: bool,
+    /// Whether it compacts its log with each commit, so that deletes count at once.
+    pub compacts: bool,
 }
 
 /// A node can store `bytes` bytes of entries in the slots from `from` on.
@@ -104,12 +106,13 @@ impl Grant {
         grant
     }
 
-    /// Call this after each commit of `stored`, before the messages leave that waited for it.
-    pub fn renew<S: StateMachine>(&mut self, stored: &Durable<S>, room: Room) {
+    /// Call this after each commit of `stored` in place of `before`, and before the messages leave
+    /// that waited for it.
+    pub fn renew<S: StateMachine>(&mut self, before: &Durable<S>, stored: &Durable<S>, room: Room) {
         let (from, owed) = (stored.decided, self.owed);
-        // A leader may still use an earlier credit, unless a snapshot has replaced its slots.
-        let may_be_more = owed.bytes > room.held && stored.first() <= owed.from;
-        let left = may_be_more.then(|| owed.left(stored, from)).flatten();
+        // A leader may still use an earlier credit, even if a snapshot has replaced its slots here.
+        let may_be_more = owed.bytes > room.held;
+        let left = may_be_more.then(|| owed.left(stored, from)?.checked_sub(replaced_votes(before, stored))).flatten();
         self.owed = Credit { from, bytes: left.unwrap_or(0) };
         self.offer(room);
     }
@@ -119,6 +122,14 @@ impl Grant {
         self.owed.bytes = self.owed.bytes.max(room.held);
         self.report = Report { credit: Credit { bytes: room.held, ..self.owed }, free: room.free, ..self.report };
     }
+}
+
+/// The size of the votes of `before` that the snapshot of `stored` has replaced. A vote of an
+/// earlier ballot does not count: the leader may have proposed a smaller entry instead.
+fn replaced_votes<S: StateMachine>(before: &Durable<S>, stored: &Durable<S>) -> u64 {
+    let end = before.accepted.get_max().map_or(0, |(last, _)| stored.first().min(last + 1));
+    let slots = (before.decided..end).filter(|slot| before.accepted.get(slot) == Some(&stored.promised));
+    slots.filter_map(|slot| Some(entry_bytes::<S>(before.log.get(&slot)?) as u64)).sum()
 }
 
 /// The latest report of each node that was heard lately, this one included.

@@ -11,7 +11,7 @@ use super::identity::Findings;
 use super::standalone::{Alone, Found};
 use crate::scopes::cluster::current_replica;
 use crate::scopes::space::salted;
-use Step::{Ask, Elect, Fill, Restart, Run};
+use Step::{Ask, Elect, Fill, Restart, Run, Snapshot};
 use paxos_model::kv::{Command, Kv, Put, Query};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::ballot::Slot;
@@ -46,7 +46,7 @@ const AMPLE: u8 = 40;
 /// A group has come to rest after so many resend ticks.
 const TICKS: usize = 3;
 
-pub const SCOPES: [Alone; 3] = [
+pub const SCOPES: [Alone; 4] = [
     Alone {
         name: "disks-fill",
         description: "Another program fills any disks while more values wait than a reserve holds.",
@@ -65,6 +65,17 @@ pub const SCOPES: [Alone; 3] = [
         default: true,
         property: DELETE_IS_ANSWERED,
         explore: || explore(&[Fill(1), Fill(2)], vec![(2, vec![Ask(0)]), (3, faults())], &[]),
+    },
+    Alone {
+        name: "disks-fill-amid-snapshots",
+        description: "Two full followers replace their logs by snapshots, while the leader has their old credit.",
+        bounds: "3 replicas, a scripted beginning, then 2 snapshots, 2 bursts of 3 values and 2 coarse steps",
+        default: true,
+        property: DELETE_IS_ANSWERED,
+        explore: || {
+            let moves = vec![(2, vec![Snapshot(1), Snapshot(2)]), (2, vec![Ask(0)]), (2, vec![Run("01"), Run("012")])];
+            explore(&[Fill(1), Fill(2)], moves, &[])
+        },
     },
     Alone {
         name: "disks-fill-longer",
@@ -97,6 +108,7 @@ enum Step {
     Run(&'static str),
     Elect(&'static str),
     Restart(usize),
+    Snapshot(usize),
 }
 
 impl fmt::Display for Step {
@@ -108,6 +120,7 @@ impl fmt::Display for Step {
             Run(group) => write!(f, "nodes {group} exchange messages, and those to others are lost"),
             Elect(group) => write!(f, "the first of nodes {group} begins a ballot, and they exchange messages"),
             Restart(node) => write!(f, "node {node} restarts"),
+            Snapshot(node) => write!(f, "node {node} replaces its whole log by a snapshot"),
         }
     }
 }
@@ -131,13 +144,14 @@ struct Node {
 impl Node {
     fn room(&self) -> Room {
         let held = if self.has_reserve && self.free > 0 { CREDIT } else { 0 };
-        Room { held, held_max: CREDIT, free: held, is_tight: held == 0 }
+        Room { held, held_max: CREDIT, free: held, is_tight: held == 0, compacts: held == 0 }
     }
 
     /// Returns false if there is no space for `value`.
     fn commit(&mut self, value: &Arc<Durable<Kv>>, found: &mut Findings) -> bool {
         let has_value = |entry: &Entry<Command>| entry.operations().iter().any(is_value);
-        let values = |value: &Durable<Kv>| value.log.values().filter(|entry| has_value(entry)).count() as u8;
+        let values =
+            |of: &Durable<Kv>| of.log.range(value.first()..).filter(|(_, entry)| has_value(entry)).count() as u8;
         let added = values(value).saturating_sub(values(&self.stored));
         let is_new =
             |(slot, entry): &(&Slot, &Entry<Command>)| has_value(entry) && self.stored.log.get(*slot) != Some(*entry);
@@ -146,12 +160,13 @@ impl Node {
         if needs > self.free && std::mem::take(&mut self.has_reserve) {
             self.free += RESERVE;
         }
+        let before = self.stored.clone();
         let fits = needs <= self.free && (is_owed || self.has_reserve);
         if fits {
             found.seen.extend((added > 0 && !self.has_reserve).then_some(HELD_SPACE_USED));
             (self.free, self.stored) = (self.free - added, value.clone());
         }
-        self.grant.renew(&self.stored, self.room());
+        self.grant.renew(&before, &self.stored, self.room());
         fits
     }
 }
@@ -192,9 +207,12 @@ impl World {
     }
 
     fn step(&mut self, at: usize, input: InputOf<Kv>) {
+        self.step_with(at, input, Measurements::default());
+    }
+
+    fn step_with(&mut self, at: usize, input: InputOf<Kv>, mut measured: Measurements) {
         let node = &mut self.nodes[at];
         node.reports.note(at.into(), node.grant.report);
-        let mut measured = Measurements::default();
         match input {
             Input::Timeout(Timer::Flush) => measured.credit = node.reports.credit(&self.replica, &node.state),
             Input::Timeout(Timer::Resend) => {
@@ -347,6 +365,10 @@ impl Coarse for World {
             }),
             Fill(at) if self.nodes[at].has_reserve => self.nodes[at].free = 0,
             Fill(_) => {}
+            Snapshot(at) => {
+                let measured = Measurements { takes_snapshot: true, tail: Some(0), ..Measurements::default() };
+                self.step_with(at, Input::Timeout(Timer::Resend), measured);
+            }
             Ask(at) => (0..3).for_each(|_| self.ask(at)),
             Run(group) => self.run(&members(group)),
             Elect(group) => self.elect(&members(group)),

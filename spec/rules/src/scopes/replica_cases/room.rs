@@ -147,20 +147,26 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
         [covers(one(), 2), covers(9 * one(), 1)],
         [true, false],
     )?;
-    let room = |held| Room { held, held_max: 5 * one(), free: held + 7, is_tight: false };
+    let room = |held| Room { held, held_max: 5 * one(), free: held + 7, ..Room::default() };
     let started = Grant::at_start(&stored(0, 2), room(one()));
     let granted = Report { credit: Credit { from: 2, bytes: one() }, free: one() + 7, free_at_quorum: 0 };
     c.expect("the grant at a start", (started.report, started.owed), (granted, Credit { from: 2, bytes: 5 * one() }))?;
+    let earlier = Ballot { round: 1, ..Ballot::default() };
+    let promised = Ballot { round: 2, ..earlier };
+    let accepted = (2..).zip([promised, earlier, promised]).collect::<Vec<(Slot, Ballot)>>().into();
+    let before = Durable { decided: 2, accepted, ..stored(0, 5) };
     let owed = |stored: Durable<Kv>, held| {
         let mut grant = started;
-        grant.renew(&stored, room(held));
+        grant.renew(&before, &Durable { promised, ..stored }, room(held));
         (grant.owed.bytes, grant.owed.from, grant.report.credit)
     };
     for (what, stored, held, left) in [
         ("two entries use up a part", stored(2, 4), 0, 3 * one()),
         ("a higher credit counts instead", stored(2, 4), 4 * one(), 4 * one()),
         ("more entries use it all up", stored(2, 8), 1, 1),
-        ("a snapshot has replaced its first slot", stored(3, 4), 1, 1),
+        ("a snapshot has replaced the first of two entries", stored(3, 4), 1, 3 * one()),
+        ("a snapshot has replaced a vote of an earlier ballot", stored(4, 4), 1, 4 * one()),
+        ("a snapshot has replaced slots without a vote", stored(9, 9), 1, 3 * one()),
     ] {
         let from = stored.decided;
         c.expect(&format!("what is owed: {what}"), owed(stored, held), (left, from, Credit { from, bytes: held }))?;
