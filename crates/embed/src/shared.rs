@@ -134,6 +134,12 @@ impl<M: Hosted> StateMachine for Shared<M> {
         }
     }
 
+    /// Whatever a full store refuses must wait for credit. Else the leader could propose a command
+    /// that no quorum stores, and no delete could pass it.
+    fn adds_data(command: &Self::Command) -> bool {
+        Self::brings_values(command)
+    }
+
     /// It stops counting at the budget, so that costs no more than the slots pay for.
     fn affords_snapshot(&self, slots: u64) -> bool {
         let pay = |left: u64, (place, item)| left.checked_sub(ITEM_BYTES.max(encoded_bytes(&(place, item)) as u64));
@@ -178,7 +184,6 @@ impl<M: Hosted> StateMachine for Shared<M> {
         fn size(it: &Self::Command) -> usize = Self::sizes(it).0;
         fn reply_size(reply: &M::Reply) -> usize = Self::at_least(M::reply_size(reply), reply);
         fn item_size(at: &M::Place, item: &M::Item) -> usize = Self::at_least(M::item_size(at, item), &(at, item));
-        fn adds_data(it: &Self::Command) -> bool = M::adds_data(&it.command);
         fn highest_level() -> u32 = M::highest_level();
         fn draft() -> u32 = M::draft();
         fn command_level(it: &Self::Command) -> u32 = M::command_level(&it.command);

@@ -2,7 +2,8 @@
 
 use super::cluster::{Site, soon, until_health, write};
 use super::machine::{Command, IS_NEXT_VERSION, Shape, Shapes, UNREADABLE, number, put};
-use crate::{Error, Node, NodeState, Warning};
+use crate::shared::Shared;
+use crate::{Error, Node, NodeState, StateMachine, Warning};
 use paxos_model::mvcc::Mvcc;
 use paxos_runtime::storage::disk::peek_of;
 use std::collections::BTreeMap;
@@ -138,12 +139,44 @@ async fn deletes_make_room_for_a_large_value_in_a_store_that_was_never_quite_ful
     let [node] = site.start().await;
     let write = |key| node.write(Command::Put(number(key), Shape::Text("x".repeat(900 << 10))));
     let mut keys = 0;
-    while !matches!(write(keys).await, Err(Error::NotDone(_))) {
+    let refusal = loop {
+        if let Err(error) = write(keys).await {
+            break error;
+        }
         keys += 1;
         assert!(keys < 20, "the store takes everything");
-    }
+    };
+    assert!(keys == 4 && matches!(refusal, Error::NotDone(_)), "after {keys} values: {refusal}");
     for key in 0..keys {
         node.write(Command::Remove(number(key))).await.unwrap();
+    }
+    // Each overwrite is in the log for a while, and then takes no further space.
+    for _ in 0..10 {
+        soon(async { while write(0).await.is_err() {} }).await;
+    }
+}
+
+/// A value that no quorum can store would block the log, so the leader must not propose it.
+#[tokio::test]
+async fn every_node_answers_deletes_after_more_values_than_the_stores_hold() {
+    let needs_credit = |command: Command| Shared::<Shapes>::adds_data(&command.into());
+    assert!(needs_credit(put(0)) && !needs_credit(Command::Remove(number(0))));
+
+    let mut site = Site::new(3);
+    let options = &mut site.config.options;
+    // A node that lags may admit the last put, which then waits for credit until its deadline.
+    (options.store_max_mib, options.snapshot_every, options.request_timeout_ms) = (4, 256, 5000);
+    let nodes = site.start::<3>().await;
+    let at = |key: u64| &nodes[key as usize % nodes.len()];
+    let write = |key| at(key).write(Command::Put(number(key), Shape::Text("x".repeat(900 << 10))));
+    let mut keys = 0;
+    while write(keys).await.is_ok() {
+        keys += 1;
+        assert!(keys < 20, "the stores take everything");
+    }
+    for key in 0..=keys {
+        // A node that finds no space for what the two others have stored interrupts its requests.
+        soon(async { while at(key).write(Command::Remove(number(key))).await.is_err() {} }).await;
     }
     soon(async { while write(0).await.is_err() {} }).await;
 }

@@ -125,7 +125,7 @@ impl<M: Hosted> LmdbStore<M> {
             journal_start,
             writer,
             snapshot_in_second: false,
-            budget: SpaceBudget::new(path, used, bytes_max as u64),
+            budget: SpaceBudget::new(path, used, bytes_max as u64, M::IS_EMBEDDED),
             _lock: lock,
         })
     }

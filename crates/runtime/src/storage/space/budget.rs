@@ -13,6 +13,7 @@
 //!
 //! The history of old revisions and the log are *reclaimable*: the node frees them by itself. They
 //! make values wait, by a lower [credit](paxos_model::replica::room), and never have them refused.
+//! The exception is the log of an embedded node, which retries a refused value by itself.
 //!
 //! A disk's *capacity* is the size of the data file plus the free space. It is measured before each
 //! LMDB transaction, which is cheap because most commits go to the journal.
@@ -63,6 +64,9 @@ pub(crate) struct SpaceBudget {
     log: u64,
     /// The configured limit for these bytes.
     limit: u64,
+    /// Whether a value is refused until it fits beside the log. A compaction may show that the
+    /// log's values all stay, and a value that was admitted before that waits until its deadline.
+    counts_log: bool,
     /// The limit for commits that must not fail.
     limit_without_values: u64,
     /// The bytes that the disk has free.
@@ -123,13 +127,14 @@ pub(crate) enum Shortage {
 
 impl SpaceBudget {
     /// The budget of the store in `path`, which holds `used` bytes and is limited to `limit`.
-    pub(crate) fn new(path: &Path, used: Used, limit: u64) -> SpaceBudget {
+    pub(crate) fn new(path: &Path, used: Used, limit: u64, counts_log: bool) -> SpaceBudget {
         SpaceBudget {
             path: path.into(),
             used: used.all,
             history: 0,
             log: used.log,
             limit,
+            counts_log,
             limit_without_values: FACTOR_WITHOUT_VALUES * (limit.max(used.all) + CREDIT_MIN as u64),
             free: u64::MAX,
             unused: UnusedPages::default(),
@@ -165,7 +170,10 @@ impl SpaceBudget {
         let largest = if backed < self.entry_bytes as u64 { backed } else { below_quota.max(self.limit / 2) };
         let below_limit = live.limit_of_values().saturating_sub(live.used);
         let fits = below_limit.min(largest);
-        let free = if live.is_nearly_full() { 0 } else { fits };
+        let beside_log = usage.limit_of_values().saturating_sub(usage.used.saturating_sub(self.history));
+        // 0 would mean that the store is full.
+        let fits_now = if self.counts_log { fits.min(beside_log.max(1)) } else { fits };
+        let free = if live.is_nearly_full() { 0 } else { fits_now };
         // Credit goes on beyond the refusals, for the values that were taken just before them.
         let has_disk = usage.used < self.capacity - self.margin() / 2;
         let is_tight = usage.is_nearly_full() || backed < CREDIT_MIN as u64;
@@ -175,7 +183,7 @@ impl SpaceBudget {
             held_max: self.limit.min(reserve::credit(Limits::SHIPPED.ring_max) as u64),
             free,
             is_tight,
-            compacts: is_tight || refuses_large,
+            compacts: is_tight || refuses_large || fits_now < fits.min(self.entry_bytes as u64),
         }
     }
 
