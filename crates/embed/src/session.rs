@@ -20,7 +20,8 @@ const FULL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much longer than a request the answer may take.
 const GRACE: Duration = Duration::from_millis(500);
 
-const FULL: &str = "the disk of this node is full, or a majority lacks disk space or memory";
+const FULL: &str = "the disk of this node is full, or a majority lacks disk space or memory. \
+    If the disks have space, delete data or raise `store_max_mib`";
 
 /// Why a request has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
