@@ -28,7 +28,7 @@ from scenarios import SCENARIOS, Report, Scenario
 SCENARIO_SECONDS_MAX = 180
 PROGRAMS = ["paxos-etcd", "node", "etcd", "embedded"]
 # An embedded machine has no watches, no leases, and none of etcd's other calls.
-OF_THE_STORE = {"watches", "lease-renewals", "far-client", "handover", "alarms"}
+OF_THE_STORE = {"watches", "lease-renewals", "lease-outage", "far-client", "handover", "alarms"}
 OF_THE_STORE |= {"lagging-member", "burst", "abandoned-member-add"}
 
 

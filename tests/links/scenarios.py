@@ -305,6 +305,29 @@ async def lease_renewals(cluster: Cluster, report: Report) -> None:
     report.check(not calls.failures(), str(calls))
 
 
+@scenario()
+async def lease_outage(cluster: Cluster, report: Report) -> None:
+    """300 ms: little of an outage of 8 s counts against a lease."""
+    cluster.hosts.set_links(300)
+    await sleep(4)
+    client, ttl_s = cluster.at[0], 15
+    lease = await client.grant(ttl_s)
+    granted = now()
+    await client.put(key=b"leased", lease=lease)
+    await sleep(3)
+    cut = now()
+    cluster.hosts.set_links(300, loss_percent=100)
+    await sleep(8)
+    cluster.hosts.set_links(300)
+    expect(await retry(client.put, 30) < inf, "no put succeeds after the outage")
+    # The lease would last until then if none of the outage counted.
+    due = granted + ttl_s + now() - cut
+    while await client.has(b"leased", serializable=True):
+        expect(now() < due + 10, "the lease does not expire")
+        await sleep(0.05)
+    report.at_most("counted", due - now(), 3.5, "s")
+
+
 async def overload(cluster: Cluster, report: Report, *, size: int, clients: int, peak_min: int, finding: str) -> None:
     """Offers three times the peak for 20 s, and then half of it. `clients` saturate the cluster."""
     # Other calls must not queue behind the puts in this client.
