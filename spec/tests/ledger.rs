@@ -148,7 +148,7 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
         "scopes of identity" => set(paxos_rules::scopes::identity::scopes().iter().map(|scope| scope.name)),
         "scopes of replacement" => set(paxos_rules::scopes::identity::replacement::scopes().iter().map(|it| it.name)),
         "scopes of storage" => {
-            set(scope_names().into_iter().filter(|name| name.starts_with("storage-") && name != "storage-cases"))
+            set(scope_names().into_iter().filter(|name| name.starts_with("storage-") && !name.ends_with("-cases")))
         }
         "scopes of level 2" => set(paxos_rules::scopes::level_2::scopes().iter().map(|scope| scope.name)),
         "scopes with a script" => with_store(those(&|scope| !scope.prefix.is_empty()), &|_| true),

@@ -50,11 +50,11 @@ mod tests {
         let all = Vec::from_iter(Scopes.scopes().into_iter().map(|it| (Method::of(&Scopes.bounds(&it.name)), it.name)));
         let with = |method| Vec::from_iter(all.iter().filter(|it| it.0 == method).map(|it| it.1.as_str()));
         assert_eq!(with(Method::Seeded), ["all-features", "wide-numbers", "store-seeded-wide", "store-seeded"]);
-        let cases = "member-roles promotions upgrades replica-cases identity-cases storage-cases store-role-cases \
-                     store-bulk store-cases store-capacity store-quotas store-listings store-operators \
-                     store-small-members store-login-ages store-rewrites";
+        let cases = "member-roles promotions upgrades replica-cases identity-cases storage-cases storage-plan-cases \
+                     store-role-cases store-bulk store-cases store-capacity store-quotas store-listings \
+                     store-operators store-small-members store-login-ages store-rewrites";
         assert_eq!(with(Method::Cases).join(" "), cases);
-        // Four scopes have full disks, and four a lost majority.
-        assert_eq!(with(Method::CoarseSteps).len(), identity::scopes().len() + level_2::scopes().len() + 8);
+        // Five scopes have full disks, and four a lost majority.
+        assert_eq!(with(Method::CoarseSteps).len(), identity::scopes().len() + level_2::scopes().len() + 9);
     }
 }

@@ -13,6 +13,7 @@ pub mod catalogue;
 pub mod comparisons;
 mod identity_cases;
 mod membership;
+pub(crate) mod plan_cases;
 pub(crate) mod probe;
 mod replica_cases;
 pub mod standalone;

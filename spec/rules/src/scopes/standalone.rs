@@ -5,7 +5,8 @@
 pub use paxos_rules_core::scopes::standalone::{Alone, Found, scope};
 
 use super::{
-    anywhere, comparisons, full_disks, full_node_behind, identity_cases, machine, membership, replica_cases, widths,
+    anywhere, comparisons, full_disks, full_node_behind, identity_cases, machine, membership, plan_cases,
+    replica_cases, widths,
 };
 
 /// The scopes of this kind that release 0.2.0 has. [`all`] lists every one.
@@ -36,6 +37,7 @@ pub fn all() -> Vec<Alone> {
         .chain(cases)
         .chain(crate::storage::SCOPES.iter().copied())
         .chain(crate::storage::OPERATOR)
+        .chain([plan_cases::SCOPE])
         .chain(crate::store::standalone::SCOPES.iter().copied())
         .chain(crate::store::LOST_MAJORITY)
         .collect()

@@ -10,6 +10,7 @@ pub fn scope_names() -> Vec<&'static str> {
         .iter()
         .chain(crate::storage::SCOPES)
         .chain(&crate::storage::OPERATOR)
+        .chain([&crate::scopes::plan_cases::SCOPE])
         .chain(&LOST_MAJORITY)
         .map(|scope| scope.name);
     let messages = messages::scopes().into_iter().map(|scope| scope.name);

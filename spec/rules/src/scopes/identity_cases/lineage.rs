@@ -60,6 +60,8 @@ pub(super) fn cases(tables: &Tables<'_>) {
             tables.expect(&one, "whether its name fits, and shows its token", is_kept, true);
         }
     }
+    let longest = recovered(&"t".repeat(CLUSTER_NAME_MAX - 18), 1);
+    tables.expect(&longest, "whether a recovery keeps all of it", recovered(&longest, 2).starts_with(&longest), true);
     let [long, alike] = [1, 2].map(|last| format!("{last:x>55}"));
     for (name, first) in [(recovered(&long, 1), alike), (restored("prod", 1), restored("prod", 2))] {
         tables.expect(&(&name, &first), "whether it descends", descends_from(&name, true, &first), false);

@@ -7,12 +7,12 @@ use crate::properties::audit::Audit;
 use crate::scopes::probe::{Broken, Probe, Sends, naming, openings, proposes};
 use crate::scopes::sequences::lists;
 use paxos_model::replica::backoff::Backoff;
-use paxos_model::replica::inputs::{Flow, Proposals, Window};
+use paxos_model::replica::inputs::{Flow, Proposals, Successor, Window};
 use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionId, operation_bytes};
 use paxos_model::replica::{Options, Timer};
 use std::time::Duration;
 
-pub(super) const CASES: &[Case] = &[routes, repeats, proposals, windows, patience, backoff, backoff_in_turns];
+pub(super) const CASES: &[Case] = &[routes, repeats, proposals, windows, patience, backoff, backoff_in_turns, traced];
 
 fn fire(node: &mut Probe<'_>, timer: Timer, flow: Flow) -> Sends {
     node.measured.flow = Some(flow);
@@ -196,4 +196,13 @@ fn backoff_in_turns(cluster: &Cluster<'_>) -> Result<(), Broken> {
         }
     }
     Ok(())
+}
+
+/// A replay needs the successor that the node has picked. Released traces have no such field.
+fn traced(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let node = cluster.empty(&cluster.listed, 0, "a flow is written to a trace");
+    let is_written = [Successor::Unmeasured, Successor::Nobody].map(|successor| {
+        serde_json::to_string(&Flow { successor, ..Flow::default() }).is_ok_and(|line| line.contains("successor"))
+    });
+    node.expect("whether it has a successor, if none was measured and if none is wanted", is_written, [false, true])
 }

@@ -81,7 +81,7 @@ fn machine_told(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let entry = Entry::Batch([open].into_iter().chain((1..).zip([1, 1, 3, 2]).map(raise)).collect());
     let mut executor = Executor::<LevelsTold>::default();
     executor.apply(0, &entry, cluster.settings.latest());
-    node.expect("whether a machine that does not say needs credit", LevelsTold::adds_data(&()), false)?;
+    node.expect("whether a machine that does not say needs credit", LevelsTold::adds_data(&String::new()), false)?;
     node.expect("the levels of which its machine is told", executor.machine.levels, vec![1, 2])?;
     node.expect("the cluster IDs with which it is seeded", executor.machine.seeds, vec![7])
 }
@@ -94,12 +94,12 @@ pub(super) struct LevelsTold {
 }
 
 impl StateMachine for LevelsTold {
-    type Command = ();
-    type Reply = ();
+    type Command = String;
+    type Reply = String;
     type Query = ();
     type Answer = ();
-    type Place = ();
-    type Item = ();
+    type Place = String;
+    type Item = String;
 
     fn raise_level(&mut self, level: u32) {
         self.levels.push(level);
@@ -109,25 +109,15 @@ impl StateMachine for LevelsTold {
         self.seeds.push(cluster_id);
     }
 
-    fn apply(&mut self, (): &()) {}
+    fn apply(&mut self, _: &String) -> String {
+        String::new()
+    }
 
     fn query(&self, (): &()) {}
 
-    fn put(&mut self, (): (), (): ()) {}
+    fn put(&mut self, _: String, _: String) {}
 
-    fn items(&self, _: Option<&()>) -> impl Iterator<Item = ((), ())> {
+    fn items(&self, _: Option<&String>) -> impl Iterator<Item = (String, String)> {
         std::iter::empty()
-    }
-
-    fn size((): &()) -> usize {
-        0
-    }
-
-    fn reply_size((): &()) -> usize {
-        0
-    }
-
-    fn item_size((): &(), (): &()) -> usize {
-        0
     }
 }

@@ -31,7 +31,7 @@ fn levels(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let sent = [forward(openings(1).collect()), forward([change].into()), Message::AskLevel { ballot: ballot(1) }];
     let levels = sent.map(|message| (message.level(), message.is_of_first_release()));
     node.expect("the levels of three messages", levels, [(0, true), (1, false), (1, false)])?;
-    let told = (LevelsTold::highest_level(), LevelsTold::command_level(&()), LevelsTold::default().level());
+    let told = (LevelsTold::highest_level(), LevelsTold::command_level(&String::new()), LevelsTold::default().level());
     node.expect("the permissions of a machine without users", LevelsTold::default().permissions_version(), 0)?;
     node.expect("the draft of a machine that names none", LevelsTold::draft(), 0)?;
     node.expect("the highest level, and those of a command and a state, if a machine names none", told, (1, 0, 0))
@@ -40,6 +40,9 @@ fn levels(cluster: &Cluster<'_>) -> Result<(), Broken> {
 /// Limits in bytes hold only if no estimate is below what is sent.
 fn sizes(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.empty(&cluster.listed, 0, "sizes are estimated");
+    let text = &"abc".to_owned();
+    let measured = [LevelsTold::size(text), LevelsTold::reply_size(text), LevelsTold::item_size(text, text)];
+    node.expect("the bytes of a command, a reply and an item, if a machine gives no estimate", measured, [4, 4, 8])?;
     let many = configuration(&Vec::from_iter(0..500), &[]);
     let write = |key: usize, val: usize, count| {
         let put = Put { key: "k".repeat(key).into(), val: "v".repeat(val).into(), ver: Some(1 << 50) };

@@ -7,6 +7,7 @@ use paxos_model::kv::{Command, Put};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::Timer;
 use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::comparison::Comparison;
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
@@ -18,7 +19,7 @@ use paxos_model::replica::snapshot_items::SnapshotKey;
 use stateright::actor::Id;
 use std::sync::Arc;
 
-pub(super) const CASES: &[Case] = &[founders, learners, comparisons, ranges, recovery, settings];
+pub(super) const CASES: &[Case] = &[founders, learners, comparisons, verdicts, ranges, recovery, settings];
 
 fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut founder = cluster.start(0, Executor::default(), "node 0 has a store for a new cluster");
@@ -81,6 +82,25 @@ fn comparisons(cluster: &Cluster<'_>) -> Result<(), Broken> {
             node.deliver(src, Message::Compared { slot: 1, after: after.clone(), digest });
         }
         node.expect("whether it stops", node.state.differs.is_some(), leads && after.is_none())?;
+    }
+    Ok(())
+}
+
+/// A leader's node reports a comparison in which digests differ, and none has a quorum.
+fn verdicts(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let node = cluster.start(0, cluster.raised(1), "some of three voters have sent their digests");
+    let all: [(&[u64], _); 5] = [
+        (&[7], None),
+        (&[7, 7], Some(true)),
+        (&[7, 8], Some(false)),
+        (&[7, 8, 8], Some(true)),
+        (&[7, 8, 9], Some(false)),
+    ];
+    for (given, should) in all {
+        let mut comparison = Comparison::<Audit> { slot: 1, after: None, up_to: None, digests: Default::default() };
+        comparison.digests.extend((0..).map(Id::from).zip(given.iter().copied()));
+        let is_agreed = comparison.is_agreed(&configuration(&[0, 1, 2], &[]));
+        node.expect(&format!("whether a quorum agrees, with the digests {given:?}"), is_agreed, should)?;
     }
     Ok(())
 }

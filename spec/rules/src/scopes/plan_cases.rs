@@ -1,0 +1,95 @@
+//! Checks the [planner](paxos_model::storage::planner) in single calls, on files that the scopes
+//! `storage-operator-*` do not reach or do not tell apart: mostly those of another node's disk.
+
+use super::probe::{Broken, Tally};
+use super::standalone::Alone;
+use paxos_model::identity::StoreNumber;
+use paxos_model::storage::planner::{Facts, NewStore, Outcome, Plan, Refusal, Request, Source, Step, Survivor, plan};
+use std::fmt::Debug;
+
+pub(crate) const SCOPE: Alone = Alone {
+    name: "storage-plan-cases",
+    description: "A recovery or a forced start tells its own files from others, and skips only steps that tidy up.",
+    bounds: "no replicas; fixed cases of single calls",
+    default: true,
+    property: "storage-as-specified",
+    explore: || Tally::run(|tally| [successors, starts, failures].iter().try_for_each(|cases| cases(tally))),
+};
+
+/// The disk from which the new store was made.
+const OLD: StoreNumber = 10;
+const OTHER: StoreNumber = 11;
+
+fn source(disk: StoreNumber) -> Source {
+    Source { disk, decided: 5, votes: Vec::new(), retired_for: None }
+}
+
+fn survivor(source: Source, ancestors: &[StoreNumber]) -> Option<Survivor> {
+    Some(Survivor { source, ancestors: ancestors.into(), has_data: true, has_peers: true, is_seeded: false })
+}
+
+fn expect<T: PartialEq + Debug>(tally: &Tally, situation: &dyn Debug, is: T, should: T) -> Result<(), Broken> {
+    tally.situation();
+    tally.step(1);
+    if is == should {
+        return Ok(());
+    }
+    Err((vec![format!("{situation:?}")], format!("the planner says {is:?}, but it should say {should:?}")))
+}
+
+fn outcome(tally: &Tally, request: Request, facts: &Facts, should: Result<Outcome, Refusal>) -> Result<(), Broken> {
+    expect(tally, &(request, facts), plan(request, facts).map(|plan| plan.result), should)
+}
+
+/// A recovered store is outdated only by what has become of its own survivor.
+fn successors(tally: &Tally) -> Result<(), Broken> {
+    let new = NewStore::Built { from: source(OLD), command: 1, has_same_options: true, has_run: false };
+    let (starts, is_outdated) = (Ok(Outcome::Resumed), Err(Refusal::NewIsOutdated));
+    for (survivor, set_aside, should) in [
+        (None, vec![source(OTHER)], starts),
+        (None, vec![source(OTHER), source(OLD)], is_outdated),
+        (survivor(Source { decided: 9, ..source(OTHER) }, &[]), Vec::new(), starts),
+        (survivor(source(OTHER), &[OLD]), Vec::new(), is_outdated),
+    ] {
+        outcome(tally, Request::Succeed, &Facts { survivor, set_aside, new: new.clone(), ..Facts::default() }, should)?;
+    }
+    Ok(())
+}
+
+fn starts(tally: &Tally) -> Result<(), Broken> {
+    let (plain, forced) = (Request::Start { forces: false }, Request::Start { forces: true });
+    // Only a start that would change the note of the flag is refused while a process runs.
+    for (had_flag, should) in [(false, Ok(Outcome::Unchanged)), (true, Err(Refusal::InUse))] {
+        outcome(tally, plain, &Facts { has_store: true, is_in_use: true, had_flag, ..Facts::default() }, should)?;
+    }
+    // A forced start is finished only if it has set aside the source of the new store.
+    for (disks, should) in [([OTHER, OLD], Ok(Outcome::Resumed)), ([OTHER, OTHER], Err(Refusal::NewIsOutdated))] {
+        let (new, set_aside) = (NewStore::Used { from: Some(OLD) }, disks.map(source).into());
+        outcome(tally, plain, &Facts { new, set_aside, ..Facts::default() }, should)?;
+    }
+    // A seed takes the place of a store's data only if that store was made for it.
+    for (has_seed, uses_seed) in [(true, true), (true, false), (false, true)] {
+        let facts = Facts { has_store: true, has_seed, uses_seed, ..Facts::default() };
+        let discards = plan(plain, &facts).map(|plan| plan.steps.contains(&Step::DiscardSeed));
+        expect(tally, &("whether it deletes the seed", &facts), discards, Ok(has_seed && !uses_seed))?;
+        let should = if has_seed && uses_seed { Outcome::Seeded { is_alone: true } } else { Outcome::Recovered };
+        outcome(tally, forced, &Facts { survivor: survivor(source(OLD), &[]), ..facts }, Ok(should))?;
+    }
+    Ok(())
+}
+
+/// An earlier attempt may stay where it is only if no new store needs its directory.
+fn failures(tally: &Tally) -> Result<(), Broken> {
+    for (result, step, should) in [
+        (Outcome::Unchanged, Step::DiscardNew, true),
+        (Outcome::Unchanged, Step::SetNewAside, true),
+        (Outcome::Recovered, Step::SetNewAside, false),
+        (Outcome::Recovered, Step::DiscardSeed, true),
+        (Outcome::Recovered, Step::FillNew, false),
+        (Outcome::Resumed, Step::Retire, true),
+    ] {
+        let plan = Plan { result, steps: vec![step] };
+        expect(tally, &("whether its step may fail", &plan), plan.may_fail(step), should)?;
+    }
+    Ok(())
+}
