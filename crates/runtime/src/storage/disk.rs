@@ -138,6 +138,10 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         Some(self.files.room(self.storage.held()))
     }
 
+    fn compacts(&self) -> bool {
+        self.files.lmdb.budget.compacts(self.files.usage(self.storage.held()))
+    }
+
     fn owe(&mut self, credit: Credit) {
         self.files.owed = credit;
     }

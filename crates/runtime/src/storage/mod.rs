@@ -103,6 +103,12 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
         None
     }
 
+    /// Whether it compacts its log with each commit, so that deletes count at once.
+    #[doc(hidden)]
+    fn compacts(&self) -> bool {
+        self.room().is_some_and(|room| room.is_tight)
+    }
+
     /// Lets later commits use the space that is held back, for the entries that `credit` covers.
     #[doc(hidden)]
     fn owe(&mut self, _credit: Credit) {}

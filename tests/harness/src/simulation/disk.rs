@@ -249,8 +249,7 @@ impl Store<Mvcc> for Disk {
     /// A store in memory grants the credit of a small reserve.
     fn room(&self) -> Option<Room> {
         let held = if self.nearly_full { 0 } else { 2 << 20 };
-        let simulated =
-            Room { held, held_max: 2 << 20, free: held, is_tight: self.nearly_full, compacts: self.nearly_full };
+        let simulated = Room { held, held_max: 2 << 20, free: held, is_tight: self.nearly_full };
         Some(self.under().room().filter(|_| !self.nearly_full).unwrap_or(simulated))
     }
 

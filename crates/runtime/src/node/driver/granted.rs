@@ -14,6 +14,8 @@ use paxos_model::replica::room::{Grant, Report, Room};
 pub(crate) struct Granted {
     /// `None` for a store that holds no space back.
     pub(crate) room: Option<Room>,
+    /// See [`Store::compacts`].
+    pub(crate) compacts: bool,
     pub(crate) grant: Grant,
     /// The size of the largest entry, which the credit must cover.
     pub(crate) entry_bytes: usize,
@@ -25,6 +27,7 @@ impl Default for Granted {
     fn default() -> Self {
         Granted {
             room: None,
+            compacts: false,
             grant: Grant { report: Report::UNLIMITED, ..Grant::default() },
             entry_bytes: 0,
             is_full_learner: false,
@@ -44,7 +47,7 @@ impl Granted {
     /// it holds, after a commit.
     pub(crate) fn renew<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, change: Option<[&Durable<M>; 2]>) {
         store.expect_entries(self.entry_bytes);
-        self.room = store.room();
+        (self.room, self.compacts) = (store.room(), store.compacts());
         match (self.room, change) {
             (Some(room), Some([before, stored])) => self.grant.renew(before, stored, room),
             (Some(room), None) => self.grant.offer(room),

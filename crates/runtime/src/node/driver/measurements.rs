@@ -19,7 +19,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let tail_bytes = state.executor.machine.state_bytes().map(|bytes| TAIL_BYTES_MIN.max(bytes as usize));
         let mut measured = Measurements {
             is_full: self.space.is_full(),
-            saves_decisions: self.space.granted.room.is_some_and(|it| it.compacts),
+            saves_decisions: self.space.granted.compacts,
             lacks_memory: self.pressure == Pressure::Exhausted,
             tail: self.flow.as_ref().and_then(|flow| flow.tail),
             tail_bytes: tail_bytes.filter(|bytes| *bytes < self.replica.options.tail_bytes),

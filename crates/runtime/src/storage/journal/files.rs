@@ -175,7 +175,7 @@ impl<M: Hosted> Disk<M> for Files<M> {
 
     fn space(&self, held: (u64, usize)) -> Space {
         let usage = self.usage(held);
-        if self.lmdb.budget.room(usage).compacts {
+        if self.lmdb.budget.compacts(usage) {
             Space::NearlyFull
         } else if usage.used < usage.limit / 4 * 3 && !self.lmdb.budget.is_tight() && !self.lmdb.has_failed() {
             Space::Ample

@@ -163,6 +163,18 @@ impl SpaceBudget {
 
     /// What the store can promise to take. `usage` includes the journal.
     pub(crate) fn room(&self, usage: Usage) -> Room {
+        self.assess(usage).0
+    }
+
+    /// Whether each commit must compact the log. Deletes count only then, so that goes on while
+    /// large values are refused.
+    pub(crate) fn compacts(&self, usage: Usage) -> bool {
+        let (room, refuses_large) = self.assess(usage);
+        room.is_tight || refuses_large
+    }
+
+    /// The room, and whether a large value is refused.
+    fn assess(&self, usage: Usage) -> (Room, bool) {
         let backed = self.backed();
         let live = Usage { used: self.used.saturating_sub(self.history + self.log), ..usage };
         let below_quota = (self.limit + self.limit / 5 * 2).saturating_sub(usage.used);
@@ -178,13 +190,13 @@ impl SpaceBudget {
         let has_disk = usage.used < self.capacity - self.margin() / 2;
         let is_tight = usage.is_nearly_full() || backed < CREDIT_MIN as u64;
         let refuses_large = below_limit < (self.entry_bytes as u64).min(usage.limit / 4);
-        Room {
+        let room = Room {
             held: if has_disk { backed.min(fits).min(below_quota) } else { 0 },
             held_max: self.limit.min(reserve::credit(Limits::SHIPPED.ring_max) as u64),
             free,
             is_tight,
-            compacts: is_tight || refuses_large || fits_now < fits.min(self.entry_bytes as u64),
-        }
+        };
+        (room, refuses_large || fits_now < fits.min(self.entry_bytes as u64))
     }
 
     /// The bytes of entries that the disk can take without touching the space for deletes.
@@ -225,9 +237,7 @@ impl SpaceBudget {
 
     /// Whether the store has so little room that a snapshot might not fit beside the log.
     pub(crate) fn is_tight(&self) -> bool {
-        self.capacity < self.small_disk
-            || self.left() < TIGHT_MARGINS * self.margin()
-            || self.room(self.usage()).compacts
+        self.capacity < self.small_disk || self.left() < TIGHT_MARGINS * self.margin() || self.compacts(self.usage())
     }
 
     /// Treats the disk as tight or not, whatever its capacity is.

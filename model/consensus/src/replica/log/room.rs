@@ -37,8 +37,6 @@ pub struct Room {
     pub free: u64,
     /// Whether it needs that space back now.
     pub is_tight: bool,
-    /// Whether it compacts its log with each commit, so that deletes count at once.
-    pub compacts: bool,
 }
 
 /// A node can store `bytes` bytes of entries in the slots from `from` on.

@@ -144,7 +144,7 @@ struct Node {
 impl Node {
     fn room(&self) -> Room {
         let held = if self.has_reserve && self.free > 0 { CREDIT } else { 0 };
-        Room { held, held_max: CREDIT, free: held, is_tight: held == 0, compacts: held == 0 }
+        Room { held, held_max: CREDIT, free: held, is_tight: held == 0 }
     }
 
     /// Returns false if there is no space for `value`.
