@@ -271,8 +271,9 @@ async def catch_up_by_snapshot(cluster: Cluster, report: Report) -> None:
     await cluster.fill(256, 64 * KIB)
     await cluster.ready(2)
     cluster.kill(2)
-    # More slots than `tail` and `snapshot_every` keep.
-    for _ in range(1600):
+    # More slots than `tail` and `snapshot_every` keep. An embedded state of this size has a
+    # snapshot only every 2,048 slots.
+    for _ in range(4400):
         await cluster.at[0].put()
     await catch_up(cluster, report, 16)
 
