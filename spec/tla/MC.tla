@@ -52,6 +52,10 @@ NextDecisions == \/ NextVotes
 
 SpecDecisions == Init /\ [][NextDecisions]_vars
 
+\* The same as RefinesConsensus, but TLC computes `chosen` far less often. Most steps change neither
+\* of the two variables that it follows from, and most of the others choose nothing.
+StepsRefine == Consensus!Init /\ [][UNCHANGED chosen \/ Consensus!Next]_<<votes, decided>>
+
 \* Whether each clause of the invariant holds, by its name.
 Holds == [ProposalIsSafe   |-> ProposalIsSafe,   OneProposal      |-> OneProposal,
           ProposalIsRuled  |-> ProposalIsRuled,  VoteIsProposed   |-> VoteIsProposed,
