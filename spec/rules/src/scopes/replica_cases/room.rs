@@ -12,7 +12,9 @@ use paxos_model::replica::configuration::{Configuration, Role as Member};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::inputs::{Measurements, Mode};
-use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, Outcome, SessionId, entry_bytes};
+use paxos_model::replica::message::{
+    Act, Entry, Message, MessageOf, Operation, OperationId, Outcome, SessionId, entry_bytes,
+};
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::retained::Retained;
 use paxos_model::replica::room::{Credit, Grant, Report, Reports, Room};
@@ -98,9 +100,16 @@ impl Node {
         node
     }
 
-    fn deliver(&mut self, src: usize, message: paxos_model::replica::message::MessageOf<Kv>) {
+    fn deliver(&mut self, src: usize, message: MessageOf<Kv>) {
+        self.reacts(src, message);
+    }
+
+    /// Delivers a message, and returns whether the step saves, and whether it sends.
+    fn reacts(&mut self, src: usize, message: MessageOf<Kv>) -> (bool, bool) {
         let input = Input::Deliver { src: src.into(), msg: message };
-        self.state = cluster::step(&self.replica, 0.into(), Cow::Borrowed(&self.state), input).state.into_owned();
+        let stepped = cluster::step(&self.replica, 0.into(), Cow::Owned(self.state.clone()), input);
+        self.state = stepped.state.into_owned();
+        (stepped.saved.is_some(), !stepped.sends.is_empty())
     }
 
     /// Returns whether the step saves.
@@ -129,7 +138,7 @@ impl Node {
 
 pub(super) fn cases(tally: &Tally) -> Result<(), Broken> {
     let cases = Cases(tally);
-    [grants, reports, restarts, proposals, memory, retained, recoveries]
+    [grants, reports, restarts, proposals, memory, permissions, retained, recoveries]
         .into_iter()
         .try_for_each(|each| each(&cases))?;
     generated::CASES.into_iter().try_for_each(|each| each(&cases))
@@ -298,6 +307,15 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect("large votes up to the limit, and a full batch", after_24_mib(5, of_size(batch)), vec![3, 4, 5])?;
     c.expect("a larger entry beyond it", after_24_mib(5, of_size(batch + 1)), vec![3, 4])?;
     c.expect("the same in the first undecided slot", after_24_mib(2, half.clone()), vec![2, 3, 4])?;
+    let mut node = Node::of(stored(0, 2));
+    let reactions = [(1, 3), (1, 4), (1, 4), (2, 4)].map(|(round, slot)| {
+        node.reacts(1, Message::Accept { ballot: Ballot { round, node: 1.into() }, slot, entry: half.clone() })
+    });
+    c.expect(
+        "whether it saves and answers two large proposals, a repeated one, and one of a higher ballot",
+        reactions,
+        [(true, true), (true, true), (false, true), (false, false)],
+    )?;
     let exhausted = Measurements { lacks_memory: true, ..Measurements::default() };
     let mut leader = Node::leading(stored(0, 2));
     leader.deliver(1, Message::Forward { operations: [write(1, ""), write(2, "v")].into(), relayed: false });
@@ -329,6 +347,21 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
         snapshots,
         [(false, 0), (false, 0), (false, 2), (true, 2)],
     )
+}
+
+/// The empty key holds the users.
+fn permissions(c: &Cases<'_>) -> Result<(), Broken> {
+    let saves = [("", false), ("", true), ("k", false)].map(|(key, is_full)| {
+        let mut node = Node::of(stored(0, 0));
+        node.replica.measure(Measurements { is_full, ..Measurements::default() });
+        let put = Put { key: key.into(), val: "v".into(), ver: None };
+        let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
+        let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 };
+        let write = Operation::InSession { id, by_node: true, acknowledged_below: 0, act };
+        let entry = Entry::Batch([Operation::Open { node: 9.into(), incarnation: 1 }, write].into());
+        node.reacts(1, Message::Decided { from: 0, entries: vec![entry] }).0
+    });
+    c.expect("a change of permissions is saved at once, unless the store is full", saves, [true, false, false])
 }
 
 fn retained(c: &Cases<'_>) -> Result<(), Broken> {

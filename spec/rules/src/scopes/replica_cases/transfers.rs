@@ -211,6 +211,13 @@ fn left_out(cluster: &Cluster<'_>) -> Result<(), Broken> {
         node.deliver(3, Message::Decided { from, entries: vec![entry] });
         node.state.durable.snapshot.applied
     };
+    let raise = |node: &mut Probe<'_>, snapshot_every| {
+        let act = Act::RaiseLevel(Settings { snapshot_every, ..cluster.settings.clone() }.into());
+        let from = node.state.durable.decided;
+        node.deliver(3, Message::Decided { from, entries: vec![Entry::Batch([operation(from, act)].into())] });
+    };
+    let sends_state =
+        |node: &mut Probe<'_>| has(&node.deliver(4, fetch(0, None)), |it| matches!(it, Message::Part { .. }));
     let mut node = start("node 0 takes a snapshot every 2 slots, but its state affords one every 8");
     let mut slots = Vec::from_iter((0..25).map(|_| apply(&mut node, LARGE)));
     slots.dedup();
@@ -218,13 +225,23 @@ fn left_out(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
     let mut node = start("the state of node 0 cannot be stored from slot 2 to slot 4, and node 4 joins");
     apply(&mut node, UNSTORABLE);
-    let raise = Act::RaiseLevel(Settings { snapshot_every: 2, ..cluster.settings.clone() }.into());
-    node.deliver(3, Message::Decided { from: 2, entries: vec![Entry::Batch([operation(2, raise)].into())] });
+    raise(&mut node, 2);
     for (tag, snapshot, is_sent) in [(2, 1, false), (UNSTORABLE, 1, true), (3, 6, true)] {
         let slot = apply(&mut node, tag);
         node.expect("the slot of its snapshot", slot, snapshot)?;
-        let sends = node.clone().deliver(4, fetch(0, None));
-        node.expect("whether it sends its state", has(&sends, |it| matches!(it, Message::Part { .. })), is_sent)?;
+        node.expect("whether it sends its state", sends_state(&mut node.clone()), is_sent)?;
     }
-    Ok(())
+
+    let mut node = start("node 4 joins, and the state of node 0 cannot be stored from slot 3 on");
+    raise(&mut node, 100);
+    let sent = [true, false].map(|has_begun| {
+        let mut node = node.clone();
+        if has_begun {
+            sends_state(&mut node);
+        }
+        apply(&mut node, UNSTORABLE);
+        node.fire(Timer::Resend);
+        sends_state(&mut node)
+    });
+    node.expect("whether it goes on with a transfer, and whether it begins one", sent, [true, false])
 }
