@@ -1,10 +1,12 @@
 //! Bounds the log of a machine that leaves out snapshots.
 //!
 //! The replica counts slots, so large commands could fill the memory before the next snapshot of a
-//! large state. The node then asks for an early one. While the state cannot be stored at all, the
-//! node says why, and refuses writes once the log has reached its bound.
+//! large state, and that snapshot would hold up a slow disk for long. The node then asks for an
+//! early one. While the state cannot be stored at all, the node says why, and refuses writes once
+//! the log has reached its bound.
 
 use crate::machine::Hosted;
+use crate::storage::GRADUAL_BYTES_MIN;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::operation::entry_bytes;
 use paxos_model::replica::{Options, State};
@@ -12,6 +14,10 @@ use std::time::{Duration, Instant};
 
 /// So many bytes of commands count as one more slot.
 pub const SLOT_BYTES: u64 = 16 << 10;
+/// From this size on, the bytes of a log count `LONG_LOG_WEIGHT` times. Otherwise a log of inserts
+/// would never outweigh its state. A store writes a snapshot of this size in parts.
+const LONG_LOG_BYTES: u64 = GRADUAL_BYTES_MIN * 3 / 2;
+const LONG_LOG_WEIGHT: u64 = 8;
 /// What an entry takes in memory beside its commands, in bytes.
 const ENTRY_BYTES: u64 = 256;
 /// The pause before a state that could not be stored is tried again, if it has changed.
@@ -52,8 +58,8 @@ impl KeptLog {
 
         let is_log_full = self.bytes >= options.kept_bytes as u64;
         self.fault.iter_mut().for_each(|fault| fault.is_log_full = is_log_full);
-        let interval = applied.snapshot_every(options).max(2 * self.too_short);
-        let is_long = (self.counted - self.snapshot).max(self.bytes / SLOT_BYTES) >= interval;
+        let interval = self.interval();
+        let is_long = interval >= applied.snapshot_every(options).max(2 * self.too_short);
         if !is_long && !is_log_full
             || self.tried.is_some_and(|(slot, at)| slot == self.counted || now < at + RETRY_PAUSE)
         {
@@ -70,5 +76,24 @@ impl KeptLog {
         }
         self.fault = fault;
         self.fault.is_none()
+    }
+
+    /// The number of slots that the log since the snapshot counts as.
+    fn interval(&self) -> u64 {
+        let weight = if self.bytes >= LONG_LOG_BYTES { LONG_LOG_WEIGHT } else { 1 };
+        (self.counted - self.snapshot).max(weight * self.bytes / SLOT_BYTES)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_log_pays_for_the_snapshot_of_a_state_of_eight_times_its_size() {
+        let interval =
+            |mib: u64| KeptLog { snapshot: 10, counted: 20, bytes: mib << 20, ..KeptLog::default() }.interval();
+        assert_eq!(interval(0), 10);
+        assert_eq!([23, 24].map(|mib| (interval(mib) * SLOT_BYTES) >> 20), [23, 192]);
     }
 }
