@@ -46,8 +46,8 @@ pub use errors::OpenError;
 pub(crate) use errors::SaveError;
 pub use file_system::refuse_network;
 use identity::Identity;
-#[doc(hidden)]
 pub(crate) use journal::gradual::GRADUAL_BYTES_MIN;
+#[doc(hidden)]
 pub use journal::{decode as decode_record, encode as encode_record};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configurations;
