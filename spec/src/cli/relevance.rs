@@ -12,6 +12,8 @@ use std::process::Command;
 
 /// An edit is near a change if at most this many lines lie between their beginnings.
 const NEAR_LINES: usize = 20;
+/// The weight of a scope that finds a bug in the very code that has changed.
+const SAME_CODE: u32 = 200;
 /// The weight of a scope that finds a bug near a change.
 const NEAR: u32 = 100;
 /// The weight of a scope that finds a bug elsewhere in a changed file.
@@ -45,8 +47,8 @@ fn weight(edit: &Edit, changed: &[Hunk], root: &Path) -> Option<u32> {
         return changed.iter().any(|(file, _)| file.parent() == edit.file.parent()).then_some(SAME_DIRECTORY);
     }
     // An edit that does not apply quotes the very code that has changed.
-    let is_near = edit.line(root).ok().is_none_or(|at| lines.any(|line| at.abs_diff(*line) <= NEAR_LINES));
-    Some(if is_near { NEAR } else { SAME_FILE })
+    let Ok(at) = edit.line(root) else { return Some(SAME_CODE) };
+    Some(if lines.any(|line| at.abs_diff(*line) <= NEAR_LINES) { NEAR } else { SAME_FILE })
 }
 
 /// The changes of the model that are not committed. If there are none, those since the record of

@@ -477,6 +477,9 @@ fn the_scope_that_finds_bugs_nearest_to_a_change_is_searched_first() {
     assert_eq!(order(), ["two-slots", "one-slot"]);
     git("commit -am changed");
     assert_eq!(order(), ["two-slots", "one-slot"], "the change is newer than the record");
+    put("spec/mutants/one-slot.toml", &table_of_one_mutant("one-slot", "89 false"));
+    change(90);
+    assert_eq!(order(), ["two-slots", "one-slot"], "the quoted code counts more than the line before it");
 }
 
 #[test]
