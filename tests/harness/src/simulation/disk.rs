@@ -253,6 +253,10 @@ impl Store<Mvcc> for Disk {
         Some(self.under().room().filter(|_| !self.nearly_full).unwrap_or(simulated))
     }
 
+    fn compacts(&self) -> bool {
+        self.nearly_full || self.under().compacts()
+    }
+
     fn owe(&mut self, credit: Credit) {
         self.under_mut().owe(credit);
     }
