@@ -37,7 +37,7 @@ TOOLS = {"mutant_patch", "paxos_digest", "paxos_engine", "paxos_original", "paxo
 # These crates promise no item under their own names, so there is nothing to import.
 HIDDEN = {"paxos_agreement", "paxos_rules_core", "source_snapshot"}
 # The items of these crates are promised only under the paths that other crates give them.
-BEHIND_MODEL = {"paxos_consensus", "paxos_storage", "paxos_store"}
+REEXPORTED = {"paxos_certificates", "paxos_consensus", "paxos_storage", "paxos_store"}
 # Rustdoc names a foreign item by where it is defined, which is often a private module.
 FOREIGN = [
     (r"(?:core|alloc|std)::(\w+)::.*?(\w+)", r"std::\1::\2"),
@@ -95,7 +95,7 @@ class Api:
         self.paths: dict[Item, list[str]] = {}
         self.imports: dict[str, str] = {}
         # Breadth first, so an item's first path is its shortest.
-        roots = sorted(crates.keys() - BEHIND_MODEL - TOOLS - HIDDEN)
+        roots = sorted(crates.keys() - REEXPORTED - TOOLS - HIDDEN)
         queue = deque((name, self.item(name, crates[name]["root"]), True) for name in roots)
         seen = {module for _, module, _ in queue}
         while queue:
