@@ -15,6 +15,9 @@ use std::time::Duration;
 
 /// The rules that a release switches on in every replica. Replicas of different modes work
 /// together, so a cluster can be upgraded node by node.
+///
+/// The default is [`Mode::V0_3`]. The serialized form has only what a trace needs, so a mode may
+/// not read back equal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Mode {
