@@ -25,6 +25,7 @@ use paxos_runtime::tls;
 use paxos_runtime::transport::pins::{Pins, has_joined_in, last_address_in};
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use stateright::actor::Id;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -91,7 +92,7 @@ impl<M: Hosted> Node<M> {
         Node::begin_again(config, state, Some(old), address, &directory.into()).await
     }
 
-    async fn begin_again(
+    pub(crate) async fn begin_again(
         config: &Config,
         mut state: Durable<Shared<M>>,
         old: Option<OldStore<Shared<M>>>,
@@ -140,7 +141,7 @@ impl<M: Hosted> Node<M> {
             Pins::open(Some(directory), 0, false)?;
             old.iter().try_for_each(|old| PredecessorFile::write(directory, &old.predecessors()))?;
             store.commit(&Arc::new(state))?;
-            old.into_iter().for_each(|old| retire(&old, address, directory));
+            old.into_iter().try_for_each(|old| retire(&old, address, directory))?;
             Ok(ticket.save(directory)?)
         };
         build()
@@ -150,14 +151,19 @@ impl<M: Hosted> Node<M> {
 }
 
 /// Keeps the old cluster from starting again at `address`. A drill elsewhere retires nothing.
-fn retire<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) {
+fn retire<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) -> io::Result<()> {
     let in_log = old.voted.settings.as_ref().and_then(|it| it.registration(Id::from(old.identity.node as usize)));
     let before = last_address_in(&old.data, old.identity.node).into_iter().chain(in_log.map(|it| it.rpc.to_string()));
     let successor = std::path::absolute(successor).unwrap_or_else(|_| successor.into());
-    // The survivor's disk may have become read-only.
-    if retires_survivor(address, &Vec::from_iter(before))
-        && let Err(why) = write_line(&old.data.join(RETIRED_FILE), successor.display())
-    {
-        tracing::warn!(why, "the survivor's directory is not retired: start no node on it");
+    if !retires_survivor(address, &Vec::from_iter(before)) {
+        return Ok(());
+    }
+    match write_line(&old.data.join(RETIRED_FILE), successor.display()) {
+        // A failing disk may never be writable again, and must not prevent the recovery.
+        Err(why) if why.kind() == ErrorKind::ReadOnlyFilesystem => {
+            tracing::warn!(%why, "the survivor's directory is not retired: start no node on it");
+            Ok(())
+        }
+        written => written,
     }
 }

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use paxos_runtime::util::private_files::NewFile;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::str::FromStr;
 use std::{fmt, fs};
@@ -50,15 +50,15 @@ impl Ticket {
         if Ticket::read(directory).is_ok_and(|saved| saved.as_ref() == Some(self)) {
             return Ok(());
         }
-        write_line(&directory.join(FILE), self)
+        write_line(&directory.join(FILE), self).map_err(|error| error.to_string())
     }
 }
 
 /// Replaces a file of a data directory, atomically and durably.
-pub(crate) fn write_line(path: &Path, line: impl fmt::Display) -> Result<(), String> {
+pub(crate) fn write_line(path: &Path, line: impl fmt::Display) -> io::Result<()> {
     let written =
         NewFile::in_data_directory(path).and_then(|mut file| writeln!(file, "{line}").and_then(|()| file.finish(true)));
-    written.map_err(|error| format!("{} cannot be written: {error}", path.display()))
+    written.map_err(|error| io::Error::new(error.kind(), format!("{} cannot be written: {error}", path.display())))
 }
 
 impl fmt::Display for Ticket {

@@ -3,6 +3,7 @@
 use super::cluster::{Site, soon, until_health, until_voters, write};
 use super::machine::{Command, Shapes};
 use crate::{Backup, Config, Error, Node, NodeState, StartError, Ticket, Warning};
+use paxos_runtime::cluster::recovery::{OldStore, RETIRED_FILE};
 use std::fs;
 use std::sync::Arc;
 
@@ -91,6 +92,27 @@ async fn a_survivor_keeps_what_it_has_served_and_fences_the_old_cluster() {
     fs::remove_file(site.path("new/ticket")).unwrap();
     let unfinished = Node::<Shapes>::open(&site.config, site.path("new")).await;
     assert!(matches!(unfinished, Err(StartError::Storage(why)) if why.contains("move it aside")));
+}
+
+#[tokio::test]
+async fn a_recovery_that_cannot_retire_its_survivor_starts_no_second_cluster() {
+    let site = Site::new(1);
+    let [node] = site.start().await;
+    write(&node, 0..3).await;
+    node.stop().await.unwrap();
+    let old = OldStore::read(&site.path(0), 1, &(&site.config.options).into()).unwrap();
+    // Unlike a lack of permission, this stops root, too.
+    let obstacle = site.path(0).join(RETIRED_FILE);
+    fs::create_dir(&obstacle).unwrap();
+
+    let state = old.replica.recover(0.into(), (*old.stored).clone());
+    let failed =
+        Node::<Shapes>::begin_again(&site.config, state, Some(old), &site.addresses[0], &site.path("new")).await;
+    assert!(matches!(failed, Err(StartError::Storage(why)) if why.contains("retired cannot be written")));
+    let unfinished = Node::<Shapes>::open(&site.config, site.path("new")).await;
+    assert!(matches!(unfinished, Err(StartError::Storage(why)) if why.contains("move it aside")));
+    fs::remove_dir(obstacle).unwrap();
+    assert_eq!(site.open(0).await.read(()).await, Ok(3));
 }
 
 #[tokio::test]
