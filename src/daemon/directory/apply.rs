@@ -15,7 +15,7 @@ use paxos_model::mvcc::Mvcc;
 use paxos_model::storage::planner::{Need, Plan, Step};
 use paxos_runtime::cluster::recovery::RETIRED_FILE;
 use paxos_runtime::options::Options;
-use paxos_runtime::storage::{BOOTSTRAP_FILE, STORE_FILE, free_bytes, space_for};
+use paxos_runtime::storage::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, STORE_FILE, free_bytes, space_for};
 use paxos_runtime::transport::joining::find_founder;
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
@@ -242,7 +242,10 @@ impl Operation<'_> {
         let removed = match self.building.take() {
             None => Ok(()),
             Some(_) if etcd.is_some() => files::remove(new),
-            Some(_) => files_of_attempt(new).and_then(|all| all.iter().try_for_each(|file| files::remove(file))),
+            // The operator has put the token there, and expects it to count at the next attempt.
+            Some(_) => files_of_attempt(new).and_then(|all| {
+                all.iter().filter(|file| !file.ends_with(NEW_TOKEN_FILE)).try_for_each(|file| files::remove(file))
+            }),
         };
         if let Err(error) = removed {
             tracing::warn!(%error, "the unfinished store in {} cannot be removed", new.display());

@@ -293,11 +293,12 @@ fn a_recovery_leaves_nothing_on_a_disk_where_its_store_could_take_no_value() {
         return;
     }
     for (mib, fits) in [(8, false), (13, false), (20, true)] {
-        let script = "\"$0\" recover data0 --into small --accept-lost-writes >&2; ls small";
+        let script = "touch small/new-token.json; \"$0\" recover data0 --into small --accept-lost-writes >&2; ls small";
         let mut command = Disk::Tmpfs(mib).command();
         command.arg(&disk).args(["sh", "-c", script]).arg(paxos_harness::program("node"));
         let output = command.current_dir(cluster.directory.path()).output().unwrap();
         let is_refused = text(&output.stderr).contains("the new store needs more than");
-        assert_eq!((is_refused, output.stdout.is_empty()), (!fits, !fits), "{mib} MiB: {output:?}");
+        let is_unchanged = text(&output.stdout).trim() == "new-token.json";
+        assert_eq!((is_refused, is_unchanged), (!fits, !fits), "{mib} MiB: {output:?}");
     }
 }
