@@ -163,10 +163,12 @@ impl EtcdData {
         self.origin == Origin::Restore
     }
 
-    /// The space that the takeover frees. The WAL of a restore is not kept.
+    /// The space that the takeover frees for the store. The WAL of a restore is not kept.
     pub(super) fn freed_bytes(&self, directory: &EtcdDirectory) -> u64 {
         let freed = wal_files(&directory.wal).into_iter().filter(|_| self.is_restored());
-        freed.filter_map(|file| file.metadata().ok()).map(|file| file.blocks() * 512).sum()
+        let device = directory.member.metadata().ok().map(|it| it.dev());
+        let freed = freed.filter_map(|file| file.metadata().ok()).filter(|file| Some(file.dev()) == device);
+        freed.map(|file| file.blocks() * 512).sum()
     }
 
     pub(super) fn link_seed(&self, EtcdDirectory { path, member, wal }: &EtcdDirectory) -> io::Result<()> {
@@ -199,5 +201,24 @@ impl EtcdData {
             tracing::info!(path = %kept.display(), "etcd's files are kept aside, as they were before the swap");
         }
         data_in(&member.join("snap"))?.iter().chain(&files_of_wal(wal)?).try_for_each(|file| files::remove(file))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wal_on_another_file_system_frees_no_space_for_the_store() {
+        let wal = tempfile::tempdir().unwrap();
+        let (wal, db) = (wal.path(), wal.path().join("0.wal"));
+        fs::write(&db, [1; 8192]).unwrap();
+        let _lock = File::open(&db).unwrap();
+        let data = EtcdData { cluster: RestoredCluster::default(), db, origin: Origin::Restore, _lock };
+        let freed = |member: &Path| {
+            data.freed_bytes(&EtcdDirectory { path: member.into(), member: member.into(), wal: wal.into() })
+        };
+        assert!(freed(wal) > 0);
+        assert_eq!(freed(Path::new("/dev")), 0);
     }
 }
