@@ -1,6 +1,6 @@
 //! Carries out the operations that replace a store, for both binaries.
 //!
-//! [`inspect`] reads the facts, [`paxos_model::storage::planner`] decides, and [`apply`] changes
+//! `inspect` reads the facts, [`paxos_model::storage::planner`] decides, and `apply` changes
 //! the files. Nothing here decides what is done, or in which order.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]

@@ -19,7 +19,7 @@ use std::sync::OnceLock;
 /// The users of the populated store.
 pub const USERS: &[&str] = &["root", "u", "v", "alice", "bob"];
 
-/// The bounds of a search. [`Choices`] defines distances.
+/// The bounds of a search. `Choices` defines distances.
 #[derive(Default)]
 pub struct Search {
     /// The feature level, if it is not 3.

@@ -3,7 +3,7 @@
 //!
 //! It shares only the types of requests and replies, and the limits, with [`Mvcc`]. It computes
 //! lease IDs and serial numbers itself, since nodes of all releases must agree on them. Two choices
-//! are left to the machine, and [`Reference::adopt`] checks them.
+//! are left to the machine, and `Reference::adopt` checks them.
 //!
 //! It knows no limit that takes thousands of keys or leases to reach: see `capacity.rs`.
 
