@@ -83,7 +83,7 @@ class Item:
 class Api:
     """The public items of all crates, and every path to each."""
 
-    def __init__(self, crates: dict[str, Json]) -> None:
+    def __init__(self, crates: dict[str, Json], frozen: set[str]) -> None:
         self.crates = crates
         self.defined = {
             (tuple(summary["path"]), summary["kind"]): int(number)
@@ -108,6 +108,9 @@ class Api:
                     seen.add(item)
                 elif item and is_first:
                     self.paths.setdefault(item, []).append(f"{path}::{name}")
+        # A new, shorter path to a type would repeat every assertion that names the type.
+        for paths in self.paths.values():
+            paths.sort(key=lambda path: path not in frozen)
 
     def item(self, crate: str, number: int) -> Item:
         return Item(crate, number, self.crates[crate]["index"][str(number)])
@@ -420,7 +423,7 @@ class Program:
         if not is_named(" ".join([*inputs, output])):
             # A signature cannot leave a type open, so only the function's path is pinned.
             inputs, output, body = [], "", f"let _ = {body.rpartition('(')[0]};"
-        if header["is_async"]:
+        elif header["is_async"]:
             inputs = [f"{of} + Send" if of.startswith("impl ") else of for of in inputs]
             output = f"impl Future<Output = {output or '()'}> + Send"
         prefix = "const " * header["is_const"] + "unsafe " * header["is_unsafe"]
@@ -530,7 +533,8 @@ def main() -> None:
     if {crate["format_version"] for crate in crates.values()} != {FORMAT}:
         raise SystemExit(f"this script reads format {FORMAT} of rustdoc's JSON: adapt it, or use Rust 1.95")
     directory = ROOT / "tests/data/api"
-    union, program = Union.parse((directory / "items.rs").read_text()), Program(Api(crates))
+    union = Union.parse((directory / "items.rs").read_text())
+    program = Program(Api(crates, set(union.imports.values())))
     union.add(Union(program.api.imports, program.api.modules, program.lines))
     (directory / "items.rs").write_text(union.text())
     programs = subprocess.check_output(["git", "archive", flags.commit, *PROGRAMS], cwd=ROOT)
