@@ -79,6 +79,10 @@ class Item:
     def exhaustive(self) -> bool:
         return "non_exhaustive" not in self.json["attrs"]
 
+    @property
+    def is_hidden(self) -> bool:
+        return {"other": "#[doc(hidden)]"} in self.json["attrs"]
+
 
 class Api:
     """The public items of all crates, and every path to each."""
@@ -116,7 +120,7 @@ class Api:
         return Item(crate, number, self.crates[crate]["index"][str(number)])
 
     def children(self, parent: Item, numbers: Iterable[int]) -> list[Item]:
-        return [self.item(parent.crate, number) for number in numbers]
+        return [item for number in numbers if not (item := self.item(parent.crate, number)).is_hidden]
 
     def resolve(self, crate: str, number: int) -> Item | str:
         """Returns one of our items, or the public path of a foreign one."""
@@ -140,8 +144,10 @@ class Api:
             if item.inner["is_glob"]:
                 assert isinstance(target, Item) and target.kind == "module", item.inner
                 yield from self.members(target)
-            else:
-                yield item.inner["name"], target if isinstance(target, Item) else None
+            elif not isinstance(target, Item):
+                yield item.inner["name"], None
+            elif not target.is_hidden:
+                yield item.inner["name"], target
 
     def short(self, target: Item | str) -> str:
         """Returns the name under which the program imports a type or a trait."""
@@ -313,7 +319,7 @@ class Program:
             self.item(item, paths)
         for crate, documentation in sorted(api.crates.items()):
             for item in (api.item(crate, number) for number in sorted(map(int, documentation["index"]))):
-                if item.kind == "impl" and item.json["crate_id"] == 0 and item.inner["trait"]:
+                if item.kind == "impl" and item.json["crate_id"] == 0 and item.inner["trait"] and not item.is_hidden:
                     self.trait_impl(item)
         for (of, _), (bounds, traits) in sorted(self.impls.items()):
             self.function("is", bounds, [of], f"impl {' + '.join(traits)}", "a")
@@ -379,7 +385,7 @@ class Program:
             ((kind, inner),) = item.inner["kind"].items()
             numbers = inner if kind == "tuple" else inner["fields"] + [None] * inner["has_stripped_fields"]
         fields = self.api.children(item, (number for number in numbers if number is not None))
-        return {it.name: syntax.type(it.inner) for it in fields}, whole and None not in numbers
+        return {it.name: syntax.type(it.inner) for it in fields}, whole and len(fields) == len(numbers)
 
     def struct(self, syntax: Syntax, item: Item, bounds: Bounds, name: str) -> None:
         fields, whole = self.fields(syntax, item)
@@ -516,7 +522,8 @@ def documented(commit: str) -> list[Path]:
     cargo = ["cargo", "metadata", "--no-deps", "--format-version=1"]
     packages = json.loads(subprocess.check_output(cargo, cwd=sources))["packages"]
     published = [package["name"] for package in packages if package["publish"] != []]
-    flags = "-Z unstable-options --output-format json"
+    # Without the last flag, rustdoc drops a public item that is re-exported from a hidden module.
+    flags = "-Z unstable-options --output-format json --document-hidden-items"
     target = sources.parent / "api"
     environment = {**os.environ, "RUSTC_BOOTSTRAP": "1", "RUSTDOCFLAGS": flags, "CARGO_TARGET_DIR": str(target)}
     cargo = ["cargo", "doc", "--locked", "--no-deps", "--lib", *(f"--package={name}" for name in published)]
