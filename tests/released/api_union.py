@@ -54,7 +54,8 @@ class Union:
 
     def add(self, other: Union) -> None:
         """Appends the assertions that only `other` has. Nothing is ever removed."""
-        renamed = {name: alias(self.imports, path) for name, path in other.imports.items()}
+        used = {name for line in other.assertions for name in NAME.findall(line)}
+        renamed = {name: alias(self.imports, path) for name, path in other.imports.items() if name in used}
         for module, members in other.modules.items():
             self.modules[module] = sorted({*self.modules.get(module, []), *members})
         added = [NAME.sub(lambda match: renamed.get(match[1], match[0]), line) for line in other.assertions]
