@@ -23,8 +23,9 @@ def released_sources(commit: str) -> Path:
     """Unpacks the sources of a release from git, if needed, and returns their directory."""
     sources = ROOT / "target" / "released" / commit / "sources"
     if not sources.exists():
-        # Older releases have no .gitattributes.
-        command = ["git", "-c", "core.autocrlf=false", "archive", commit]
+        # Older releases have no .gitattributes. Cargo would merge their configuration with ours,
+        # which is above them, and fails if an alias has another type there.
+        command = ["git", "-c", "core.autocrlf=false", "archive", commit, ":!.cargo"]
         archive = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE)
         if archive.returncode:
             sys.exit(f"the release {commit} is built from git's history: run this in a full clone")
