@@ -101,6 +101,8 @@ def killed_etcd(j: Any) -> None:
     host.kill()
     host.is_refused("stop it cleanly")
     host.serve(host.etcd)
+    # etcd is ready before it handles SIGTERM, and logs this line afterwards.
+    j.until("etcd's second start", lambda: j.output(host.names[0]).count("notifying init daemon") == 2, 60)
     host.stop()
     host.serve(host.etcd)
     host("endpoint", "health")
