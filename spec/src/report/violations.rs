@@ -2,6 +2,7 @@
 //! others.
 
 use super::{Counterexample, CounterexampleSummary, story};
+use crate::engine::DEAD_STAYS_DEAD;
 use std::fmt::Write;
 
 /// A counterexample and the files to which it was written.
@@ -37,8 +38,10 @@ impl Violation {
 
 /// All violations of a run, in the order in which the scopes are listed; empty if there are none.
 pub fn text(violations: &[Violation]) -> String {
+    // What a reduction assumes says less about a bug than a property of the protocol does.
+    let rank = |violation: &Violation| (violation.example.property == DEAD_STAYS_DEAD, violation.length());
     // `min_by_key` takes the first of equals, and the scopes that come first are the simplest.
-    let Some((shortest, first)) = violations.iter().enumerate().min_by_key(|(_, violation)| violation.length()) else {
+    let Some((shortest, first)) = violations.iter().enumerate().min_by_key(|(_, violation)| rank(violation)) else {
         return String::new();
     };
     let mut text = story::story(&first.example);
@@ -86,6 +89,13 @@ three-slots  promises-kept      3  three-slots.txt
         assert_eq!(text(&all), expected);
         assert_eq!(text(&all[..1]), story::story(&all[0].example) + "Written to one.txt one.json\n");
         assert_eq!(text(&[]), "");
+    }
+
+    #[test]
+    fn a_property_of_the_protocol_is_told_before_that_of_a_reduction() {
+        let mut reduction = violation("short", 2);
+        reduction.example.property = "dead-stays-dead".into();
+        assert!(text(&[reduction, violation("long", 5)]).starts_with("`promises-kept` does not hold in scope `long`"));
     }
 
     #[test]
