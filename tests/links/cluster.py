@@ -53,9 +53,11 @@ class Cluster:
     def anywhere(self, but: int | None = None) -> Client:
         return self.at[random.choice([node for node in self.running if node != but])]
 
+    def peer_url(self, node: int) -> str:
+        return f"{'https' if self.setup.transport == 'tls' else 'http'}://{peer_ip(node)}:{PEER_PORT}"
+
     def _etcd_arguments(self, node: int) -> list[str]:
-        has_tls = self.setup.transport == "tls"
-        urls = [f"{'https' if has_tls else 'http'}://{peer_ip(it)}:{PEER_PORT}" for it in self.nodes]
+        urls = [self.peer_url(it) for it in self.nodes]
         flags: dict[str, object] = {
             "name": f"n{node}",
             "data-dir": f"data{node}",
@@ -66,7 +68,7 @@ class Cluster:
             "initial-advertise-peer-urls": urls[node],
             "initial-cluster": ",".join(f"n{it}={urls[it]}" for it in self.nodes),
         }
-        if has_tls:
+        if self.setup.transport == "tls":
             flags["peer-auto-tls"] = "true"
         if times := self.timeouts:
             flags |= {"heartbeat-interval": times.heartbeat_ms, "election-timeout": times.election_ms}
@@ -90,11 +92,11 @@ class Cluster:
     def _embedded_arguments(self, node: int) -> list[str]:
         return [str(node), f"0.0.0.0:{CLIENT_PORT}", *(f"{peer_ip(it)}:{PEER_PORT}" for it in self.nodes)]
 
-    def start(self, node: int) -> None:
+    def start(self, node: int, *flags: str) -> None:
         binary = self.setup.binaries[node]
         of_program = {"node": self._node_arguments, "embedded": self._embedded_arguments}
         arguments = of_program.get(binary.name, self._etcd_arguments)
-        self.running[node] = self.hosts.start(node, binary, *arguments(node))
+        self.running[node] = self.hosts.start(node, binary, *arguments(node), *flags)
 
     def kill(self, node: int, how: int = signal.SIGKILL) -> None:
         self.expect_alive()

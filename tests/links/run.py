@@ -29,7 +29,9 @@ SCENARIO_SECONDS_MAX = 180
 PROGRAMS = ["paxos-etcd", "node", "etcd", "embedded"]
 # An embedded machine has no watches, no leases, and none of etcd's other calls.
 OF_THE_STORE = {"watches", "lease-renewals", "lease-outage", "far-client", "handover", "alarms"}
-OF_THE_STORE |= {"lagging-member", "burst", "abandoned-member-add"}
+OF_THE_STORE |= {"lagging-member", "burst", "abandoned-member-add", "promotion-under-load"}
+# These start a member by etcd's flags, and ask our HTTP API.
+OF_PAXOS_ETCD = {"promotion-under-load"}
 
 
 @dataclass
@@ -91,6 +93,10 @@ def parse_arguments() -> argparse.Namespace:
         if arguments.transport != "tcp" or OF_THE_STORE & set(arguments.names):
             parser.error("the embedded machine runs over TCP, and serves only puts and reads")
         arguments.names = arguments.names or [name for name in SCENARIOS if name not in OF_THE_STORE]
+    elif arguments.program != "paxos-etcd":
+        if named := OF_PAXOS_ETCD & set(arguments.names):
+            parser.error(f"{', '.join(named)} needs the program paxos-etcd")
+        arguments.names = arguments.names or [name for name in SCENARIOS if name not in OF_PAXOS_ETCD]
     if arguments.transport == "tls" if arguments.program == "node" else needs_node:
         parser.error("UDP and --level need the program node, and TLS needs one of the others")
     if set(dict(arguments.member)) - set(map(str, range(arguments.voters))):

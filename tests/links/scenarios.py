@@ -480,6 +480,27 @@ async def abandoned_member_add(cluster: Cluster, report: Report) -> None:
     report.at_most("listed after", await retry(is_listed, 10), 5, "s")
 
 
+@scenario()
+async def promotion_under_load(cluster: Cluster, report: Report) -> None:
+    """300 ms: a new member becomes a voter while clients write 500 values a second."""
+    new, leader = cluster.nodes[-1], cluster.at[0]
+    await leader.call("Cluster/MemberRemove", {1: (await cluster.at[new].status()).member})
+    cluster.hosts.processes.stop(cluster.running.pop(new))
+    await leader.call("Cluster/MemberAdd", {1: cluster.peer_url(new).encode()})
+    cluster.hosts.set_links(300)
+    load = Load(leader.put, 500)
+    await sleep(4)
+    cluster.start(new, "--data-dir=joined", "--initial-cluster-state=existing")
+
+    async def all_vote() -> None:
+        if any(member["role"] != "voter" for member in (await cluster.get("/members"))["members"]):
+            raise Failed("it is still a learner")
+
+    report.at_most("a voter after", await retry(all_vote, 40), 15, "s")
+    calls = await load.finish(2)
+    report.check(not calls.failures(), str(calls))
+
+
 @scenario(Timeouts(100, 3000))
 async def handover(cluster: Cluster, report: Report) -> None:
     """The last node is near: it follows a stopped or removed leader, and another does if it hangs."""
