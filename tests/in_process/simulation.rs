@@ -17,7 +17,7 @@ const THREADS: usize = 3;
 /// of its settings and fault schedule, which the failure report prints after `drawn:`. If a change
 /// to the simulator alters that digest, the seed no longer reproduces the failed run. Then remove
 /// the seed, or replace it by one that fails when the bug's fix is reverted.
-const FAILED_ONCE: [(u64, u64); 0] = [];
+const FAILED_ONCE: [(u64, u64); 1] = [(1576, 0x4436_2c39_6e11_bc9a)];
 
 #[test]
 fn short_lives_with_faults_keep_every_promise() {

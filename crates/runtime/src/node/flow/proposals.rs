@@ -14,6 +14,8 @@ use std::time::Duration;
 pub(super) struct Replication {
     /// The votes in the slots below this one are awaited.
     awaited: Option<(Slot, Retry)>,
+    /// The first slot that lacked the vote at the last repeat.
+    repeated_from: Option<Slot>,
     /// The first and the last slot that was not sent.
     withheld: Option<(Slot, Slot)>,
 }
@@ -30,23 +32,27 @@ impl Replication {
         leader: &Leader<C>,
         conditions: &Conditions,
     ) -> Option<Proposals> {
-        let unvoted = |below: Slot| {
-            let proposals = leader.proposals.range(..below).filter(|(_, it)| !it.votes.contains(&voter));
-            proposals.map(|(_, it)| it.bytes).reduce(usize::saturating_add)
-        };
+        let unvoted = |below: Slot| leader.proposals.range(..below).filter(|(_, it)| !it.votes.contains(&voter));
         if let Some((from, last)) = self.withheld.take() {
             self.awaited.iter_mut().for_each(|(below, _)| *below = from.min(*below));
             return Some(Proposals { voter, from, below: last + 1 });
         }
         if let Some((below, retry)) = &mut self.awaited
-            && let Some(bytes) = unvoted(*below)
+            && let Some(bytes) = unvoted(*below).map(|(_, it)| it.bytes).reduce(usize::saturating_add)
         {
             return retry.is_due(conditions, bytes, Duration::ZERO).then(|| {
+                // The backoff grows only while repeats have no effect. Otherwise a voter that loses
+                // a part of each would get ever fewer.
+                let first = unvoted(*below).next().map(|(slot, _)| *slot);
+                if std::mem::replace(&mut self.repeated_from, first).is_some_and(|before| Some(before) < first) {
+                    *retry = Retry::new(voter, conditions);
+                }
                 // Later proposals are awaited from now on, so that they need not wait for these.
                 Proposals { voter, from: 0, below: std::mem::replace(below, leader.next) }
             });
         }
-        self.awaited = unvoted(leader.next).map(|_| (leader.next, Retry::new(voter, conditions)));
+        self.repeated_from = None;
+        self.awaited = unvoted(leader.next).next().map(|_| (leader.next, Retry::new(voter, conditions)));
         None
     }
 }
