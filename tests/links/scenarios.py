@@ -474,8 +474,10 @@ async def abandoned_member_add(cluster: Cluster, report: Report) -> None:
         if decode((await cluster.at[0].call("Cluster/MemberList", {}))[2]).get(3) != url:
             raise Failed("another member is the last")
 
-    # The read barrier takes one round trip, and the first entry another.
-    call = await Call().make(partial(cluster.at[0].call, "Cluster/MemberAdd", {1: url, 2: True}, 0.5))
+    # The read barrier takes one round trip, and the first entry another. In between, `node` probes
+    # the address, and then passes a second barrier.
+    timeout_s = 0.8 if cluster.setup.binaries[0].name == "node" else 0.5
+    call = await Call().make(partial(cluster.at[0].call, "Cluster/MemberAdd", {1: url, 2: True}, timeout_s))
     report.check(not call.succeeded, "the caller gives up")
     report.at_most("listed after", await retry(is_listed, 10), 5, "s")
 
