@@ -67,6 +67,8 @@ fn type_check(directory: &Path, own_libraries: &[(&str, &str)], programs: &[&str
         let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
         rustc.args([source, "--edition=2024", "--emit=metadata", "--cap-lints=allow", "-L", ".", "-L"]);
         rustc.arg(dependencies).args(["--crate-type", kind, "--crate-name", name]);
+        // The default feature of the work queue.
+        rustc.arg(r#"--cfg=feature="check""#);
         rustc.args(libraries.iter().map(|(name, file)| format!("--extern={name}={}", file.display())));
         run(rustc.env("CARGO_MANIFEST_DIR", directory).current_dir(directory));
         if kind == "lib" {
@@ -108,5 +110,7 @@ fn the_examples_of_later_releases_compile() {
     for release in ["d5599a87", "620f5095"] {
         examples_compile(release, &["benches/endurance.rs", "benches/scale.rs", "benches/traced.rs"]);
     }
-    examples_compile("e40e13b5", &[]);
+    for release in ["e40e13b5", "e2cf0c4d"] {
+        examples_compile(release, &[]);
+    }
 }

@@ -42,6 +42,9 @@ use paxos_client::nodes::{Client, Credentials, Endpoint, Request as NodesRequest
 use paxos_client::watch::{Polled, Poller};
 use paxos_digest::{Package};
 use paxos_digest::protocol::{Judged, Scopes};
+use paxos_embed::{Backup, Handle, Health, Json, Config as PaxosEmbedConfig, Error as PaxosEmbedError, Member as
+    PaxosEmbedMember, Node as PaxosEmbedNode, NodeState as PaxosEmbedNodeState, Session as PaxosEmbedSession, StartError
+    as PaxosEmbedStartError, States, Ticket, Warning};
 use paxos_engine::{Action, Arena, Beginning, Cost, Depends, Envelope, Ghost, InitialNode, Local, LocalParts, NoGhost,
     Observed, Part, Limits as PaxosEngineLimits, Outcome as PaxosEngineOutcome, Settings as PaxosEngineSettings, State
     as PaxosEngineState, Predicate, Progress, Rule, RunOptions, Simulation, SimulationOptions, StepRecord, StepView,
@@ -60,7 +63,7 @@ use paxos_model::mvcc::{Account, Batch, Bytes, Call, Caller, Cursor, Delete, Exp
     Versions as MvccVersions, OperationResponse, Permission, Position, Range, RangeResponse, Read, Remembered, Required,
     Restore, Returned, Revision, SortOrder, SortTarget, TableItem, Target, TokenChange, TxnResponse, UserChange,
     Waiting, WithLease, Write};
-use paxos_model::replica::{Replica, Options as ReplicaOptions, State as ReplicaState, Role, Timer};
+use paxos_model::replica::{Mode, Replica, Options as ReplicaOptions, State as ReplicaState, Role, Timer};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::client_requests::{ClientRequests, Client as ClientRequestsClient, NodeSession, PendingRead,
     PendingWrite, ReadStage};
@@ -203,7 +206,7 @@ use std::iter::{ExactSizeIterator, IntoIterator, Iterator};
 use std::marker::{Copy, Send, Sized, Sync, Unpin};
 use std::net::{SocketAddr, TcpListener};
 use std::num::{ParseIntError};
-use std::ops::{Deref, Fn, FnMut, FnOnce, Range as OpsRange, RangeInclusive};
+use std::ops::{Deref, DerefMut, Fn, FnMut, FnOnce, Range as OpsRange, RangeInclusive};
 use std::option::{Option};
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, ExitStatus, Command as ProcessCommand};
@@ -236,12 +239,14 @@ const _: () = { use paxos::checked_build::{CHECKED, DIGEST, SCOPES_CHECKED, SCOP
 const _: () = { use paxos::config::{Config, ConfigError, Kind, Limits, Listen, NodeConfig, NodeDetails, TlsMode,
     TlsOptions, WATCH_PROGRESS, WINDOW_MAX}; };
 const _: () = { use paxos::differing_state::{refuse}; };
-const _: () = { use paxos::embed::{Config, Error, Node, Session, StartError}; };
+const _: () = { use paxos::embed::{Backup, COMMAND_MAX, Config, Error, Handle, Health, Hosted, ITEM_MAX, Json, Member,
+    Node, NodeState, Options, Session, StartError, StateMachine, States, Status, Ticket, TlsOptions, Value, Warning,
+    broken_law}; };
 const _: () = { use paxos::first_token::{FILE, make, prepare}; };
 const _: () = { use paxos::http::{About, ErrorCode, Member, ROUTES, Route, Service, StoreCode, serve}; };
 const _: () = { use paxos::join_command::{join_command}; };
 const _: () = { use paxos::line_queue::{LineQueue}; };
-const _: () = { use paxos::machine::{COMMAND_MAX, Hosted, PermissionsRecord, broken_law}; };
+const _: () = { use paxos::machine::{COMMAND_MAX, Hosted, ITEM_MAX, PermissionsRecord, broken_law}; };
 const _: () = { use paxos::maintenance::{Limits, run}; };
 const _: () = { use paxos::metrics::{DROP_REASONS, Kind, METRICS, Metric, install}; };
 const _: () = { use paxos::model::{OVERFLOW_CHECKS, coverage, identity, kv, machine, mark, mvcc, replica, trace}; };
@@ -263,7 +268,7 @@ const _: () = { use paxos::model::mvcc::limits::{ANSWER_BYTES_MAX, DEPTH_MAX, HI
     KEY_BYTES_MAX, LEASES_MAX, LEASE_BATCH_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, PERMISSIONS_MAX,
     REMEMBERED_BYTES_MAX, REMEMBERED_MAX, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, RESTORE_BATCH_MAX, TTL_MAX, TTL_MIN,
     USERS_BYTES_MAX, USERS_MAX}; };
-const _: () = { use paxos::model::replica::{NUMBER_MAX, Options, Replica, Role, State, Timer, acceptor, ballot,
+const _: () = { use paxos::model::replica::{Mode, NUMBER_MAX, Options, Replica, Role, State, Timer, acceptor, ballot,
     client_requests, comparison, configuration, durable, election, executor, forwarding, founding, gateway, handing,
     handover, leader, learner, level, members, message, operation, options, pieces, proposer, recovery, registration,
     settings, snapshot, snapshot_items}; };
@@ -348,6 +353,9 @@ const _: () = { use paxos_digest::{MODEL, Package, code, compiler, digest, proto
 const _: () = { use paxos_digest::code::{code}; };
 const _: () = { use paxos_digest::protocol::{Judged, RECORD, Scopes, judge, protocol, scopes, versions,
     watched_packages}; };
+const _: () = { use paxos_embed::{Backup, COMMAND_MAX, Config, Error, Handle, Health, Hosted, ITEM_MAX, Json, Member,
+    Node, NodeState, Options, Session, StartError, StateMachine, States, Status, Ticket, TlsOptions, Value, Warning,
+    broken_law}; };
 const _: () = { use paxos_engine::{Action, Arena, Beginning, Cost, DEAD_STAYS_DEAD, Depends, Envelope, Ghost,
     InitialNode, Limits, Local, LocalParts, NO_PANIC, NoGhost, Observed, Outcome, PREDICATES_MAX, Part, Predicate,
     Progress, RULES_MAX, Rule, RunOptions, Seat, Settings, Simulation, SimulationOptions, State, StepRecord, StepView,
@@ -372,7 +380,7 @@ const _: () = { use paxos_model::mvcc::limits::{ANSWER_BYTES_MAX, DEPTH_MAX, HIS
     KEY_BYTES_MAX, LEASES_MAX, LEASE_BATCH_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, PERMISSIONS_MAX,
     REMEMBERED_BYTES_MAX, REMEMBERED_MAX, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, RESTORE_BATCH_MAX, TTL_MAX, TTL_MIN,
     USERS_BYTES_MAX, USERS_MAX}; };
-const _: () = { use paxos_model::replica::{NUMBER_MAX, Options, Replica, Role, State, Timer, acceptor, ballot,
+const _: () = { use paxos_model::replica::{Mode, NUMBER_MAX, Options, Replica, Role, State, Timer, acceptor, ballot,
     client_requests, comparison, configuration, durable, election, executor, forwarding, founding, gateway, handing,
     handover, leader, learner, level, members, message, operation, options, pieces, proposer, recovery, registration,
     settings, snapshot, snapshot_items}; };
@@ -507,7 +515,7 @@ const _: () = { use paxos_runtime::cluster::removal::{is_credible}; };
 const _: () = { use paxos_runtime::cluster::replacement::{check}; };
 const _: () = { use paxos_runtime::config::{Config, ConfigError, Kind, Limits, Listen, NodeConfig, NodeDetails, TlsMode,
     TlsOptions, WATCH_PROGRESS, WINDOW_MAX}; };
-const _: () = { use paxos_runtime::machine::{COMMAND_MAX, Hosted, PermissionsRecord, broken_law}; };
+const _: () = { use paxos_runtime::machine::{COMMAND_MAX, Hosted, ITEM_MAX, PermissionsRecord, broken_law}; };
 const _: () = { use paxos_runtime::node::{Answered, Ask, ClientAnswer, Clients, Common, Core, Ended, NodeHandle,
     NumberedRequest, Order, Outlet, OutputRouter, Overloaded, Peers, PendingRequests, ReplicaDriver, Report, Settings,
     Status, start}; };
@@ -4744,3 +4752,132 @@ fn is541(a: Kv) -> impl Clone + Debug + Default + Eq + Hash + Hosted + PartialEq
 fn is542(a: Mvcc) -> impl Clone + Debug + Default + Eq + From<Kv> + Hash + Hosted + PartialEq + Send +
     StateMachine<Command = MvccCommand, Reply = MvccReply, Query = MvccQuery, Answer = MvccAnswer, Place = ItemKey, Item
     = Item> + Sync + Unpin { a }
+fn same146(a: paxos_embed::Options) -> Config { a }
+fn same147(a: paxos_embed::TlsOptions) -> TlsOptions { a }
+fn constant12<This: Hosted>() -> u32 { <This as Hosted>::VERSION }
+fn same148(a: impl paxos_embed::Hosted) -> impl Hosted { a }
+fn same149(a: paxos_embed::Status) -> Status { a }
+fn call1279<M: Hosted>(a: impl Into<Arc<M>>) -> Backup<M> { Backup::<M>::of(a) }
+fn call1280<M: Hosted>(a: &Backup<M>) -> &M { Backup::<M>::state(a) }
+fn call1281<M: Hosted>(a: &Backup<M>, b: impl AsRef<Path>) -> Result<()> { Backup::<M>::save(a, b) }
+fn call1282<M: Hosted>(a: impl AsRef<Path>) -> Result<Backup<M>> { Backup::<M>::load(a) }
+const _: usize = paxos_embed::COMMAND_MAX;
+fn build213(a: Vec<String>, b: Config, c: bool) -> PaxosEmbedConfig { PaxosEmbedConfig { addresses: a, options: b,
+    insecure: c } }
+fn call1283(a: &str, b: impl IntoIterator<Item = impl Into<String>>) -> PaxosEmbedConfig { PaxosEmbedConfig::new(a, b) }
+fn call1284(a: PaxosEmbedConfig, b: impl Into<PathBuf>, c: impl Into<PathBuf>, d: impl Into<PathBuf>) ->
+    PaxosEmbedConfig { PaxosEmbedConfig::with_tls(a, b, c, d) }
+fn call1285(a: PaxosEmbedConfig, b: u64, c: &str) -> PaxosEmbedConfig { PaxosEmbedConfig::with_peer_host(a, b, c) }
+fn matches157(a: PaxosEmbedError) { match &a { PaxosEmbedError::NotDone(a) => { has::<String>(a); }
+    PaxosEmbedError::Unknown(a) => { has::<String>(a); } } }
+fn call1286<M: Hosted>(a: &Handle<M>) -> impl Future<Output = ResultResult<Backup<M>, PaxosEmbedError>> + Send {
+    Handle::<M>::backup(a) }
+fn call1287<M: Hosted>(a: &Handle<M>, b: M::Command) -> impl Future<Output = ResultResult<M::Reply, PaxosEmbedError>> +
+    Send { Handle::<M>::write(a, b) }
+fn call1288<M: Hosted>(a: &Handle<M>) -> impl Future<Output = ResultResult<PaxosEmbedSession<M>, PaxosEmbedError>> +
+    Send { Handle::<M>::session(a) }
+fn call1289<M: Hosted>(a: &Handle<M>, b: M::Query) -> impl Future<Output = ResultResult<M::Answer, PaxosEmbedError>> +
+    Send { Handle::<M>::read(a, b) }
+fn call1290<M: Hosted>(a: &Handle<M>, b: M::Query) -> impl Future<Output = ResultResult<M::Answer, PaxosEmbedError>> +
+    Send { Handle::<M>::read_local(a, b) }
+fn call1291<M: Hosted>(a: &Handle<M>) -> impl Future<Output = ResultResult<Arc<M>, PaxosEmbedError>> + Send {
+    Handle::<M>::state(a) }
+fn call1292<M: Hosted>(a: &Handle<M>) -> States<M> { Handle::<M>::states(a) }
+fn call1293<M: Hosted>(a: &Handle<M>) -> WatchReceiver<Health> { Handle::<M>::health(a) }
+fn call1294<M: Hosted>(a: &Handle<M>) -> impl Future<Output = PaxosEmbedNodeState> + Send { Handle::<M>::ended(a) }
+fn call1295<M: Hosted>(a: &Handle<M>) -> u64 { Handle::<M>::number(a) }
+fn call1296<M: Hosted>(a: &Handle<M>) -> Vec<PaxosEmbedMember> { Handle::<M>::members(a) }
+fn call1297<M: Hosted>(a: &Handle<M>, b: &str) -> impl Future<Output = ResultResult<Ticket, PaxosEmbedError>> + Send {
+    Handle::<M>::add(a, b) }
+fn call1298<M: Hosted>(a: &Handle<M>, b: u64, c: &str) -> impl Future<Output = ResultResult<Ticket, PaxosEmbedError>> +
+    Send { Handle::<M>::replace(a, b, c) }
+fn call1299<M: Hosted>(a: &Handle<M>, b: u64) -> impl Future<Output = ResultResult<(), PaxosEmbedError>> + Send {
+    Handle::<M>::remove(a, b) }
+fn read44(a: Health) { has::<PaxosEmbedNodeState>(&a.state); has::<Vec<Warning>>(&a.warnings); }
+const _: usize = paxos_embed::ITEM_MAX;
+const _: usize = paxos::machine::ITEM_MAX;
+fn build214<T>(a: T) -> Json<T> { Json(a) }
+fn read45(a: PaxosEmbedMember) { has::<u64>(&a.number); has::<String>(&a.address); has::<bool>(&a.is_voter); }
+fn call1300<M: Hosted>(a: &PaxosEmbedConfig, b: Backup<M>, c: &str, d: impl Into<PathBuf> + Send) -> impl Future<Output
+    = ResultResult<PaxosEmbedNode<M>, PaxosEmbedStartError>> + Send { PaxosEmbedNode::<M>::restore(a, b, c, d) }
+fn call1301<M: Hosted>(a: &PaxosEmbedConfig, b: impl AsRef<Path> + Send, c: &str, d: impl Into<PathBuf> + Send) -> impl
+    Future<Output = ResultResult<PaxosEmbedNode<M>, PaxosEmbedStartError>> + Send { PaxosEmbedNode::<M>::recover(a, b,
+    c, d) }
+fn call1302<M: Hosted>(a: &PaxosEmbedConfig, b: usize, c: impl Into<PathBuf> + Send) -> impl Future<Output =
+    ResultResult<PaxosEmbedNode<M>, PaxosEmbedStartError>> + Send { PaxosEmbedNode::<M>::start(a, b, c) }
+fn call1303<M: Hosted>(a: &PaxosEmbedConfig, b: Ticket, c: impl Into<PathBuf> + Send) -> impl Future<Output =
+    ResultResult<PaxosEmbedNode<M>, PaxosEmbedStartError>> + Send { PaxosEmbedNode::<M>::join(a, b, c) }
+fn call1304<M: Hosted>(a: &PaxosEmbedConfig, b: impl Into<PathBuf> + Send) -> impl Future<Output =
+    ResultResult<PaxosEmbedNode<M>, PaxosEmbedStartError>> + Send { PaxosEmbedNode::<M>::open(a, b) }
+fn call1305<M: Hosted>(a: &PaxosEmbedNode<M>) -> Handle<M> { PaxosEmbedNode::<M>::handle(a) }
+fn call1306<M: Hosted>(a: &PaxosEmbedNode<M>) -> impl Future<Output = ResultResult<PaxosEmbedSession<M>,
+    PaxosEmbedError>> + Send { PaxosEmbedNode::<M>::session(a) }
+fn call1307<M: Hosted>(a: &PaxosEmbedNode<M>, b: M::Command) -> impl Future<Output = ResultResult<M::Reply,
+    PaxosEmbedError>> + Send { PaxosEmbedNode::<M>::write(a, b) }
+fn call1308<M: Hosted>(a: &PaxosEmbedNode<M>, b: M::Query) -> impl Future<Output = ResultResult<M::Answer,
+    PaxosEmbedError>> + Send { PaxosEmbedNode::<M>::read(a, b) }
+fn call1309<M: Hosted>(a: &PaxosEmbedNode<M>, b: M::Query) -> impl Future<Output = ResultResult<M::Answer,
+    PaxosEmbedError>> + Send { PaxosEmbedNode::<M>::read_local(a, b) }
+fn call1310<M: Hosted>(a: &PaxosEmbedNode<M>) -> WatchReceiver<Status> { PaxosEmbedNode::<M>::status(a) }
+fn call1311<M: Hosted>(a: &mut PaxosEmbedNode<M>) -> impl Future<Output = String> + Send {
+    PaxosEmbedNode::<M>::failed(a) }
+fn call1312<M: Hosted>(a: PaxosEmbedNode<M>) -> impl Future<Output = ResultResult<(), PaxosEmbedStartError>> + Send {
+    PaxosEmbedNode::<M>::stop(a) }
+fn matches158(a: PaxosEmbedNodeState) { match &a { PaxosEmbedNodeState::Leading => {} PaxosEmbedNodeState::Following(a)
+    => { has::<u64>(a); } PaxosEmbedNodeState::NoLeader => {} PaxosEmbedNodeState::Paused(a) => { has::<String>(a); }
+    PaxosEmbedNodeState::Refused(a) => { has::<String>(a); } PaxosEmbedNodeState::Removed => {}
+    PaxosEmbedNodeState::Failed(a) => { has::<String>(a); } PaxosEmbedNodeState::Stopped => {} _ => {} } }
+fn call1313(a: &PaxosEmbedNodeState) -> bool { PaxosEmbedNodeState::has_ended(a) }
+fn call1314<M: Hosted>(a: &mut PaxosEmbedSession<M>, b: M::Command) -> impl Future<Output = ResultResult<M::Reply,
+    PaxosEmbedError>> + Send { PaxosEmbedSession::<M>::write(a, b) }
+fn matches159(a: PaxosEmbedStartError) { match &a { PaxosEmbedStartError::Config(a) => { has::<String>(a); }
+    PaxosEmbedStartError::Listen(a) => { has::<String>(a); } PaxosEmbedStartError::Storage(a) => { has::<String>(a); }
+    PaxosEmbedStartError::Launch(a) => { has::<String>(a); } PaxosEmbedStartError::Failed(a) => { has::<String>(a); } _
+    => {} } }
+fn call1315<M: Hosted>(a: &mut States<M>) -> impl Future<Output = ResultResult<u64, PaxosEmbedError>> + Send {
+    States::<M>::changed(a) }
+fn call1316<M: Hosted>(a: &States<M>, b: M::Query) -> impl Future<Output = ResultResult<M::Answer, PaxosEmbedError>> +
+    Send { States::<M>::query(a, b) }
+fn call1317<M: Hosted>(a: &States<M>) -> impl Future<Output = ResultResult<Arc<M>, PaxosEmbedError>> + Send {
+    States::<M>::latest(a) }
+fn call1318(a: &Ticket) -> u64 { Ticket::number(a) }
+fn matches160(a: Warning) { match &a { Warning::Silent(a) => { has::<u64>(a); } Warning::StoreFull => {}
+    Warning::NoSnapshot(a) => { has::<String>(a); } Warning::LogFull => {} Warning::StatesDiffer => {}
+    Warning::Damaged(a) => { has::<String>(a); } _ => {} } }
+fn call1319<M: Hosted>(a: &[M::Command]) -> Option<String> { paxos_embed::broken_law::<M>(a) }
+struct Own12<T>(T); impl<This: StateMachine> StateMachine for Own12<This> where Self: Clone + Debug + Default + Eq +
+    Hash + Send + Sync + 'static { type Command = This::Command; type Reply = This::Reply; type Query = This::Query;
+    type Answer = This::Answer; type Place = This::Place; type Item = This::Item; fn apply(self: &mut Self, _:
+    &Self::Command) -> Self::Reply { loop {} } fn query(self: &Self, _: &Self::Query) -> Self::Answer { loop {} } fn
+    items(self: &Self, _: Option<&Self::Place>) -> impl Iterator<Item = (Self::Place, Self::Item)> { std::iter::empty()
+    } fn put(self: &mut Self, _: Self::Place, _: Self::Item) { loop {} } }
+fn same150(a: impl paxos_embed::StateMachine) -> impl StateMachine { a }
+fn same151(a: impl paxos_embed::Value) -> impl Value { a }
+fn constant13() -> Mode { Mode::CURRENT }
+fn constant14() -> Mode { Mode::V0_3 }
+fn call1320<S: StateMachine>(a: Replica<S>, b: Mode) -> Replica<S> { Replica::<S>::in_mode(a, b) }
+fn is543<M: Sync + Send + Clone + Debug>(a: Backup<M>) -> impl Clone + Debug + Send + Sync + Unpin { a }
+fn is544(a: Config) -> impl Clone + Debug + Default + Eq + PartialEq + Send + Serialize + Sync + Unpin { a }
+fn is545<'de>(a: Config) -> impl Deserialize<'de> { a }
+fn is546<M: Hosted + Clone>(a: Handle<M>) -> impl Clone + Send + Sync + Unpin { a }
+fn is547(a: Health) -> impl Clone + Debug + Default + Eq + PartialEq + Send + Sync + Unpin { a }
+fn is548<T: Send + Sync + Unpin + Clone + Copy + Debug + Default + PartialEq + Eq + PartialOrd + Ord + Hash>(a: Json<T>)
+    -> impl Clone + Copy + Debug + Default + Eq + Hash + Ord + PartialEq + PartialOrd + Send + Sync + Unpin { a }
+fn is549<'de, T: DeserializeOwned>(a: Json<T>) -> impl Deserialize<'de> { a }
+fn is550<T: Serialize>(a: Json<T>) -> impl Serialize { a }
+fn is551<T>(a: Json<T>) -> impl Deref<Target = T> + DerefMut { a }
+fn is552<'de>(a: Mode) -> impl Clone + Copy + Debug + Default + Deserialize<'de> + Eq + Hash + PartialEq + Send +
+    Serialize + Sync + Unpin { a }
+fn is553<M: Hosted>(a: PaxosEmbedNode<M>) -> impl Send + Sync + Unpin { a }
+fn is554(a: PaxosEmbedNodeState) -> impl Clone + Debug + Default + Display + Eq + PartialEq + Send + Sync + Unpin { a }
+fn is555(a: PaxosEmbedConfig) -> impl Clone + Debug + Send + Sync + Unpin { a }
+fn is556(a: PaxosEmbedError) -> impl Clone + Debug + Display + Eq + ErrorError + PartialEq + Send + Sync + Unpin { a }
+fn is557(a: PaxosEmbedMember) -> impl Clone + Debug + Eq + PartialEq + Send + Sync + Unpin { a }
+fn is558<M: Hosted>(a: PaxosEmbedSession<M>) -> impl Send + Sync + Unpin { a }
+fn is559(a: PaxosEmbedStartError) -> impl Clone + Debug + Display + Eq + ErrorError + PartialEq + Send + Sync + Unpin {
+    a }
+fn is560<M: Hosted>(a: States<M>) -> impl Send + Sync + Unpin { a }
+fn is561(a: Ticket) -> impl Clone + Debug + Display + Eq + FromStr<Err = PaxosEmbedStartError> + PartialEq + Send +
+    Serialize + Sync + Unpin { a }
+fn is562<'de>(a: Ticket) -> impl Deserialize<'de> { a }
+fn is563(a: Warning) -> impl Clone + Debug + Eq + PartialEq + Send + Sync + Unpin { a }

@@ -154,6 +154,7 @@ fn a_cluster_at_level_3_also_keeps_its_roles_passwords_and_owners_of_leases() {
 #[test]
 fn a_cluster_at_level_4_keeps_the_same() {
     opens_whole("e40e13b5", 14_230);
+    opens_whole("e2cf0c4d", 14_240);
 }
 
 /// Each password in `expected` must sign its user in, and another must not.
@@ -285,7 +286,7 @@ fn a_backup_of_format_2_is_restored_with_its_revisions_leases_and_users() {
 
 #[test]
 fn a_backup_of_format_3_is_restored_with_its_roles_and_passwords() {
-    for release in ["620f5095", "e40e13b5"] {
+    for release in ["620f5095", "e40e13b5", "e2cf0c4d"] {
         let [before, now] = restored_with_users(release, 3);
         assert_eq!(before, now, "{release}");
     }
@@ -357,7 +358,7 @@ fn messages_between_nodes_are_read_and_written_alike() {
 
 #[test]
 fn traces_of_formats_2_to_4_are_replayed() {
-    ["d5599a87", "620f5095", "e40e13b5"].into_iter().map(samples_of).for_each(replays_traces);
+    ["d5599a87", "620f5095", "e40e13b5", "e2cf0c4d"].into_iter().map(samples_of).for_each(replays_traces);
 }
 
 fn replays_traces(samples: TempDir) {
