@@ -10,7 +10,9 @@ the PATH. The script prints how other shells can run commands there. It needs ro
 The exit status is the command's, or 124 if the time ran out, or 125 if the cluster did not start
 or a signal stopped it. `tests/launcher.py` lists the variables that keep logs and extend timeouts.
 
-The cluster does not enforce network policies, and its volumes have no size limit.
+The cluster does not enforce network policies, and its volumes have no size limit. It has its own
+/run, /var/lib and /var/log, so the command sees neither Docker nor the machine's files there.
+SIGKILL ends the cluster too, but leaves its temporary folder and its empty cgroups.
 """
 
 from __future__ import annotations
@@ -27,7 +29,6 @@ sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in (""
 
 from kubernetes_cluster import Cluster, install
 from kubernetes_host import Host
-
 from launcher import Processes, Untried, Wrong
 
 # As in timeout(1).

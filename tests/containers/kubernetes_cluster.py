@@ -17,7 +17,6 @@ import common
 import kubernetes_pause
 import kubernetes_volumes
 from kubernetes_host import API_SERVICE_ADDRESS, DOMAIN, NODE_ADDRESS, NODE_NAME, POD_RANGE, SERVICE_RANGE, Host
-
 from launcher import ROOT, TARGET
 
 # Kubernetes 1.34 runs on containerd 1.6, which Debian 12 has, and accepts cgroup v1 by default.
@@ -61,7 +60,7 @@ class Cluster:
         host.write_script("bin/import-image", f'exec {shlex.join(import_image)} "$@"')
 
     def start(self) -> None:
-        """Returns when the cluster can run pods with volumes, and resolves the names of services."""
+        """Returns when the cluster can run pods with volumes, and resolves service names."""
         self._write_credentials()
         self._start_api_server()
         self._start_containerd()
@@ -145,7 +144,7 @@ class Cluster:
             address = "{CONTAINERD_SOCKET}"
             [plugins."io.containerd.grpc.v1.cri"]
             sandbox_image = "{kubernetes_pause.IMAGE}"
-            # Lowering a score needs CAP_SYS_RESOURCE, and would favour pods over the machine's work.
+            # Lowering a score needs CAP_SYS_RESOURCE, and would favour pods over other work.
             restrict_oom_score_adj = true
             # A profile would stay loaded in the machine's kernel.
             disable_apparmor = true

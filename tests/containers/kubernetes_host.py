@@ -73,7 +73,7 @@ def child_cgroups(name: str) -> list[Cgroup]:
 
 
 class Host:
-    """Creates the namespaces. They end with `processes`, with this process, or after `max_seconds`."""
+    """The namespaces end with `processes`, with this process, or after `max_seconds`."""
 
     def __init__(self, processes: Processes, max_seconds: int) -> None:
         self.processes = processes

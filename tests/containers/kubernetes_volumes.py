@@ -55,7 +55,7 @@ class Provisioner:
             return json.load(response)
 
     def watch(self, path: str) -> None:
-        """Each new watch begins with an event for every object, so a gap between two is harmless."""
+        """A new watch begins with an event for every object, so a gap between two is harmless."""
         while True:
             try:
                 with self.opener.open(f"{self.url}{path}?watch=true") as events:
