@@ -66,6 +66,7 @@ pub mod nodes;
 mod not_sent;
 mod proxies;
 mod records;
+mod renewal;
 mod session;
 mod store;
 pub mod tls;

@@ -7,12 +7,13 @@
 
 use crate::answer::{self, Failure, judge};
 use crate::no_answer::{self, InWords};
+use crate::renewal::Renewal;
 use crate::{not_sent, proxies};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 use std::io::Read;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
 use std::time::Duration;
 use ureq::Agent;
@@ -53,6 +54,7 @@ pub struct Endpoint {
     /// Whether the latest request got a response, which shows that TLS handshakes succeed.
     responds: Arc<AtomicBool>,
     allowance: Arc<Allowance>,
+    renewal: Arc<OnceLock<Renewal>>,
 }
 
 /// The time that a slow cluster asks its clients to add: see [`Client::with_default_timeout`].
@@ -126,11 +128,33 @@ impl Endpoint {
         path: &str,
         pause_max: Option<Duration>,
     ) -> Result<Response<ureq::Body>, Failure> {
+        let Some(renewal) = self.renewal.get() else { return self.send(request, path, pause_max, None) };
+        let token = renewal.token();
+        let response = self.send(request, path, pause_max, token.as_deref())?;
+        if response.status() != 401 {
+            return Ok(response);
+        }
+        // The node has not carried out the request, so even a write can be sent again.
+        let token = renewal.replace(token.as_deref())?;
+        self.send(request, path, pause_max, token.as_deref())
+    }
+
+    /// One attempt of [`Endpoint::begin`], with the `token` of a login if there is one.
+    fn send(
+        &self,
+        request: &Request,
+        path: &str,
+        pause_max: Option<Duration>,
+        token: Option<&str>,
+    ) -> Result<Response<ureq::Body>, Failure> {
         let timeout_ms = self.timeout_ms(request);
         let uri = format!("{}{}", self.address, with(path, &format!("timeout_ms={timeout_ms}")));
         let mut built = http::Request::builder().method(request.method).uri(uri);
         for (name, value) in &request.headers {
             built = built.header(*name, value);
+        }
+        if let Some(token) = token {
+            built = built.header("authorization", format!("Bearer {token}"));
         }
         let built = built.body(request.body.clone()).map_err(|error| Failure::Usage(error.to_string()))?;
         let time = Some(self.time(request));
@@ -298,6 +322,7 @@ pub struct Client {
     /// Uses the proxy of the environment.
     proxied: Agent,
     allowance: Arc<Allowance>,
+    renewal: Arc<OnceLock<Renewal>>,
 }
 
 impl Client {
@@ -317,6 +342,7 @@ impl Client {
             direct,
             proxied,
             allowance: Arc::default(),
+            renewal: Arc::default(),
         };
         client.endpoints = endpoints.iter().map(|address| client.endpoint(address)).collect();
         client
@@ -326,6 +352,18 @@ impl Client {
     #[doc(hidden)]
     pub fn with_default_timeout(self) -> Client {
         self.allowance.default_ms.store(self.timeout_ms, Ordering::Relaxed);
+        self
+    }
+
+    /// For `kv`: sends the `token` of a login, and calls `log_in` for another one when a node
+    /// rejects it. The client must have no token of its own.
+    #[doc(hidden)]
+    pub fn with_login(
+        self,
+        token: Option<String>,
+        log_in: impl Fn() -> Result<Option<String>, Failure> + Send + Sync + 'static,
+    ) -> Client {
+        self.renewal.get_or_init(|| Renewal::new(token, Box::new(log_in)));
         self
     }
 
@@ -344,6 +382,7 @@ impl Client {
             agent: agent.clone(),
             responds: Arc::default(),
             allowance: self.allowance.clone(),
+            renewal: self.renewal.clone(),
         }
     }
 

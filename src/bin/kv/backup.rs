@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
+use super::destination::{self, Destination, StagedFile};
 use super::output;
 use super::refusals::Refusal;
 use paxos::backup::Parts;
@@ -11,17 +12,7 @@ use paxos_client::nodes::{Client, with};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
-use std::path::{Path, PathBuf};
-use tempfile::{Builder, NamedTempFile};
-
-/// Names of the standard output.
-const STANDARD_OUTPUT: [&str; 4] = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
-
-/// Whether a backup to `file` goes to the standard output.
-pub(crate) fn is_standard_output(file: &Path) -> bool {
-    STANDARD_OUTPUT.iter().any(|name| file == Path::new(name))
-}
+use std::path::Path;
 
 /// Where a backup comes from.
 #[derive(Clone, Copy)]
@@ -99,36 +90,22 @@ pub(super) fn begin(client: &Client, parameter: &str) -> Result<impl Read + use<
     }
 }
 
+/// `kv backup FILE`.
+pub(crate) fn run(source: Source<'_>, file: &Path, force: bool) -> Result<(), Failure> {
+    let summary = backup(source, file, force)?;
+    destination::report(file, "backup", &summary)
+}
+
 /// Writes a backup to `file`, and returns a summary.
 pub(crate) fn backup(source: Source<'_>, file: &Path, force: bool) -> Result<Value, Failure> {
-    let summary = write(source, file, force)?;
+    let summary = match Destination::open(file, force, "backup")? {
+        Destination::Stream(output) => to_stream(source, output)?,
+        Destination::File(staged) => to_file(source, staged)?,
+    };
     if summary["users"] == json!(Users::LeftOut) {
         output::note("warning: the users are not in this backup, since only an administrator gets them");
     }
     Ok(summary)
-}
-
-fn write(source: Source<'_>, file: &Path, force: bool) -> Result<Value, Failure> {
-    if is_standard_output(file) {
-        return to_stream(source, io::stdout());
-    }
-    if is_stream(file) {
-        // Appending leaves alone what another program wrote to the same open file.
-        let output = File::options().append(true).open(file);
-        return to_stream(source, output.map_err(|error| failed("cannot write to", file, &error))?);
-    }
-    to_file(source, file, force)
-}
-
-fn failed(what: &str, file: &Path, error: &io::Error) -> Failure {
-    Failure::Refused(format!("{what} {}: {error}", file.display()))
-}
-
-/// Whether `file` is a stream rather than a replaceable regular file: a pipe, a device, or a
-/// descriptor such as `/dev/fd/63`.
-fn is_stream(file: &Path) -> bool {
-    let is_special = file.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
-    is_special || ["/dev/fd", "/proc/self/fd"].iter().any(|directory| file.parent() == Some(Path::new(directory)))
 }
 
 /// Passes on what it reads to `output`.
@@ -164,39 +141,17 @@ fn to_stream(source: Source<'_>, output: impl Write) -> Result<Value, Failure> {
     })
 }
 
-/// Writes a backup to `file`. It is written to a temporary file that only its owner can read,
-/// checked, synced, and then renamed, so `file` is either complete or not there.
-fn to_file(source: Source<'_>, file: &Path, force: bool) -> Result<Value, Failure> {
-    if !force && file.symlink_metadata().is_ok() {
-        return Err(Failure::Refused(format!("{} exists already; --force overwrites it", file.display())));
-    }
-    // Where a link leads to a file, that file is replaced, and not the link.
-    let target = file.canonicalize().unwrap_or_else(|_| file.to_owned());
-    let directory = match target.parent() {
-        Some(parent) if parent != Path::new("") => parent.to_owned(),
-        _ => PathBuf::from("."),
-    };
-    let temporary = Builder::new().prefix(".backup-").suffix(".part").tempfile_in(&directory);
-    let mut temporary = temporary.map_err(|error| failed("cannot write beside", file, &error))?;
-    let mut stream = source.begin()?;
-    let copied = io::copy(&mut stream, &mut temporary);
+/// Writes a backup to a file, which gets its name only after it was read again and checked.
+fn to_file(source: Source<'_>, mut staged: StagedFile) -> Result<Value, Failure> {
+    let copied = io::copy(&mut source.begin()?, staged.file());
     copied.map_err(|error| Failure::Refused(format!("the backup broke off: {error}")))?;
-    let summary = check(&mut temporary).map_err(|why| Failure::Refused(format!("the received backup {why}")))?;
-    if let Ok(replaced) = target.metadata() {
-        // Only root can give a file away. For anybody else the new file is their own.
-        let _ = fchown(temporary.as_file(), Some(replaced.uid()), Some(replaced.gid()));
-    }
-    temporary.as_file().sync_all().map_err(|error| failed("cannot write", file, &error))?;
-    let renamed = if force { temporary.persist(&target) } else { temporary.persist_noclobber(&target) };
-    renamed.map_err(|error| failed("cannot rename the backup to", file, &error.error))?;
-    // The new name must also survive a loss of power.
-    let synced = File::open(&directory).and_then(|directory| directory.sync_all());
-    synced.map_err(|error| failed("cannot write the directory of", file, &error))?;
+    let summary = check(staged.file()).map_err(|why| Failure::Refused(format!("the received backup {why}")))?;
+    staged.commit()?;
     Ok(summary)
 }
 
 /// Reads the file to its end, and returns a summary.
-fn check(backup: &mut NamedTempFile) -> Result<Value, String> {
+fn check(backup: &mut File) -> Result<Value, String> {
     backup.rewind().map_err(|error| format!("cannot be read: {error}"))?;
     summary(backup)
 }

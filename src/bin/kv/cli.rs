@@ -222,7 +222,15 @@ pub(crate) enum Task {
     Backup {
         /// The file. It appears only when the backup is complete, and only its owner may read it.
         /// `-` is the standard output. If the file is a pipe, the backup is streamed into it.
-        file: PathBuf,
+        #[arg(required_unless_present = "into")]
+        file: Option<PathBuf>,
+        /// Writes a new file into this directory, named after the time in UTC.
+        #[arg(long, value_name = "DIR", conflicts_with_all = ["file", "force"])]
+        into: Option<PathBuf>,
+        /// Then deletes this cluster's oldest backups in that directory, so that N remain. Only
+        /// files that --into has written are deleted.
+        #[arg(long, value_name = "N", requires = "into", conflicts_with = "file", value_parser = clap::value_parser!(u64).range(1..))]
+        keep: Option<u64>,
         /// Overwrites the file if it exists.
         #[arg(long)]
         force: bool,

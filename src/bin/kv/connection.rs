@@ -1,11 +1,13 @@
 //! Which nodes `kv` asks, and as whom: the options and variables that all commands have.
 
+use super::login::Login;
 use super::output;
 use super::refusals::Refusal;
 use clap::{ArgAction, Args};
 use paxos::typed::{self, MILLISECONDS, duration};
 use paxos::{TIMEOUT_MS_MAX, text_file, tls};
-use paxos_client::nodes::Credentials;
+use paxos_client::answer::Failure;
+use paxos_client::nodes::{Client, Credentials};
 use std::path::{Path, PathBuf};
 use ureq::tls::TlsConfig;
 
@@ -16,11 +18,13 @@ const TOKEN: &str = "PAXOS_TOKEN";
 const CA: &str = "PAXOS_CA";
 /// The endpoint that is used if there is no other: the first node of a cluster on this machine.
 const ENDPOINT: &str = "http://localhost:4000";
-pub(crate) const TIMEOUT_MS: u32 = 5000;
+const TIMEOUT_MS: u32 = 5000;
 
 #[derive(Args)]
 pub(crate) struct Connection {
-    /// The address of a node: http://HOST:PORT or https://HOST:PORT
+    /// The address of a node: HOST:PORT, http://HOST:PORT or https://HOST:PORT
+    ///
+    /// Without a scheme, https is used if --ca, PAXOS_CA or --cert is given.
     ///
     /// If you give several, with commas between them or by repeating this option,
     /// the next node is asked when one is down or hangs. The default is the list
@@ -45,10 +49,11 @@ pub(crate) struct Connection {
         value_name = "MS",
         value_parser = duration::<u32>(MILLISECONDS, 1..=TIMEOUT_MS_MAX.into())
     )]
-    pub(crate) timeout_ms: Option<u32>,
+    timeout_ms: Option<u32>,
     /// The file with the token that a cluster with users asks for
     ///
-    /// Without it, the variable PAXOS_TOKEN is used if it is set.
+    /// Without it, kv logs in with the variables PAXOS_USER and PAXOS_PASSWORD,
+    /// or else uses the token in the variable PAXOS_TOKEN.
     #[arg(long, global = true, value_name = "FILE", verbatim_doc_comment)]
     token_file: Option<PathBuf>,
     /// The CA certificates (PEM) that are trusted for nodes
@@ -65,12 +70,44 @@ pub(crate) struct Connection {
     cert_key: Option<PathBuf>,
 }
 
-/// The addresses in one `--endpoint`.
+/// The addresses in one `--endpoint`. Some may still lack their scheme.
 type Endpoints = Vec<String>;
 
+/// What a command needs of the cluster. A login with a password needs a quorum.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    Nothing,
+    AnyNode,
+    Quorum,
+}
+
 impl Connection {
-    /// The token and the certificates that were given, or those of the environment.
-    pub(crate) fn credentials(&self, endpoints: &[String]) -> Result<Credentials, String> {
+    /// A client for the endpoints, which has logged in if the environment names a user.
+    pub(crate) fn client(&self, reach: Reach) -> Result<Client, Failure> {
+        let endpoints = self.endpoints().map_err(Failure::Usage)?;
+        let uses_environment = self.token_file.is_none() && reach != Reach::Nothing;
+        let login = if uses_environment { Login::of_environment().map_err(Failure::Usage)? } else { None };
+        let token = if login.is_none() { self.token().map_err(Failure::Usage)? } else { None };
+        let credentials = Credentials { token, tls: self.tls(&endpoints).map_err(Failure::Usage)? };
+        let new_client = || match self.timeout_ms {
+            Some(timeout_ms) => Client::new(&endpoints, timeout_ms, credentials.clone()),
+            None => Client::new(&endpoints, TIMEOUT_MS, credentials.clone()).with_default_timeout(),
+        };
+        let Some(login) = login else { return Ok(new_client()) };
+        let anonymous = new_client();
+        match login.token(&anonymous) {
+            Ok(token) => Ok(new_client().with_login(token, move || login.token(&anonymous))),
+            // These commands are for outages, and the cluster may not ask for a user at all.
+            Err(Failure::Refused(why)) if reach == Reach::AnyNode => {
+                output::note(&format!("{why}. Continuing without a login"));
+                Ok(anonymous)
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// The token that was given, or that of the environment.
+    fn token(&self) -> Result<Option<String>, String> {
         let token = match &self.token_file {
             Some(file) => Some(token_in(file)?),
             // Whoever shows a certificate is known by it, whatever the environment says.
@@ -86,22 +123,34 @@ impl Connection {
         if token.as_ref().is_some_and(|token| token.contains(|char: char| !char.is_ascii_graphic())) {
             return Err("the token has characters that none has".into());
         }
+        Ok(token)
+    }
+
+    fn ca(&self) -> Option<PathBuf> {
+        self.ca.clone().or_else(|| std::env::var_os(CA).filter(|file| !file.is_empty()).map(typed::path))
+    }
+
+    fn tls(&self, endpoints: &[String]) -> Result<TlsConfig, String> {
         if !endpoints.iter().any(|endpoint| endpoint.starts_with("https:")) {
-            return Ok(Credentials { token, tls: TlsConfig::default() });
+            return Ok(TlsConfig::default());
         }
-        let ca = self.ca.clone().or_else(|| std::env::var_os(CA).filter(|file| !file.is_empty()).map(typed::path));
         let own = self.cert.as_deref().zip(self.cert_key.as_deref());
-        Ok(Credentials { token, tls: tls::agent::of_files(ca.as_deref(), own)? })
+        tls::agent::of_files(self.ca().as_deref(), own)
     }
 
     /// The endpoints that were given, or those of the environment, or the default one.
-    pub(crate) fn endpoints(&self) -> Result<Vec<String>, String> {
-        if !self.endpoints.is_empty() {
-            return Ok(self.endpoints.concat());
+    fn endpoints(&self) -> Result<Vec<String>, String> {
+        let mut found = self.endpoints.concat();
+        if found.is_empty() {
+            let listed = std::env::var_os(ENDPOINTS).unwrap_or_default();
+            found = parse_endpoints(&listed.to_string_lossy()).map_err(|why| format!("{ENDPOINTS} has {why}"))?;
         }
-        let listed = std::env::var_os(ENDPOINTS).unwrap_or_default();
-        let found = parse_endpoints(&listed.to_string_lossy()).map_err(|why| format!("{ENDPOINTS} has {why}"))?;
-        Ok(if found.is_empty() { vec![ENDPOINT.into()] } else { found })
+        if found.is_empty() {
+            return Ok(vec![ENDPOINT.into()]);
+        }
+        let scheme = if self.ca().is_some() || self.cert.is_some() { "https" } else { "http" };
+        let with_scheme = |found: String| if found.contains("://") { found } else { format!("{scheme}://{found}") };
+        Ok(found.into_iter().map(with_scheme).collect())
     }
 }
 
@@ -130,13 +179,30 @@ pub(crate) fn with_token_hint(why: String) -> String {
 }
 
 fn some_endpoints(listed: &str) -> Result<Endpoints, String> {
-    Some(parse_endpoints(listed)?).filter(|all| !all.is_empty()).ok_or_else(|| "it must be http://HOST:PORT".into())
+    Some(parse_endpoints(listed)?)
+        .filter(|all| !all.is_empty())
+        .ok_or_else(|| "it must be HOST:PORT or http://HOST:PORT".into())
 }
 
 /// Parses endpoints that are separated by commas or spaces.
 fn parse_endpoints(listed: &str) -> Result<Vec<String>, String> {
     let items = listed.split(|it: char| it == ',' || it.is_whitespace()).filter(|item| !item.is_empty());
-    items.map(|item| endpoint(item).map_err(|why| format!("{item:?}: {why}"))).collect()
+    let parse = |item: &str| if item.contains("://") { endpoint(item) } else { host_and_port(item) };
+    items.map(|item| parse(item).map_err(|why| format!("{item:?}: {why}"))).collect()
+}
+
+/// Parses an endpoint without a scheme. It needs a port, or any stray word would pass for a host.
+fn host_and_port(text: &str) -> Result<String, String> {
+    let url = endpoint(&format!("http://{text}")).unwrap_or_default();
+    let address = url.trim_start_matches("http://");
+    let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    if has_port && !address.contains('@') {
+        Ok(address.to_owned())
+    } else if text.contains("::") && !text.starts_with('[') {
+        Err("an IPv6 address needs brackets and a port, as in [::1]:4000".into())
+    } else {
+        Err("it must be HOST:PORT, http://HOST:PORT or https://HOST:PORT".into())
+    }
 }
 
 /// Parses the address of a node: `http://HOST:PORT` or `https://HOST:PORT`. A trailing `/kvstore/`
@@ -195,7 +261,7 @@ mod tests {
         let found = parse_endpoints(" http://a:1, http://b:2/kvstore/,\n").expect("addresses");
         assert_eq!(found, ["http://a:1", "http://b:2"]);
         assert!(parse_endpoints(" ,").expect("no address").is_empty());
-        let wrong = parse_endpoints("http://a:1,b:2").expect_err("no address");
-        assert!(wrong.contains("b:2") && wrong.contains("HOST:PORT"), "{wrong}");
+        let wrong = parse_endpoints("http://a:1,b:x").expect_err("no address");
+        assert!(wrong.contains("b:x") && wrong.contains("HOST:PORT"), "{wrong}");
     }
 }

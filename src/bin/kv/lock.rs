@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 // The statuses of `kv` itself are those that commands rarely have, as with `timeout` and `env`.
 const BUSY: u8 = 123;
 const LOST: u8 = 124;
-const FAILED: u8 = 125;
+pub(crate) const FAILED: u8 = 125;
 const CANNOT_RUN: u8 = 126;
 const NOT_FOUND: u8 = 127;
 

@@ -7,6 +7,7 @@ mod backup;
 mod cli;
 mod cluster;
 mod connection;
+mod destination;
 mod doctor;
 mod etcd;
 mod etcd_cursor;
@@ -14,6 +15,7 @@ mod import;
 mod import_options;
 mod lease;
 mod lock;
+mod login;
 mod member;
 mod needs;
 mod output;
@@ -22,6 +24,7 @@ mod records;
 mod refusals;
 mod restore;
 mod resume;
+mod rotation;
 mod saved;
 mod status;
 mod user;
@@ -29,6 +32,7 @@ mod value;
 mod watch;
 
 use cli::{Cli, ConfigTask, LeaderTask, PutOptions, Task, UpgradeTask};
+use connection::Reach;
 use output::Exit;
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::{Client, Request, encode, from_base64, to_base64, with};
@@ -41,14 +45,18 @@ use std::process::ExitCode;
 pub(crate) fn main() -> ExitCode {
     process::end_on_signals();
     let Cli { connection, command } = paxos::arguments::parse();
-    let client = connection.endpoints().and_then(|endpoints| {
-        let credentials = connection.credentials(&endpoints)?;
-        Ok(match connection.timeout_ms {
-            Some(timeout_ms) => Client::new(&endpoints, timeout_ms, credentials),
-            None => Client::new(&endpoints, connection::TIMEOUT_MS, credentials).with_default_timeout(),
-        })
-    });
-    match client.map_err(|why| Failure::Usage(why).into()).and_then(|client| run(&client.into(), command)) {
+    let reach = match command {
+        Task::Backup { data: Some(_), .. } => Reach::Nothing,
+        Task::Backup { local: true, .. } | Task::Status { .. } | Task::Doctor { .. } => Reach::AnyNode,
+        _ => Reach::Quorum,
+    };
+    let done = match connection.client(reach) {
+        Ok(client) => run(&client.into(), command),
+        // The lock's command may itself exit with 1.
+        Err(Failure::Refused(why)) if matches!(command, Task::Lock(_)) => Err(Exit::new(lock::FAILED, why)),
+        Err(failure) => Err(failure.into()),
+    };
+    match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(Exit { status, why }) => Exit { status, why: why.map(connection::with_token_hint) }.report(),
     }
@@ -85,19 +93,13 @@ fn run(store: &Store, command: Task) -> Result<(), Exit> {
         Task::Status { table, wide } if table || wide || io::stdout().is_terminal() => status::table(client, wide),
         Task::Status { .. } => status::lines(client),
         Task::Doctor { json } => return doctor::run(client, json),
-        Task::Backup { file, force, local, data } => {
+        Task::Backup { file, into, keep, force, local, data } => {
             let of_node = if local { backup::Source::Node(client) } else { backup::Source::Cluster(client) };
-            let summary =
-                backup::backup(data.as_deref().map_or(of_node, backup::Source::Directory), &file, force)?.to_string();
-            if file.extension().is_some_and(|it| ["gz", "zst", "xz", "bz2", "zip"].iter().any(|known| it == *known)) {
-                output::note("the backup is not compressed, despite its name: `kv backup - | gzip > FILE` does that");
+            let source = data.as_deref().map_or(of_node, backup::Source::Directory);
+            match into {
+                Some(directory) => rotation::run(source, &directory, keep),
+                None => backup::run(source, &file.unwrap_or_default(), force),
             }
-            if backup::is_standard_output(&file) {
-                output::note(&summary);
-            } else {
-                output::print(&summary)?;
-            }
-            Ok(())
         }
         Task::Restore { file, resume } => {
             output::print_written(&restore::restore(client, &file, resume)?);

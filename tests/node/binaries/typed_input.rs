@@ -83,7 +83,7 @@ fn durations_take_units_and_lists_take_commas() {
     for option in ["--endpoint", "--endpoints"] {
         says(&cluster, &format!("kv {option} http://{0},http://{0}, get --raw k", cluster.stores[0]), 0, "v");
     }
-    says(&cluster, "kv --endpoint http://a:1,b:2 get k", 2, r#""b:2""#);
+    says(&cluster, "kv --endpoint http://a:1,b:x get k", 2, r#""b:x""#);
     says(&cluster, "kv config set window=16,snapshot_every=128", 0, r#""snapshot_every":128,"window":16"#);
 }
 

@@ -20,9 +20,9 @@ fn blocks(page: &'static str, language: &str) -> impl Iterator<Item = &'static s
     page.split("```").skip(1).step_by(2).filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
 }
 
-/// A line as it is compared: slots differ from run to run.
+/// A line as it is compared: slots and the times of backups differ from run to run.
 fn without_slot(line: &str) -> String {
-    let slot = ["\"slot\":", "\"since\":"].into_iter().find_map(|name| line.find(name));
+    let slot = ["/backup-", "\"slot\":", "\"since\":"].into_iter().find_map(|name| line.find(name));
     line[..slot.unwrap_or(line.len())].to_owned()
 }
 

@@ -3,8 +3,10 @@
 
 mod files;
 pub(crate) mod import;
+mod logins;
 pub(crate) mod proxy;
 mod requests;
+mod rotation;
 
 use paxos_harness::background::until_idle;
 use paxos_harness::programs::program;

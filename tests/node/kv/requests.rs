@@ -1,6 +1,7 @@
 //! How `kv` finds its nodes, and what it asks them.
 
 use super::proxy::{Way, way};
+use crate::access::security::{certify, tls};
 use paxos_harness::{Cluster, kv, program, text, until, wait};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
@@ -8,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 
 /// Runs `kv` with these variables in its environment. Returns its exit status, output and error
 /// output.
-fn kv_in(environment: &[(&str, &str)], arguments: &[&str]) -> (i32, String, String) {
+pub(super) fn kv_in(environment: &[(&str, &str)], arguments: &[&str]) -> (i32, String, String) {
     let mut command = Command::new(program("kv"));
     let Output { status, stdout, stderr } =
         command.envs(environment.iter().copied()).args(arguments).output().expect("kv runs");
@@ -31,8 +32,44 @@ fn endpoints_and_proxies_come_from_the_environment() {
     assert_eq!(kv_in(&environment, &["put", "k", "v"]), (0, entry.clone(), String::new()));
     let localhost = format!("--endpoint={}", urls.replace("127.0.0.1", "localhost"));
     assert_eq!(kv_in(&environment, &[&localhost, "get", "k"]), (0, entry, String::new()));
-    let (status, _, err) = kv_in(&[("PAXOS_ENDPOINTS", "http://127.0.0.1:1,127.0.0.1:2")], &["get", "k"]);
-    assert!(status == 2 && err.contains("PAXOS_ENDPOINTS has \"127.0.0.1:2\""), "{status} {err}");
+    let (status, _, err) = kv_in(&[("PAXOS_ENDPOINTS", "http://127.0.0.1:1,127.0.0.1")], &["get", "k"]);
+    assert!(status == 2 && err.contains("PAXOS_ENDPOINTS has \"127.0.0.1\""), "{status} {err}");
+}
+
+#[test]
+fn an_endpoint_without_a_scheme_has_tls_only_with_a_ca_or_a_certificate() {
+    let mut cluster = Cluster::new(1, &[("tls", tls("required", "optional"))]);
+    certify(&cluster);
+    cluster.start(0);
+    let address = cluster.stores[0].as_str();
+    let file = |name: &str| cluster.directory.path().join("tls").join(name).display().to_string();
+    let ca = file("ca.pem");
+    // Each line of `kv status` begins with the URL that was asked.
+    let asked = |environment: &[(&str, &str)], options: &[&str]| {
+        let (_, out, _) = kv_in(environment, &[options, &["status"]].concat());
+        out.lines().filter_map(|line| line.split(' ').next()).collect::<Vec<_>>().join(" ")
+    };
+    let plain = format!("http://{address}");
+    let encrypted = format!("https://{address}");
+    until("a write", || (kv_in(&[], &["--endpoint", address, "put", "k", "v"]).0 == 0).then_some(()));
+    assert_eq!(kv_in(&[("PAXOS_ENDPOINTS", address), ("PAXOS_CA", &ca)], &["get", "--raw", "k"]).1, "v");
+    assert_eq!(asked(&[("PAXOS_ENDPOINTS", address), ("PAXOS_CA", "")], &[]), plain);
+    assert_eq!(asked(&[("PAXOS_CA", &ca)], &["--endpoint", address]), encrypted);
+    let mixed = format!("{address}, {plain}");
+    assert_eq!(asked(&[("PAXOS_ENDPOINTS", &mixed)], &["--ca", &ca]), format!("{encrypted} {plain}"));
+    let certificate = ["--cert", &file("user-ada.pem"), "--cert-key", &file("user-ada.key")];
+    assert_eq!(asked(&[("PAXOS_ENDPOINTS", address)], &certificate), encrypted);
+
+    let port = address.rsplit(':').next().expect("a port");
+    let names = format!("localhost:{port},[::ffff:127.0.0.1]:{port}");
+    assert_eq!(
+        asked(&[], &["--endpoints", &names]),
+        format!("http://localhost:{port} http://[::ffff:127.0.0.1]:{port}")
+    );
+    for (wrong, hint) in [("localhost", "HOST:PORT"), ("localhost:99999", "HOST:PORT"), ("::1:4000", "[::1]:4000")] {
+        let (status, _, err) = kv_in(&[], &["--endpoint", wrong, "get", "k"]);
+        assert!(status == 2 && err.contains(hint), "{wrong}: {status} {err}");
+    }
 }
 
 /// If `kv` waited for the endpoint that hangs, each command would take ten minutes.

@@ -1,0 +1,111 @@
+//! Where `kv backup` and `kv save` write: a stream, or a file that is either complete or absent.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::output;
+use paxos_client::answer::Failure;
+use serde_json::Value;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::{Path, PathBuf};
+use tempfile::{Builder, NamedTempFile};
+
+/// Names of the standard output.
+const STANDARD_OUTPUT: [&str; 4] = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
+
+pub(crate) enum Destination {
+    Stream(Box<dyn Write>),
+    File(StagedFile),
+}
+
+impl Destination {
+    /// Opens `file` for the `command`, after which a temporary file is named.
+    pub(crate) fn open(file: &Path, force: bool, command: &str) -> Result<Destination, Failure> {
+        if is_standard_output(file) {
+            return Ok(Destination::Stream(Box::new(io::stdout())));
+        }
+        if is_stream(file) {
+            // Appending leaves alone what another program wrote to the same open file.
+            let output = File::options().append(true).open(file);
+            return Ok(Destination::Stream(Box::new(output.map_err(|error| failed("cannot write to", file, &error))?)));
+        }
+        StagedFile::new(file, force, command).map(Destination::File)
+    }
+}
+
+/// A temporary file that only its owner can read. It is deleted unless it is committed.
+pub(crate) struct StagedFile {
+    temporary: NamedTempFile,
+    /// The name as it was typed, for messages.
+    name: PathBuf,
+    target: PathBuf,
+    directory: PathBuf,
+    force: bool,
+}
+
+impl StagedFile {
+    fn new(file: &Path, force: bool, command: &str) -> Result<StagedFile, Failure> {
+        if !force && file.symlink_metadata().is_ok() {
+            return Err(Failure::Refused(format!("{} exists already; --force overwrites it", file.display())));
+        }
+        // Where a link leads to a file, that file is replaced, and not the link.
+        let target = file.canonicalize().unwrap_or_else(|_| file.to_owned());
+        let directory = match target.parent() {
+            Some(parent) if parent != Path::new("") => parent.to_owned(),
+            _ => PathBuf::from("."),
+        };
+        let temporary = Builder::new().prefix(&format!(".{command}-")).suffix(".part").tempfile_in(&directory);
+        let temporary = temporary.map_err(|error| failed("cannot write beside", file, &error))?;
+        Ok(StagedFile { temporary, name: file.to_owned(), target, directory, force })
+    }
+
+    pub(crate) fn file(&mut self) -> &mut File {
+        self.temporary.as_file_mut()
+    }
+
+    /// Syncs the file, and gives it its name.
+    pub(crate) fn commit(self) -> Result<(), Failure> {
+        let StagedFile { temporary, name, target, directory, force } = self;
+        if let Ok(replaced) = target.metadata() {
+            // Only root can give a file away. For anybody else the new file is their own.
+            let _ = fchown(temporary.as_file(), Some(replaced.uid()), Some(replaced.gid()));
+        }
+        temporary.as_file().sync_all().map_err(|error| failed("cannot write", &name, &error))?;
+        let renamed = if force { temporary.persist(&target) } else { temporary.persist_noclobber(&target) };
+        renamed.map_err(|error| failed("cannot rename the temporary file to", &name, &error.error))?;
+        // The new name must also survive a loss of power.
+        let synced = File::open(&directory).and_then(|directory| directory.sync_all());
+        synced.map_err(|error| failed("cannot write the directory of", &name, &error))
+    }
+}
+
+/// Prints the `summary` of what `command` has written to `file`, but never into that data.
+pub(crate) fn report(file: &Path, command: &str, summary: &Value) -> Result<(), Failure> {
+    if file.extension().is_some_and(|it| ["gz", "zst", "xz", "bz2", "zip"].iter().any(|known| it == *known)) {
+        output::note(&format!(
+            "the {command} is not compressed, despite its name: `kv {command} - | gzip > FILE` does that"
+        ));
+    }
+    if is_standard_output(file) {
+        output::note(&summary.to_string());
+    } else {
+        output::print(&summary.to_string())?;
+    }
+    Ok(())
+}
+
+pub(crate) fn is_standard_output(file: &Path) -> bool {
+    STANDARD_OUTPUT.iter().any(|name| file == Path::new(name))
+}
+
+/// Whether `file` is a stream rather than a replaceable regular file: a pipe, a device, or a
+/// descriptor such as `/dev/fd/63`.
+fn is_stream(file: &Path) -> bool {
+    let is_special = file.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
+    is_special || ["/dev/fd", "/proc/self/fd"].iter().any(|directory| file.parent() == Some(Path::new(directory)))
+}
+
+pub(crate) fn failed(what: &str, file: &Path, error: &io::Error) -> Failure {
+    Failure::Refused(format!("{what} {}: {error}", file.display()))
+}

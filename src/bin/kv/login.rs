@@ -1,0 +1,112 @@
+//! Logs in with the user and the password in the environment, through etcd's JSON gateway.
+
+use super::output::Exit;
+use paxos_client::answer::Failure;
+use paxos_client::nodes::{Client, Endpoint, Request};
+use serde_json::{Value, json};
+use std::env::{self, VarError};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+const USER: &str = "PAXOS_USER";
+const PASSWORD: &str = "PAXOS_PASSWORD";
+/// How long one endpoint has before the next one is asked, too. Checking a password is slow.
+const NEXT_ENDPOINT_AFTER: Duration = Duration::from_secs(1);
+const ANSWER_BYTES_MAX: u64 = 64 << 10;
+/// gRPC's status codes for a wrong password, and for a cluster without authentication.
+const INVALID_ARGUMENT: u64 = 3;
+const FAILED_PRECONDITION: u64 = 9;
+
+pub(crate) struct Login {
+    user: String,
+    password: String,
+}
+
+fn variable(name: &str) -> Result<Option<String>, String> {
+    match env::var(name) {
+        Ok(text) => Ok(Some(text)),
+        Err(VarError::NotPresent) => Ok(None),
+        Err(VarError::NotUnicode(_)) => Err(format!("{name} is not UTF-8")),
+    }
+}
+
+impl Login {
+    pub(crate) fn of_environment() -> Result<Option<Login>, String> {
+        let user = variable(USER)?.filter(|user| !user.is_empty());
+        match (user, variable(PASSWORD)?) {
+            (Some(user), Some(password)) => Ok(Some(Login { user, password })),
+            (Some(_), None) => Err(format!("{USER} is set, but {PASSWORD} is not")),
+            (None, Some(password)) if !password.is_empty() => Err(format!("{PASSWORD} is set, but {USER} is not")),
+            (None, _) => Ok(None),
+        }
+    }
+
+    /// Logs in at the first endpoint that can decide. Returns no token if authentication is off.
+    pub(crate) fn token(&self, client: &Client) -> Result<Option<String>, Failure> {
+        let (sender, answers) = mpsc::channel();
+        let mut sender = Some(sender);
+        let mut endpoints = client.endpoints.iter().cloned();
+        let mut causes = Vec::new();
+        loop {
+            if let (Some(endpoint), Some(sender)) = (endpoints.next(), sender.clone()) {
+                let request = self.request(client);
+                // The thread is detached, so that a node that hangs does not delay the command.
+                thread::spawn(move || sender.send(authenticate(&endpoint, &request)));
+            } else {
+                // The channel now closes when the last attempt ends.
+                sender = None;
+            }
+            match answers.recv_timeout(NEXT_ENDPOINT_AFTER) {
+                Ok(Outcome::Accepted(token)) => return Ok(token),
+                Ok(Outcome::WrongPassword) => return Err(Failure::Usage(self.wrong_password())),
+                Ok(Outcome::Undecided(why)) => causes.push(why),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Err(Failure::Refused(format!("cannot log in as {}: {}", self.user, causes.join("; "))));
+                }
+            }
+        }
+    }
+
+    fn request(&self, client: &Client) -> Request {
+        let mut request = client.request("POST", "/v3/auth/authenticate", |_| true);
+        request.headers.push(("content-type", "application/json".into()));
+        request.body = json!({"name": self.user, "password": self.password}).to_string();
+        request
+    }
+
+    fn wrong_password(&self) -> String {
+        // A secret that was made from a file often has one.
+        let hint = if self.password.ends_with(['\r', '\n']) { ". The password ends with a line break" } else { "" };
+        format!("cannot log in as {}: {USER} or {PASSWORD} is wrong{hint}", self.user)
+    }
+}
+
+/// The result of a login at one endpoint.
+enum Outcome {
+    Accepted(Option<String>),
+    WrongPassword,
+    /// Another endpoint may decide.
+    Undecided(String),
+}
+
+fn authenticate(endpoint: &Endpoint, request: &Request) -> Outcome {
+    let undecided = |why: &str| Outcome::Undecided(format!("{}: {why}", endpoint.address));
+    let (status, body) = match endpoint.fetch(request, ANSWER_BYTES_MAX) {
+        Ok(answer) => answer,
+        Err(failure) => return undecided(&Exit::from(failure).why.unwrap_or_default()),
+    };
+    let answer: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
+    if let (200, Some(token)) = (status, answer["token"].as_str()) {
+        return Outcome::Accepted(Some(token.to_owned()));
+    }
+    match (answer["code"].as_u64(), answer["error"].as_str()) {
+        (Some(INVALID_ARGUMENT), Some(why)) if why.contains("authentication failed") => Outcome::WrongPassword,
+        (Some(FAILED_PRECONDITION), Some(why)) if why.contains("not enabled") => Outcome::Accepted(None),
+        _ if status == 404 => undecided("this port has no JSON gateway, which a login needs (--enable-grpc-gateway)"),
+        (Some(_), Some(why)) if status >= 500 => undecided(&format!("{why} (a login needs a quorum)")),
+        (_, Some(why)) => undecided(why),
+        (_, None) => undecided(&format!("the answer has status {status}, and is not that of a node")),
+    }
+}

@@ -1,0 +1,132 @@
+//! `kv backup --into DIR --keep N`: names a backup after the time, and deletes older ones.
+//!
+//! Nothing is deleted before the new backup is durable. A backup is deleted only if it is a regular
+//! file, has a name of this module, and is of the same cluster.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_methods, reason = "a backup is named after the time")]
+
+use super::backup::{self, Source};
+use super::destination::failed;
+use super::output;
+use paxos::backup::format2::Reader;
+use paxos_client::answer::Failure;
+use serde_json::Value;
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// The form of a name, with `0` for any digit. Milliseconds keep quick successive runs apart.
+const NAME_FORM: &str = "backup-00000000T000000.000Z.ndjson";
+const DAY_SECONDS: u64 = 86_400;
+/// A temporary file that has not changed for this long belongs to a run that was killed.
+const ABANDONED_AFTER: Duration = Duration::from_secs(DAY_SECONDS);
+
+pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Result<(), Failure> {
+    // A missing directory may be a volume that is not mounted, so it is not created.
+    fs::read_dir(directory)
+        .map_err(|error| failed("--into needs an existing directory: cannot read", directory, &error))?;
+    let name = name_at(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let file = directory.join(&name);
+    let mut summary = backup::backup(source, &file, false)?;
+    let expired = keep.map_or(Ok(Vec::new()), |keep| expired(directory, &name, &summary["cluster"], keep));
+    let expired = expired.map_err(|error| failed("the backup is complete, but cannot list", directory, &error))?;
+
+    let mut deleted = Vec::new();
+    let mut outcome = Ok(());
+    for name in expired {
+        let old = directory.join(&name);
+        match fs::remove_file(&old) {
+            Ok(()) => deleted.push(name),
+            // Another run was faster.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => outcome = Err(failed("the backup is complete, but cannot delete", &old, &error)),
+        }
+    }
+    summary["file"] = file.display().to_string().into();
+    summary["deleted"] = deleted.into();
+    output::print(&summary.to_string())?;
+    outcome
+}
+
+/// The files to delete, so that `keep` backups remain, including `newest`.
+fn expired(directory: &Path, newest: &str, cluster: &Value, keep: u64) -> io::Result<Vec<String>> {
+    let mut older = Vec::new();
+    let mut abandoned = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let Ok(name) = entry.file_name().into_string() else { continue };
+        let Some(metadata) = entry.metadata().ok().filter(fs::Metadata::is_file) else { continue };
+        // Later names, as after a wrong clock setting, must not push out the recent backups.
+        if is_backup_name(&name) && name.as_str() < newest && is_backup_of(&entry.path(), cluster) {
+            older.push(name);
+        } else if is_temporary_name(&name) && metadata.modified()?.elapsed().is_ok_and(|age| age > ABANDONED_AFTER) {
+            abandoned.push(name);
+        }
+    }
+    older.sort();
+    older.truncate(older.len().saturating_sub(usize::try_from(keep - 1).unwrap_or(usize::MAX)));
+    older.extend(abandoned);
+    Ok(older)
+}
+
+fn is_backup_name(name: &str) -> bool {
+    let fits = |(found, form): (u8, u8)| if form == b'0' { found.is_ascii_digit() } else { found == form };
+    name.len() == NAME_FORM.len() && name.bytes().zip(NAME_FORM.bytes()).all(fits)
+}
+
+/// Whether `name` is that of a backup that is still being written: see `destination.rs`.
+fn is_temporary_name(name: &str) -> bool {
+    let random = name.strip_prefix(".backup-").and_then(|rest| rest.strip_suffix(".part"));
+    random.is_some_and(|random| random.len() == 6 && random.bytes().all(|byte| byte.is_ascii_alphanumeric()))
+}
+
+fn is_backup_of(file: &Path, cluster: &Value) -> bool {
+    let reader = File::open(file).ok().and_then(|file| Reader::new(BufReader::new(file)).ok());
+    reader.is_some_and(|reader| *cluster == *reader.head.cluster)
+}
+
+/// The name of a backup that begins at this time since 1970.
+fn name_at(time: Duration) -> String {
+    let date = date_after(time.as_secs() / DAY_SECONDS);
+    let hour = time.as_secs() / 3600 % 24;
+    let minute = time.as_secs() / 60 % 60;
+    let second = time.as_secs() % 60;
+    format!("backup-{date}T{hour:02}{minute:02}{second:02}.{:03}Z.ndjson", time.subsec_millis())
+}
+
+/// The date that is `days` after 1 January 1970, as YYYYMMDD.
+fn date_after(mut days: u64) -> String {
+    let mut year: u64 = 1970;
+    loop {
+        let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
+        let february = if is_leap { 29 } else { 28 };
+        for (month, length) in (1..).zip([31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31]) {
+            if days < length {
+                return format!("{year:04}{month:02}{:02}", days + 1);
+            }
+            days -= length;
+        }
+        year += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_has_the_time_in_utc() {
+        for (ms, time) in [
+            (0, "19700101T000000.000"),
+            (951_868_799_999, "20000229T235959.999"),
+            (1_798_761_599_007, "20261231T235959.007"),
+            (4_107_542_400_000, "21000301T000000.000"),
+        ] {
+            let name = name_at(Duration::from_millis(ms));
+            assert_eq!(name, format!("backup-{time}Z.ndjson"));
+            assert!(is_backup_name(&name));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! `kv backup --into DIR --keep N`.
+
+use crate::levels::until_ready;
+use paxos_harness::{Cluster, kv};
+use serde_json::{Value, json};
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+fn names_in(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).expect("a directory");
+    let mut names: Vec<String> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn scheduled_backups_delete_only_their_own_older_files() {
+    let mut cluster = Cluster::started(1, &[]);
+    until_ready(&cluster, 0);
+    let stores = cluster.stores.clone();
+    let directory = cluster.directory.path().join("backups");
+    let into = directory.to_str().expect("text");
+    let (status, _, err) = kv(&stores, &["backup", "--into", into]);
+    assert!(status == 1 && err.contains("existing directory"), "{status}: {err}");
+    fs::create_dir(&directory).unwrap();
+    let back_up = |keep: &str| {
+        let (status, out, err) = kv(&stores, &["backup", "--into", into, "--keep", keep]);
+        assert_eq!((status, err.as_str()), (0, ""));
+        let summary: Value = serde_json::from_str(&out).expect("JSON");
+        let file = Path::new(summary["file"].as_str().expect("a file"));
+        (file.file_name().unwrap().to_str().unwrap().to_owned(), summary["deleted"].clone())
+    };
+    let (first, _) = back_up("2");
+
+    // A copy, a file from the future, another cluster's backup, and what only has such a name.
+    let backup = fs::read_to_string(directory.join(&first)).unwrap();
+    let of_another_cluster = backup.replacen("\"paxos\"", "\"other\"", 1);
+    assert_ne!(backup, of_another_cluster);
+    fs::write(directory.join("backup-before-upgrade.ndjson"), &backup).unwrap();
+    fs::write(directory.join("backup-99990101T000000.000Z.ndjson"), &backup).unwrap();
+    fs::write(directory.join("backup-20000101T000000.000Z.ndjson"), of_another_cluster).unwrap();
+    fs::write(directory.join("backup-20000102T000000.000Z.ndjson"), "notes").unwrap();
+    fs::create_dir(directory.join("backup-20000103T000000.000Z.ndjson")).unwrap();
+    std::os::unix::fs::symlink("backup-before-upgrade.ndjson", directory.join("backup-20000104T000000.000Z.ndjson"))
+        .unwrap();
+    fs::write(directory.join(".backup-Active.part"), "another run writes this").unwrap();
+    let mut expected = names_in(&directory);
+    File::create(directory.join(".backup-Killed.part")).unwrap().set_modified(UNIX_EPOCH).unwrap();
+
+    let (second, deleted) = back_up("2");
+    assert_eq!(deleted, json!([".backup-Killed.part"]));
+    let (third, deleted) = back_up("2");
+    assert_eq!(deleted, json!([first]));
+    assert!(first < second && second < third, "{first} {second} {third}");
+    expected.retain(|name| *name != first);
+    expected.extend([second, third]);
+    expected.sort();
+    assert_eq!(names_in(&directory), expected);
+
+    for wrong in
+        [&["--into", into, "--keep=0"][..], &["--keep=1"], &["file", "--keep=1"], &["file", "--into", into], &[]]
+    {
+        assert_eq!(kv(&stores, &[&["backup"], wrong].concat()).0, 2, "{wrong:?}");
+    }
+    // A backup that fails deletes nothing, and leaves nothing behind.
+    cluster.kill(0);
+    assert_eq!(kv(&stores, &["backup", "--into", into, "--keep=1"]).0, 1);
+    assert_eq!(names_in(&directory), expected);
+}
