@@ -8,6 +8,7 @@
 //! compiled again in each binary that awaits it.
 
 use crate::api::http;
+use crate::service::permits::ConnectionLimit;
 use crate::service::{About, Link, Phase, Service};
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -195,7 +196,7 @@ impl Server {
             running.spawn(service.clone().follow_lifecycle(sender));
             phase
         });
-        let http = tokio::spawn(http::serve(service, clients, config.connections_max));
+        let http = tokio::spawn(http::serve_within(service, clients, ConnectionLimit::of(config)));
         Ok(Server { address, scheme, running: Box::new(running), stop, http, phase })
     }
 

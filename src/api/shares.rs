@@ -8,6 +8,7 @@
 //! - A message of etcd's API that its client is still sending or reading is *pending*. That is only
 //!   counted, so that the right connection yields in a shortage: see `listener/stalls.rs`.
 
+use crate::service::permits::{ALL_PERMITS, permits_for};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::shares;
 use std::sync::Arc;
@@ -38,12 +39,8 @@ const LAG_SAMPLE_TIME: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct Pools {
     pub(super) memory: Gauge,
-    /// What they may hold together.
-    pub(super) held_max: usize,
     held: AtomicUsize,
     connections: AtomicUsize,
-    /// The memory for all large uploads. A request is there twice while it is decoded.
-    upload_bytes: usize,
     /// For requests of up to [`MEDIUM_BYTES`], and for larger ones.
     uploads: [Semaphore; 2],
     /// For each of those: the one place in its queue for all requests that have waited long.
@@ -54,41 +51,66 @@ pub(super) struct Pools {
     waits_begun: AtomicUsize,
     /// Notified when an upload is refused for its slowness.
     was_in_the_way: Notify,
-    /// The bytes of HTTP/2 that may wait for sockets, beyond what each connection has for itself.
-    pub(super) unsent: Semaphore,
-    /// The bytes of wide receive windows.
+    /// The bytes of HTTP/2 that wait for sockets, beyond what each connection has for itself.
+    unsent: AtomicUsize,
+    /// The memory for wide receive windows.
     pub(super) wide_windows: Semaphore,
 }
 
 impl Pools {
     pub(super) fn of(memory: Gauge) -> &'static Pools {
-        let (held_max, upload_bytes) =
-            (memory.share(shares::STREAMS, 1 << 30), memory.share(shares::LARGE_UPLOADS, 256 << 20));
         memory.pool(|| Pools {
             memory,
-            held_max,
             held: 0.into(),
             connections: 0.into(),
-            upload_bytes,
-            uploads: [memory.share(shares::MEDIUM_UPLOADS, 128 << 20), upload_bytes].map(Semaphore::new),
+            uploads: [ALL_PERMITS; 2].map(Semaphore::new),
             long_waiters: [1, 1].map(Semaphore::new),
             waiting: watch::Sender::default(),
             begins_to_wait: Notify::new(),
             waits_begun: 0.into(),
             was_in_the_way: Notify::new(),
-            unsent: Semaphore::new(memory.share(shares::UNSENT_ANSWERS, 1 << 30)),
-            wide_windows: Semaphore::new(held_max / 2),
+            unsent: 0.into(),
+            wide_windows: Semaphore::new(ALL_PERMITS),
         })
+    }
+
+    /// What the connections may hold together.
+    pub(super) fn held_max(&self) -> usize {
+        self.memory.share(shares::STREAMS, 1 << 30)
+    }
+
+    /// The memory for all large uploads. A request is there twice while it is decoded.
+    fn upload_bytes(&self) -> usize {
+        self.memory.share(shares::LARGE_UPLOADS, 256 << 20)
+    }
+
+    /// The permits of `wide_windows` that a window of `bytes` takes.
+    pub(super) fn window_permits(&self, bytes: u32) -> u32 {
+        permits_for(bytes as usize, self.held_max() / 2)
+    }
+
+    /// Counts `bytes` that wait for a socket, unless they exceed the share for those.
+    pub(super) fn borrow_unsent(&self, bytes: usize) -> bool {
+        let most = self.memory.share(shares::UNSENT_ANSWERS, 1 << 30);
+        let fits = self.unsent.fetch_add(bytes, Relaxed) + bytes <= most;
+        if !fits {
+            self.return_unsent(bytes);
+        }
+        fits
+    }
+
+    pub(super) fn return_unsent(&self, bytes: usize) {
+        self.unsent.fetch_sub(bytes, Relaxed);
     }
 
     /// Whether the connections hold so much that a new one gets little.
     pub(super) fn are_nearly_used(&self) -> bool {
-        self.held.load(Relaxed) > self.held_max / 4 * 3
+        self.held.load(Relaxed) > self.held_max() / 4 * 3
     }
 
-    /// Waits for `count` bytes of one of the `uploads`. That a client has stalled shows only in its
-    /// turn, so thousands of them would block the queue. Once one has, those that have waited long
-    /// share one place in it, except for the newest.
+    /// Waits for `count` permits of one of the `uploads`. That a client has stalled shows only in
+    /// its turn, so thousands of them would block the queue. Once one has, those that have waited
+    /// long share one place in it, except for the newest.
     async fn wait_for_upload(&self, kind: usize, count: u32) -> Option<SemaphorePermit<'_>> {
         let _waits = self.waiting.subscribe();
         self.begins_to_wait.notify_waiters();
@@ -128,15 +150,7 @@ impl Share {
         let turns = [(); 2].map(|()| Semaphore::new(ALL_TURNS));
         pools.connections.fetch_add(1, Relaxed);
         let [held, pending, unread, largest_upload] = Default::default();
-        Share {
-            pools,
-            held,
-            pending,
-            unread,
-            largest_upload,
-            turns,
-            uploads: Arc::new(Semaphore::new(pools.upload_bytes / 2)),
-        }
+        Share { pools, held, pending, unread, largest_upload, turns, uploads: Arc::new(Semaphore::new(ALL_PERMITS)) }
     }
 }
 
@@ -191,7 +205,7 @@ impl Share {
 
     /// By how much its held and pending bytes exceed an equal part of what all may hold.
     pub(super) fn excess(&self) -> usize {
-        let fair = HELD_MIN.max(self.pools.held_max / self.pools.connections.load(Relaxed).max(1));
+        let fair = HELD_MIN.max(self.pools.held_max() / self.pools.connections.load(Relaxed).max(1));
         (self.held.load(Relaxed) + self.pending.load(Relaxed)).saturating_sub(fair)
     }
 
@@ -207,7 +221,7 @@ impl Share {
     /// Waits until fewer than `most` reads, or writes, of this connection are under way.
     pub(super) async fn turn(&self, writes: bool, most: usize) -> Option<SemaphorePermit<'_>> {
         // Each call may have a chunk of its answer under way.
-        let part = (ALL_TURNS / (self.pools.held_max / (64 << 10)).clamp(1, most)) as u32;
+        let part = (ALL_TURNS / (self.pools.held_max() / (64 << 10)).clamp(1, most)) as u32;
         let turns = &self.turns[usize::from(writes)];
         match turns.try_acquire_many(part) {
             Ok(turn) => Some(turn),
@@ -218,10 +232,10 @@ impl Share {
     /// Waits for the memory of a request of `bytes`. It is taken whole, since requests that each
     /// had a part could wait for each other.
     pub(super) async fn upload(&self, bytes: usize) -> Upload {
-        let own = self.uploads.clone().acquire_many_owned(bytes.min(self.pools.upload_bytes / 2) as u32).await;
+        let own = self.uploads.clone().acquire_many_owned(permits_for(bytes, self.pools.upload_bytes() / 2)).await;
         let (kind, count) = match bytes {
-            ..=MEDIUM_BYTES => (0, bytes.min(self.pools.upload_bytes / 2) as u32),
-            _ => (1, bytes.min(self.pools.upload_bytes) as u32),
+            ..=MEDIUM_BYTES => (0, permits_for(bytes, self.pools.memory.share(shares::MEDIUM_UPLOADS, 128 << 20))),
+            _ => (1, permits_for(bytes, self.pools.upload_bytes())),
         };
         let all = match self.pools.uploads[kind].try_acquire_many(count) {
             Ok(permit) => Some(permit),
@@ -257,7 +271,7 @@ impl Held {
     /// Returns false, and stays as it is, if the connection would have more than its share.
     pub(super) fn grow(&mut self, bytes: usize) -> bool {
         let own = self.share.held.fetch_add(bytes, Relaxed) + bytes;
-        let free = self.share.pools.held_max.saturating_sub(self.share.pools.held.fetch_add(bytes, Relaxed) + bytes);
+        let free = self.share.pools.held_max().saturating_sub(self.share.pools.held.fetch_add(bytes, Relaxed) + bytes);
         self.bytes += bytes;
         let fits = own <= HELD_MIN.max(2 * free);
         if !fits {
@@ -302,17 +316,17 @@ mod tests {
         let fill = |share: &Arc<Share>| Vec::from_iter(std::iter::from_fn(|| share.hold(4096)));
         let all = [(); 20].map(|()| fill(&Arc::new(Share::new(pools))));
         let bytes = all.each_ref().map(|held| 4096 * held.len());
-        assert!((bytes[0] * 3 / 2).abs_diff(pools.held_max) < 1 << 20 && bytes[1] > bytes[0] / 4, "{bytes:?}");
+        assert!((bytes[0] * 3 / 2).abs_diff(pools.held_max()) < 1 << 20 && bytes[1] > bytes[0] / 4, "{bytes:?}");
         assert_eq!(bytes[19], HELD_MIN);
         drop(all);
-        assert!(Arc::new(Share::new(pools)).hold(pools.held_max / 2).is_some(), "it is given back");
+        assert!(Arc::new(Share::new(pools)).hold(pools.held_max() / 2).is_some(), "it is given back");
     }
 
     #[tokio::test]
     async fn the_uploads_of_a_connection_wait_for_each_other_and_leave_memory_to_others() {
         let pools = Pools::of(Gauge::new(Some(1 << 30)));
         let (busy, other) = (Share::new(pools), Share::new(pools));
-        let first = busy.upload(pools.upload_bytes / 2).await;
+        let first = busy.upload(pools.upload_bytes() / 2).await;
         assert!(busy.upload(1).now_or_never().is_none() && other.upload(1 << 20).now_or_never().is_some());
         drop(first);
         assert!(busy.upload(1).now_or_never().is_some());

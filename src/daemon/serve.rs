@@ -13,6 +13,7 @@ use crate::model::mvcc::Mvcc;
 use crate::node::Status;
 use crate::private_files::create_directory;
 use crate::server::{self, Server, Sockets};
+use crate::service::permits::CONNECTIONS_MIN;
 use crate::storage::Store;
 use crate::storage::disk::DiskStore;
 use crate::storage::memory::MemoryStore;
@@ -39,10 +40,6 @@ use tokio::time::Instant;
 /// The number of file descriptors reserved for peers, the disk, the log, and connections beyond
 /// `connections_max`. The rest of the process's limit is for client connections.
 const OTHER_DESCRIPTORS: u64 = 128;
-/// About what an idle connection takes of memory, in bytes.
-const CONNECTION_BYTES: usize = 32 << 10;
-/// So many connections are taken whatever the memory.
-const CONNECTIONS_MIN: usize = 1024;
 /// How often the service manager is told who leads, if that has changed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node of this process that has stopped may still hold its ports and its trace.
@@ -86,6 +83,8 @@ pub fn block_on(memory: Gauge, work: impl Future<Output = Result<(), String>>) -
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
     runtime.spawn(super::allocator::return_memory());
+    // A node follows it only once it runs, and may wait long for its peers before that.
+    runtime.spawn(memory.follow_limit());
     super::allocator::measure_memory(memory).map_err(|error| format!("cannot start: {error}"))?;
     let ended = runtime.block_on(work);
     // A thread may still be looking up a peer's name, which cannot be cancelled.
@@ -162,6 +161,7 @@ pub async fn one_node_until(
     directory::succeed(&config, (index, seat.number()), check_start(&config, seat, allowed, false)).await?;
     let setup = Setup::of((&config, index), seat.number(), file.filter(|_| matches!(seat, Seat::InFile(_))));
     loop {
+        let memory_limit = config.memory.system_limit();
         let serve = async {
             let (sockets, opened_trace) = (sockets, opened_trace);
             let store = open_store(&config, seat, allowed.allow_network_disk)?;
@@ -197,11 +197,17 @@ pub async fn one_node_until(
             let config = Options { stays_out: true, ..config.clone() };
             tracing::error!("this node stays out of its cluster: {TOO_SMALL}");
             let empty = (MemoryStore::of_machine(&config.cluster, seat.number()), Pins::open(None, 0, false)?);
-            let mut idle = vec![(seat.number(), start(&config, seat, empty, released(bind).await?, metrics, None)?)];
-            return until_stopped(&mut idle, &mut signals, |_| {}, pending::<()>())
-                .await
-                .map(drop)
-                .map_err(String::from);
+            let mut idle =
+                vec![(seat.number(), start(&config, seat, empty, released(bind).await?, metrics.clone(), None)?)];
+            // The limit may have fallen during the load.
+            let raised = config.memory.allow_load_above(memory_limit.min(config.memory.system_limit()));
+            if until_stopped(&mut idle, &mut signals, |_| {}, raised).await?.is_none() {
+                return Ok(());
+            }
+            tracing::info!("the memory limit was raised: this node loads its store again");
+            sockets = released(bind).await?;
+            opened_trace = released(async || open_trace(trace, &config, seat)).await?;
+            continue;
         }
         let (mut repair, store, pins) = Repair::begin((&config, index), seat.number(), may_repair, (error, &setup))?;
         pins.refused.setup.get_or_init(|| setup.clone());
@@ -377,9 +383,8 @@ fn limit_connections(config: &mut Options, nodes: usize) -> Result<(), String> {
         return Err(format!("this process may have {limit} open files: allow it more (`ulimit -n`)"));
     }
     if config.connections_max == Options::default().connections_max {
-        let by_memory = config.memory.share(shares::CONNECTIONS, usize::MAX) / CONNECTION_BYTES / nodes;
-        config.connections_max =
-            config.connections_max.min(by_memory.max(CONNECTIONS_MIN)).min(each.max(CONNECTIONS_MIN));
+        config.serving.nodes_sharing_connections = Some(nodes);
+        config.connections_max = config.connections_max.min(each.max(CONNECTIONS_MIN));
     }
     if each < config.connections_max {
         tracing::warn!(limit, connections = each, "connections_max is lowered: too few files may be open");

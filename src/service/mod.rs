@@ -40,6 +40,7 @@ mod level;
 mod lifecycle;
 mod monitor;
 mod node;
+pub(crate) mod permits;
 mod request;
 mod store;
 #[cfg(test)]

@@ -15,7 +15,6 @@ pub use crate::compat::start::{cluster_of, limit_store, open_store};
 use crate::errors::Failure;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
-use crate::memory::shares;
 use crate::node::health::differing_state;
 use crate::node::vitals::Reading;
 use crate::node::{self, Admission, Ended, NodeHandle, Peers, Settings, Status};
@@ -199,17 +198,15 @@ impl<M: Hosted> Running<M> {
         let [by_tcp, by_udp] = queues.clone();
         let network = Network::of_machine(kind, by_tcp, by_udp).with_pins(&pins);
         let peers: Arc<dyn Peers<M>> = Arc::new(network);
-        let (configuration, mut options) = (Configuration::of_voters(file.len()), config.of_replica());
-        // The log is in memory, too.
-        options.tail_bytes = config.memory.share(shares::LOG_TAIL, options.tail_bytes);
-        options.kept_bytes = config.memory.share(shares::KEPT_LOG, options.kept_bytes);
-        options.window_bytes_max =
-            config.memory.share(shares::PROPOSALS, options.window_bytes_max).max(options.bytes_max);
+        let configuration = Configuration::of_voters(file.len());
+        let configured = config.of_replica();
+        let options = config.memory.within_shares(&configured);
         let in_file = Arc::new(CommonSettings::of_file(&configuration, &options));
         let id = Id::from(number as usize);
         let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };
         let admission = if stays_out { watch::channel(Admission::too_small()).1 } else { pins.admission.subscribe() };
-        let (node, thread) = node::launch(settings, (store, stored), (peers, trace), admission, config)?;
+        let (node, thread) =
+            node::launch(settings, Some(configured), (store, stored), (peers, trace), admission, config)?;
         pins.follow(node.view.clone());
         pins.timeouts.follow(node.vitals());
         let remedy = if M::IS_EMBEDDED { EMBEDDED_WITHOUT_DISK } else { "`kv doctor` says what to do" };
@@ -232,6 +229,7 @@ impl<M: Hosted> Running<M> {
             spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
             spawn(replacement::run(pins.clone(), node.clone())),
             spawn(repair::run(pins.clone(), node.clone())),
+            spawn(config.memory.follow_limit()),
             spawn(slow_disk::run(node.clone(), number)),
             spawn(maintenance::run(node.clone(), config.limits())),
         ];

@@ -250,6 +250,8 @@ impl<M: Traced> Play<M> {
                     let why = format!("{}: the file does not continue the one before: {why}", player.place);
                     self.broken.add(AT_BORDER[3], why);
                 }
+                // A node begins a new file when its memory quota changes its options.
+                life.replica.options = begin.options;
                 return;
             }
             (Some(life), At::Start(stored)) if player.follows => {

@@ -75,8 +75,7 @@ pub(in crate::api) async fn serve(
         return;
     }
     let mut stop = service.stop().clone();
-    let (socket, backlog) =
-        (PacedSocket::new(AnyAuthority::new(stream)), Arc::new(Backlog::new(&client.share.pools.unsent)));
+    let (socket, backlog) = (PacedSocket::new(AnyAuthority::new(stream)), Arc::new(Backlog::new(client.share.pools)));
     let mut windows = Windows::new(service.memory());
     let handshake = Builder::new()
         .max_header_list_size(HEAD_MAX as u32)

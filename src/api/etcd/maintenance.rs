@@ -126,7 +126,7 @@ pub(super) async fn defragment(call: &Call, _: Empty) -> Result<Empty, Status> {
 async fn send_blob(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
     call.note_authorized();
     let in_the_way = || async {
-        let _pending = call.share.pending(call.share.pools.held_max);
+        let _pending = call.share.pending(call.share.pools.held_max());
         tokio::join!(sleep(UNREAD_MAX), until_outdated(call.service(), || call.service().backups.are_at_limit()));
     };
     let sent = within(in_the_way, outbox.send(SnapshotResponse { remaining_bytes, blob: blob.into() })).await;

@@ -4,6 +4,7 @@ use super::inbox::within;
 use super::status::{CLIENT_GONE, Status};
 use crate::api::body::{Body, CHUNK_BYTES};
 use crate::api::listener::{ConnectionActivity, until_given_up};
+use crate::api::shares::Pools;
 use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
@@ -22,39 +23,38 @@ const BORROWED_BYTES_MAX: usize = 256 << 10;
 
 /// Bounds what `h2` keeps for a connection. A client may grant any window, and read nothing.
 pub(super) struct Backlog {
-    shared: &'static Semaphore,
+    shared: &'static Pools,
     free: Semaphore,
     taken: AtomicUsize,
     borrowed: AtomicUsize,
 }
 
 impl Backlog {
-    pub(super) fn new(shared: &'static Semaphore) -> Backlog {
+    pub(super) fn new(shared: &'static Pools) -> Backlog {
         Backlog { shared, free: Semaphore::new(OWN_BYTES), taken: AtomicUsize::new(0), borrowed: AtomicUsize::new(0) }
     }
 
     /// Takes room for `bytes`, or for fewer, and returns for how many.
     async fn take(&self, bytes: usize) -> usize {
-        let (permit, count) = if let Ok(permit) = self.free.try_acquire_many(bytes as u32) {
-            (permit, &self.taken)
-        } else if self.borrowed.load(Relaxed) + bytes <= BORROWED_BYTES_MAX
-            && let Ok(permit) = self.shared.try_acquire_many(bytes as u32)
-        {
-            (permit, &self.borrowed)
+        let permit = if let Ok(permit) = self.free.try_acquire_many(bytes as u32) {
+            permit
+        } else if self.borrowed.load(Relaxed) + bytes <= BORROWED_BYTES_MAX && self.shared.borrow_unsent(bytes) {
+            self.borrowed.fetch_add(bytes, Relaxed);
+            return bytes;
         } else {
             let permit = Box::pin(self.free.acquire_many(bytes.min(OWN_BYTES) as u32)).await;
-            (permit.expect("the semaphore is never closed"), &self.taken)
+            permit.expect("the semaphore is never closed")
         };
         let bytes = permit.num_permits();
         permit.forget();
-        count.fetch_add(bytes, Relaxed);
+        self.taken.fetch_add(bytes, Relaxed);
         bytes
     }
 
     /// Call this when `h2` has written all that it has.
     pub(super) fn clear(&self) {
         self.free.add_permits(self.taken.swap(0, Relaxed));
-        self.shared.add_permits(self.borrowed.swap(0, Relaxed));
+        self.shared.return_unsent(self.borrowed.swap(0, Relaxed));
     }
 }
 

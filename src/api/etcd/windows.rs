@@ -50,13 +50,14 @@ impl Windows {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
+        let permits = || share.pools.window_permits(self.wide);
         if share.take_largest_upload() >= self.narrow as usize {
             let kept = self.permit.take().map(|(permit, _)| permit);
-            let permit = kept.or_else(|| share.pools.wide_windows.try_acquire_many(self.wide).ok());
+            let permit = kept.or_else(|| share.pools.wide_windows.try_acquire_many(permits()).ok());
             self.permit = permit.map(|permit| (permit, Box::pin(sleep(WIDE_TIME))));
         }
         self.permit.take_if(|(_, end)| {
-            if end.as_mut().poll(cx).is_ready() && share.pools.wide_windows.available_permits() >= self.wide as usize {
+            if end.as_mut().poll(cx).is_ready() && share.pools.wide_windows.available_permits() >= permits() as usize {
                 end.set(sleep(WIDE_TIME));
             }
             end.as_mut().poll(cx).is_ready()

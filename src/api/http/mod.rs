@@ -56,31 +56,28 @@ pub(super) use routes::counted;
 pub use routes::{ROUTES, Route};
 
 use super::listener;
+use crate::service::permits::ConnectionLimit;
 use paxos_runtime::addresses::Listeners;
 use std::sync::Arc;
 
 /// Serves clients until the node is to stop. Then it accepts no more connections, and returns when
 /// the open requests are answered.
-pub async fn serve(mut service: Service, listeners: impl Into<Listeners>, connections_max: usize) {
-    // Each watch keeps a connection, and other requests need some, too.
-    service.watches.limit_connections(connections_max - connections_max / 4);
+pub async fn serve(service: Service, listeners: impl Into<Listeners>, connections_max: usize) {
+    serve_within(service, listeners.into(), ConnectionLimit::fixed(connections_max)).await;
+}
+
+/// The same with a `limit` that may follow the memory quota.
+pub(crate) async fn serve_within(mut service: Service, listeners: Listeners, limit: ConnectionLimit) {
+    service.watches.limit_connections(limit);
     let routes = routes::routes(service.clone());
     let etcd = Arc::new(service.clone());
     let api = move |connection| connection::serve(routes.clone(), etcd.clone(), connection);
-    let listeners = listeners.into();
     let listen = async {
         service.until_open().await;
         // Such a node closes HTTP/2 to send gRPC elsewhere, but probes and scrapes must reach it.
         let is_excluded = || service.monitor.is_excluded();
-        listener::serve(
-            listeners,
-            (connections_max, service.memory()),
-            service.tls(),
-            is_excluded,
-            service.stop().clone(),
-            api,
-        )
-        .await;
+        listener::serve(listeners, (limit, service.memory()), service.tls(), is_excluded, service.stop().clone(), api)
+            .await;
     };
     tokio::select! {
         () = listen => {}

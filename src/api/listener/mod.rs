@@ -16,6 +16,7 @@ pub(super) use rewound::Rewound;
 pub(super) use stalls::Lasting;
 
 use crate::api::shares::Pools;
+use crate::service::permits::{ConnectionLimit, ConnectionPermits};
 use client_socket::{ClientSocket, WriteTimeout};
 use eviction::{OpenConnections, Registered};
 use paxos_runtime::addresses::Listeners;
@@ -77,13 +78,13 @@ pub(super) struct Connection {
 /// all open ones have ended.
 pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     listeners: Listeners,
-    (connections_max, memory): (usize, Gauge),
+    (limit, memory): (ConnectionLimit, Gauge),
     tls: Option<Arc<Tls>>,
     prefers_http1: impl Fn() -> bool,
     mut stop: watch::Receiver<bool>,
     api: impl Fn(Connection) -> F + Clone + Send + 'static,
 ) {
-    let free = Arc::new(Semaphore::new(connections_max));
+    let permits = ConnectionPermits::new();
     let free_beyond = Arc::new(Semaphore::new(BEYOND_MAX));
     let open = OpenConnections::new(Pools::of(memory), Instant::now());
     let mut background = JoinSet::new();
@@ -114,6 +115,8 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             registered: open.register(address.ip()),
         };
         let api = api.clone();
+        let connections_max = limit.current();
+        let free = permits.free_under(connections_max);
         if let Ok(permit) = free.clone().try_acquire_owned() {
             tokio::spawn(accepted.serve_within(permit, api));
             continue;
@@ -128,7 +131,8 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             let _ = task.await;
         }
         if let Ok(beyond) = free_beyond.clone().try_acquire_owned() {
-            let (free, evicts, activity) = (free.clone(), open.evict(), accepted.registered.activity.clone());
+            let evicts = open.evict();
+            let activity = accepted.registered.activity.clone();
             let task = tokio::spawn(async move {
                 let permit = if evicts { timeout(EVICTION_TIMEOUT, free.acquire_owned()).await.ok() } else { None };
                 if let Some(Ok(permit)) = permit {
@@ -145,9 +149,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
         }
     }
     drop(listeners);
-    // All permits are free again when the last connection has ended.
-    let all = u32::try_from(connections_max).expect("the configuration bounds it");
-    let _ = free.acquire_many(all).await;
+    permits.until_all_free().await;
 }
 
 /// Lets stalled clients yield whenever memory is short. Never returns.

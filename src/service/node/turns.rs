@@ -4,6 +4,7 @@
 //! deadline, none would have time left to finish. So it waits for only a part of its time. A write
 //! with a sliding deadline waits for all of it, and the loop cuts the queue if it keeps growing.
 
+use crate::service::permits::{ALL_PERMITS, permits_for};
 use crate::service::request::Error;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::shares;
@@ -26,7 +27,7 @@ pub(crate) struct Turns {
     requests: Semaphore,
     reads: Semaphore,
     bytes: Semaphore,
-    bytes_max: usize,
+    memory: Gauge,
 }
 
 /// The turn of one request, until it is dropped.
@@ -34,12 +35,11 @@ pub(crate) type Turn<'a> = (SemaphorePermit<'a>, Option<SemaphorePermit<'a>>);
 
 impl Turns {
     pub(super) fn new(memory: Gauge) -> Turns {
-        let bytes_max = memory.share(shares::QUEUED_WRITES, BYTES_MAX);
         Turns {
             requests: Semaphore::new(ALL_TURNS),
             reads: Semaphore::new(READS_MAX),
-            bytes: Semaphore::new(bytes_max),
-            bytes_max,
+            bytes: Semaphore::new(ALL_PERMITS),
+            memory,
         }
     }
 }
@@ -72,7 +72,7 @@ impl Turns {
 
     /// The permits of `self.bytes` that a write of `bytes` needs, if it is large.
     fn large(&self, bytes: usize) -> Option<u32> {
-        (bytes > SMALL_BYTES).then(|| bytes.min(self.bytes_max) as u32)
+        (bytes > SMALL_BYTES).then(|| permits_for(bytes, self.memory.share(shares::QUEUED_WRITES, BYTES_MAX)))
     }
 
     /// The turn of a write of `bytes`, if it need not wait.

@@ -2,6 +2,7 @@
 
 use super::calls::Store;
 use crate::service::level::result_of_read;
+use crate::service::permits::{ALL_PERMITS, permits_for};
 use crate::service::request::{AtRevision, Context, Error, Rejection};
 use paxos_model::mvcc::{self, Listing, Read, Record, Response, Returned, Txn, TxnResponse};
 use paxos_runtime::memory::Gauge;
@@ -18,15 +19,13 @@ pub(crate) const PAGE_VISITS: usize = 128;
 
 /// The memory for records that are sorted.
 struct Sorting {
-    kib: usize,
-    free_kib: Semaphore,
+    free: Semaphore,
     /// Has a receiver for each request that waits for it.
     waiting: watch::Sender<()>,
 }
 
 fn sorting(memory: Gauge) -> &'static Sorting {
-    let kib = (sorted_bytes_max(memory) >> 11) as usize;
-    memory.pool(|| Sorting { kib, free_kib: Semaphore::new(kib), waiting: watch::Sender::default() })
+    memory.pool(|| Sorting { free: Semaphore::new(ALL_PERMITS), waiting: watch::Sender::default() })
 }
 
 /// The most memory for sorting the records of one answer.
@@ -184,7 +183,7 @@ impl Store {
 
     /// Sorts those of `listings` that are not in the order of their keys, once there is memory.
     async fn sorted(&self, context: &Context<'_>, mut listings: Vec<Listing>, bytes_max: u64) -> Result<Stored, Error> {
-        let Sorting { kib: all, free_kib: free, waiting } = sorting(self.node.memory());
+        let Sorting { free, waiting } = sorting(self.node.memory());
         let bytes = listings.iter().map(Listing::sort_bytes).sum::<usize>();
         if bytes == 0 {
             return Ok(Stored::of(listings, None));
@@ -193,13 +192,15 @@ impl Store {
             return Err(mvcc::Error::ReplyTooLarge(bytes_max).into());
         }
         // The first few of many keys need not wait for a client that wants all.
-        let kib = if bytes <= 2 * FEW_VISITS * size_of::<Record>() { 0 } else { (bytes >> 10).min(*all) };
+        let is_small = bytes <= 2 * FEW_VISITS * size_of::<Record>();
+        let share = sorted_bytes_max(self.node.memory()) as usize / 2;
+        let permits = if is_small { 0 } else { permits_for(bytes, share) };
         let late = |_| Error::read_failed("other sorted listings have the memory");
-        let memory = match kib {
+        let memory = match permits {
             0 => None,
             _ => {
                 let _waits = waiting.subscribe();
-                timeout_at(context.limit(), free.acquire_many(kib as u32)).await.map_err(late)?.ok()
+                timeout_at(context.limit(), free.acquire_many(permits)).await.map_err(late)?.ok()
             }
         };
         let sort = move |_: &_, _: &_| {

@@ -7,13 +7,14 @@ use super::streams::{Notifier, Streams, Watcher};
 use crate::service::auth::Authorizer;
 use crate::service::level::Gate;
 use crate::service::node::{Node, State};
+use crate::service::permits::{ConnectionLimit, ConnectionPermits};
 use crate::service::request::{AtRevision, Context, Error, Key, Rejection, Unavailable};
 use crate::service::store::{Found, Store};
 use paxos_model::mvcc::{self, KeyRange, Range, Read, Required, Revision};
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
@@ -29,32 +30,31 @@ pub(crate) struct Watches {
     /// The keys that requests wait for.
     keys: Arc<KeyWatches>,
     expiring: watch::Sender<Revision>,
-    /// How many requests may keep a connection for any time, in all APIs together.
-    connections_max: usize,
-    /// One permit for each of them.
-    connections: Arc<Semaphore>,
+    connection_limit: ConnectionLimit,
+    /// One permit for each request that may keep a connection for any time, in all APIs together.
+    connections: Arc<ConnectionPermits>,
 }
 
 impl Watches {
     /// No request may keep a connection until [`Watches::limit_connections`] allows it.
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<Gate>, store: Arc<Store>) -> Watches {
-        let (streams, keys, connections) = (Arc::default(), Arc::default(), Arc::new(Semaphore::new(0)));
         Watches {
             node,
             auth,
             gate,
             store,
-            streams,
-            keys,
+            streams: Arc::default(),
+            keys: Arc::default(),
             expiring: watch::Sender::default(),
-            connections_max: 0,
-            connections,
+            connection_limit: ConnectionLimit::fixed(0),
+            connections: Arc::new(ConnectionPermits::new()),
         }
     }
 
-    /// Lets `most` requests keep a connection, counted over this value and its later clones.
-    pub(crate) fn limit_connections(&mut self, most: usize) {
-        (self.connections_max, self.connections) = (most, Arc::new(Semaphore::new(most)));
+    /// Lets requests keep 3/4 of the `limit`, counted over this value and its later clones.
+    pub(crate) fn limit_connections(&mut self, limit: ConnectionLimit) {
+        self.connection_limit = limit;
+        self.connections = Arc::new(ConnectionPermits::new());
     }
 
     /// Starts the tasks that wake the watchers. Each kind has a task of its own, since comparing
@@ -153,9 +153,10 @@ impl Watches {
 
     /// Lets a request keep its connection for any time, unless too few would be left for others.
     pub(crate) fn keep_connection(&self) -> Result<OwnedSemaphorePermit, Error> {
-        let most = self.connections_max;
+        let all = self.connection_limit.current();
+        let most = all - all / 4;
         let why =
             || format!("the node has {most} watches, as many as it takes: ask another one, or raise connections_max");
-        self.connections.clone().try_acquire_owned().map_err(|_| Unavailable::Busy.because(why()))
+        self.connections.free_under(most).try_acquire_owned().map_err(|_| Unavailable::Busy.because(why()))
     }
 }

@@ -13,6 +13,7 @@ mod maintenance;
 mod memory;
 mod odd_member;
 mod proxies;
+mod resize;
 mod roles;
 mod streams;
 pub(crate) mod swap;

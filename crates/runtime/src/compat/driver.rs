@@ -133,5 +133,5 @@ pub fn start<M: Hosted, S: Store<M>>(
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
     let stored = store.load().map_err(|error| error.to_string())?;
     let admission = watch::channel(Default::default()).1;
-    node::launch(settings, (Box::new(store), stored), (peers, trace), admission, &Options::default())
+    node::launch(settings, None, (Box::new(store), stored), (peers, trace), admission, &Options::default())
 }

@@ -2,16 +2,19 @@
 //!
 //! What counts is what the kernel counts: the anonymous pages of the process. A program that wants
 //! the quota kept calls [`Gauge::measure`] often. Queues and buffers are sized by the quota in any
-//! case: see [`shares`].
+//! case: see [`shares`]. The quota changes with the limit of the cgroup, so keep no copy of it.
 //!
 //! The data can outgrow the quota of a node that has less memory than a quorum. Such a node goes on
 //! while it has headroom, and then stays out of its cluster. To its peers that is a lost message or
 //! a node that is down, so only progress depends on this module.
 
+mod limits;
 pub mod shares;
 
 use crate::platform;
 use crate::util::mutex::Mutex;
+use crossbeam_utils::atomic::AtomicCell;
+use limits::{Limits, Sources};
 use rlimit::Resource;
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -28,8 +31,6 @@ const LOAD_STEP_BYTES: usize = 256 << 10;
 /// How often the largest request is in memory beyond what the pressure has seen: as a body, a
 /// message, a record and a page, and for a few requests at once.
 pub(crate) const COPIES: u64 = 12;
-/// The default quota leaves at least this much of a machine to other programs.
-const SYSTEM_BYTES: u64 = 384 << 20;
 /// The memory that the deletion of a short key takes until the history is trimmed, in bytes.
 pub const DELETION_BYTES: u64 = 512;
 
@@ -86,10 +87,10 @@ pub struct Gauge(&'static Shared);
 
 #[derive(Debug, Default)]
 struct Shared {
-    quota: u64,
-    /// Where the system ends the process, if the quota was not set.
-    ceiling: u64,
-    resident_max: u64,
+    limits: AtomicCell<Limits>,
+    sources: Mutex<Sources>,
+    /// Held by the task that reads the limit of the cgroup.
+    follower: tokio::sync::Mutex<()>,
     is_enforced: AtomicBool,
     reserved: AtomicU64,
     /// The size of the largest request or message lately. It fades with each measurement.
@@ -112,22 +113,14 @@ impl std::panic::RefUnwindSafe for Shared {}
 impl Gauge {
     /// The default `quota` is 3/4 of the limit of the process, or else 4/5 of the machine.
     pub fn new(quota: Option<u64>) -> Gauge {
-        let (machine, of_group) = (platform::machine_memory().unwrap_or(16 << 30), platform::cgroup_memory());
-        // This limit also counts pages that are mapped and unused.
-        let of_data = Resource::DATA.get().ok().map(|(soft, _)| soft / 3 * 2);
-        let (quota, ceiling) = match (quota, of_group.into_iter().chain(of_data).min()) {
-            (Some(quota), _) => (quota, quota),
-            // The rest is for the program's code, sockets, and pages on their way to the disk.
-            (None, Some(limit)) if limit < machine => (limit / 4 * 3, limit),
-            _ => (machine.saturating_sub(SYSTEM_BYTES).clamp(machine / 4, machine / 5 * 4), machine),
-        };
-        let resident_max = of_group.unwrap_or(machine).min(machine);
-        Gauge(Box::leak(Box::new(Shared { quota, ceiling, resident_max, ..Shared::default() })))
+        let sources = Sources::read(quota);
+        let limits = AtomicCell::new(sources.limits());
+        Gauge(Box::leak(Box::new(Shared { limits, sources: Mutex::new(sources), ..Shared::default() })))
     }
 
     /// The quota in bytes.
     pub fn quota(self) -> u64 {
-        self.0.quota
+        self.0.limits.load().quota
     }
 
     /// The one pool of type `T` that all nodes with this gauge share.
@@ -144,25 +137,32 @@ impl Gauge {
     /// not, only a quota that was set holds. Returns the quota if it holds.
     pub(crate) fn enforce(self, is_new_store: bool) -> Option<u64> {
         self.0.is_enforced.store(is_new_store, Relaxed);
-        Some(self.quota()).filter(|quota| *quota == self.limit())
+        let limits = self.0.limits.load();
+        Some(limits.quota).filter(|quota| *quota == self.limit_under(limits))
     }
 
     /// The bytes that the process may use.
     pub fn limit(self) -> u64 {
+        self.limit_under(self.0.limits.load())
+    }
+
+    fn limit_under(self, Limits { quota, ceiling, .. }: Limits) -> u64 {
         // The system counts more than `used` does, and ends the process without a word.
-        let most = self.0.ceiling.saturating_sub((self.0.ceiling / 16).max(48 << 20));
-        if self.0.is_enforced.load(Relaxed) { self.quota() } else { self.quota().max(most) }
+        let most = ceiling.saturating_sub((ceiling / 16).max(48 << 20));
+        if self.0.is_enforced.load(Relaxed) { quota } else { quota.max(most) }
     }
 
     /// The bytes that the process can take before the system may end it.
     pub fn left(self) -> u64 {
-        self.0.ceiling.saturating_sub(used().unwrap_or(0) + (self.0.ceiling / 10).min(24 << 20))
+        let ceiling = self.0.limits.load().ceiling;
+        ceiling.saturating_sub(used().unwrap_or(0) + (ceiling / 10).min(24 << 20))
     }
 
     /// The bytes that are left below the nearest limit of the system, and that limit.
     fn below_system(self) -> (u64, u64) {
         let (used, mapped) = platform::process_memory().map_or((0, 0), |memory| (memory.anonymous, memory.data));
-        let (used_max, mapped_max) = (self.0.resident_max, Resource::DATA.get().map_or(u64::MAX, |(soft, _)| soft));
+        let used_max = self.system_limit();
+        let mapped_max = Resource::DATA.get().map_or(u64::MAX, |(soft, _)| soft);
         (used_max.saturating_sub(used), used_max).min((mapped_max.saturating_sub(mapped), mapped_max))
     }
 
@@ -217,7 +217,8 @@ impl Gauge {
 
     /// Whether the system is about to end the process, or it is at a quota that was set.
     pub(crate) fn is_at_last_limit(self) -> bool {
-        self.pressure() == Pressure::Exhausted && used().is_some_and(|used| used / 15 >= self.0.ceiling / 16)
+        self.pressure() == Pressure::Exhausted
+            && used().is_some_and(|used| used / 15 >= self.0.limits.load().ceiling / 16)
     }
 
     /// Whether the process can take `bytes`, and keep so many `halves` of the margin.
@@ -246,7 +247,7 @@ impl Gauge {
         }
     }
 
-    /// Whether a store did not fit. No other one is loaded then.
+    /// Whether a store did not fit. No other one is loaded then: see [`Gauge::allow_load_above`].
     pub(crate) fn has_refused_load(self) -> bool {
         self.0.has_refused_load.load(Relaxed)
     }

@@ -5,6 +5,8 @@
 //! The shares of the data and the history depend on the keys, so the model computes them: see
 //! [`Footprint`](paxos_model::mvcc::Footprint).
 
+use paxos_model::replica::Options;
+
 /// A fraction of the quota.
 #[derive(Clone, Copy, Debug)]
 pub struct Share {
@@ -12,9 +14,20 @@ pub struct Share {
 }
 
 impl super::Gauge {
-    /// The size of `share` in bytes, up to the `most` that its user has a use for.
+    /// The size of `share` in bytes, up to the `most` that its user has a use for. It changes
+    /// with the quota.
     pub fn share(self, share: Share, most: usize) -> usize {
         usize::try_from(self.quota() / share.divisor).map_or(most, |bytes| bytes.min(most))
+    }
+
+    /// The `configured` options of a replica, with the log and the proposals within their shares.
+    pub(crate) fn within_shares(self, configured: &Options) -> Options {
+        Options {
+            tail_bytes: self.share(LOG_TAIL, configured.tail_bytes),
+            kept_bytes: self.share(KEPT_LOG, configured.kept_bytes),
+            window_bytes_max: self.share(PROPOSALS, configured.window_bytes_max).max(configured.bytes_max),
+            ..configured.clone()
+        }
     }
 }
 

@@ -66,12 +66,15 @@ pub(super) struct EventLoop<M: Hosted> {
     kept_log: KeptLog,
     disagreement: differing_state::Disagreement<M>,
     options: Options,
+    /// The options before the memory quota has limited them. `None` if it does not.
+    configured: Option<Options>,
 }
 
 impl<M: Hosted> EventLoop<M> {
     pub(super) fn new(
         (driver, router): (ReplicaDriver<M>, Arc<OutputRouter<M>>),
         Settings { id, configuration, options, .. }: &Settings,
+        configured: Option<Options>,
         (inbox, publish, signals): (Inbox<M>, Publishers<M>, Arc<Signals>),
         (jobs, completions): (Sender<Job<M>>, Receiver<Completion<M>>),
     ) -> Self {
@@ -98,6 +101,7 @@ impl<M: Hosted> EventLoop<M> {
             kept_log: KeptLog::default(),
             disagreement: Default::default(),
             options: options.clone(),
+            configured,
         };
         new.follow_admission();
         new
@@ -186,6 +190,7 @@ impl<M: Hosted> EventLoop<M> {
         self.driver.set_pressure(pressure);
         if now >= self.memory_due {
             self.memory_due = now + if pressure == Pressure::Tight { TIGHT_INTERVAL } else { CHECK_INTERVAL };
+            self.follow_quota();
             self.memory_guard.follow(&self.signals.stays_out, now);
             let has_long_log =
                 M::IS_EMBEDDED && !M::IS_BUILT_IN && self.kept_log.is_due(self.driver.state(), &self.options, now);
@@ -193,6 +198,15 @@ impl<M: Hosted> EventLoop<M> {
             if has_long_log || pressure >= Pressure::Tight || self.stale_snapshot.is_due(self.driver.state(), now) {
                 self.driver.free_log();
             }
+        }
+    }
+
+    fn follow_quota(&mut self) {
+        let Some(configured) = &self.configured else { return };
+        let options = self.router.memory.within_shares(configured);
+        if options != self.options {
+            self.driver.set_options(&options);
+            self.options = options;
         }
     }
 

@@ -19,6 +19,7 @@ use crate::storage::Store;
 use crate::telemetry::group;
 use crate::telemetry::trace::Trace;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
+use paxos_model::replica;
 use paxos_model::replica::configuration::Configurations;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, PoisonError, Weak};
@@ -32,8 +33,11 @@ const IDLE: Duration = Duration::from_millis(500);
 type Launched<M, E> = (NodeHandle<M>, JoinHandle<Result<(), E>>);
 
 /// Starts a node on a `store` that holds `stored`. `admission` says how far the node takes part.
+///
+/// With `configured`, the replica runs with as much of these options as the memory quota allows.
 pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     settings: Settings,
+    configured: Option<replica::Options>,
     (mut store, stored): (Box<dyn Store<M>>, Option<StoredOf<M>>),
     (peers, trace): (Arc<dyn Peers<M>>, Option<Trace<M>>),
     admission: watch::Receiver<Admission>,
@@ -63,6 +67,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
         *lock() = Some(EventLoop::new(
             (driver, router),
             &settings,
+            configured,
             (inbox, publish, shared.signals.clone()),
             (jobs, completions),
         ));

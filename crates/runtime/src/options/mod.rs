@@ -441,8 +441,7 @@ impl Options {
 
     /// The thresholds of the journal, and the memory for loading the store.
     pub(crate) fn of_storage(&self) -> (storage::Limits, Gauge) {
-        let mut limits = if self.has_small_journal { storage::Limits::SMALL } else { storage::Limits::SHIPPED };
-        limits.ring_max = limits.ring_max.min(self.memory.journal_bytes_max());
+        let limits = if self.has_small_journal { storage::Limits::SMALL } else { storage::Limits::SHIPPED };
         (limits, self.memory)
     }
 

@@ -42,6 +42,9 @@ pub struct Serving {
     pub kept: Option<Kept>,
     /// The size from which it is to refuse values, if the operator has named one.
     pub quota_bytes: Option<u64>,
+    /// How many nodes divide the memory for connections. `None` if `connections_max` holds whatever
+    /// the memory quota is.
+    pub nodes_sharing_connections: Option<usize>,
 }
 
 impl Serving {

@@ -23,7 +23,7 @@ compile_error!("a node runs only on Linux and macOS");
 pub(crate) use system::files::{
     DSYNC_IS_DURABLE, allocate, clone_file, copies_on_write, evict, network_file_system, open_uncached,
 };
-pub(crate) use system::memory::{cgroup_memory, machine_memory, process_memory};
+pub(crate) use system::memory::{cgroup_limits, machine_memory, process_memory};
 pub use system::memory::{disable_huge_pages, trim_c_heap};
 pub(crate) use system::process::process_statistics;
 pub use system::process::{adopt_orphans, boot_id, children, kill_with_parent};

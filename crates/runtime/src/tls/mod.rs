@@ -52,7 +52,7 @@ pub use {
     client_certificate::ClientCertificate, names::Holder, paxos_certificates::tls_errors::of_io, secured::Secured,
 };
 
-use crate::memory::shares;
+use crate::memory::{Gauge, shares};
 use crate::options::{Options, TlsMode, TlsOptions, TlsRules, split};
 use crate::telemetry::{group, log_throttle, metrics};
 use crate::util::mutex::Mutex;
@@ -109,8 +109,8 @@ pub enum Welcomed<S> {
 pub struct Tls {
     /// For metrics, since any thread may reload the files.
     group: Option<Arc<str>>,
-    /// Each client that reads nothing keeps this much.
-    buffer_bytes: usize,
+    /// Sizes the buffers of connections.
+    memory: Option<Gauge>,
     options: TlsOptions,
     node: Node,
     present: watch::Sender<Arc<Material>>,
@@ -129,6 +129,12 @@ impl fmt::Debug for Tls {
 }
 
 impl Tls {
+    /// Each client that reads nothing keeps this much.
+    fn buffer_bytes(&self) -> usize {
+        let most = 64 << 10;
+        self.memory.map_or(most, |memory| memory.share(shares::TLS_BUFFER, most).max(17 << 10))
+    }
+
     /// Reads the files that `options` name. An error begins with the option that is wrong.
     pub(crate) fn open(options: &TlsOptions, node: Node) -> Result<Tls, String> {
         let options = options.of_node(node.number);
@@ -140,7 +146,7 @@ impl Tls {
         }
         Ok(Tls {
             group: group::current(),
-            buffer_bytes: 64 << 10,
+            memory: None,
             options,
             node,
             present: watch::Sender::new(Arc::new(present)),
@@ -218,7 +224,7 @@ impl Tls {
     pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<Secured<TcpStream>, String> {
         let config = self.present().of_peers.clone();
         let from = stream.peer_addr().map_err(|error| of_io(&error))?.ip();
-        match accept(stream, self.peers(), config, self.buffer_bytes).await.map_err(|error| of_io(&error))? {
+        match accept(stream, self.peers(), config, self.buffer_bytes()).await.map_err(|error| of_io(&error))? {
             Welcomed::Secured(stream) => {
                 let chain = stream.certificates().unwrap_or_default();
                 if self.rules().is_like_etcd && !self.rules().takes_any_host {
@@ -241,7 +247,7 @@ impl Tls {
         if prefers_http1 {
             Arc::make_mut(&mut config).alpn_protocols.reverse();
         }
-        let welcomed = accept(stream, self.clients(), Some(config), self.buffer_bytes).await?;
+        let welcomed = accept(stream, self.clients(), Some(config), self.buffer_bytes()).await?;
         if let Welcomed::Secured(stream) = &welcomed {
             let chain = stream.certificates().unwrap_or_default();
             self.check_caller(chain).await.map_err(io::Error::other)?;
@@ -385,11 +391,7 @@ pub fn open(
 ) -> Result<Tls, String> {
     let host = split(address).map_or("", |(host, _)| host).to_owned();
     let tls = Tls::open(options, Node { cluster: config.cluster.clone(), number, host, rules })?;
-    Ok(Tls {
-        group: group::current(),
-        buffer_bytes: config.memory.share(shares::TLS_BUFFER, tls.buffer_bytes).max(17 << 10),
-        ..tls
-    })
+    Ok(Tls { group: group::current(), memory: Some(config.memory), ..tls })
 }
 
 /// Fails if node `number` at `address` could not start with the certificates of `config`.

@@ -309,6 +309,16 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.pressure = pressure;
     }
 
+    /// Goes on with `options`, which differ only in how many bytes the replica keeps and proposes.
+    /// A restart may change those as well, so safety does not depend on them.
+    pub(super) fn set_options(&mut self, options: &Options) {
+        self.replica.options = options.clone();
+        self.flow.iter_mut().for_each(|flow| flow.set_options(options));
+        if let Some(trace) = self.router.trace() {
+            trace.change_options(options, self.state());
+        }
+    }
+
     fn publish_intake(&mut self) {
         let intake = M::intake(self.applied());
         if std::mem::replace(&mut self.intake, intake) != intake {

@@ -306,6 +306,10 @@ impl<M: Hosted> FlowControl<M> {
         (&self.conditions, self.route.next_hop)
     }
 
+    pub(super) fn set_options(&mut self, options: &Options) {
+        self.conditions.options = options.clone();
+    }
+
     /// Call this when the replica starts again from its store, and numbers its requests anew.
     pub(super) fn restart(&mut self) {
         self.route = Route::default();

@@ -1,31 +1,35 @@
 //! The memory of the machine and of this process.
 
 use crate::platform::ProcessMemory;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-fn number_in(file: &Path) -> Option<u64> {
-    std::fs::read_to_string(file).ok()?.trim().parse().ok()
+/// The limit in one file of a control group. No limit is `u64::MAX`.
+fn limit_in(file: &Path) -> Option<u64> {
+    let text = std::fs::read_to_string(file).ok()?;
+    let limit = if file.ends_with("memory.stat") {
+        // In version 1 of cgroups, the limit that the groups above set, even if they are hidden.
+        text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "))?
+    } else {
+        &text
+    };
+    match limit.trim() {
+        "max" => Some(u64::MAX),
+        number => number.parse().ok(),
+    }
 }
 
-/// In version 1 of cgroups, the limit that the groups above set, even if they are hidden.
-fn inherited_limit(group: &Path) -> Option<u64> {
-    let text = std::fs::read_to_string(group.join("memory.stat")).ok()?;
-    text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.trim().parse().ok())
-}
-
-/// The least limit of the control groups that `listed` names, and of those above them.
-fn of_cgroups(root: &Path, listed: &str) -> Option<u64> {
+/// The limits of the control groups that `listed` names, and of those above them.
+fn of_cgroups(root: &Path, listed: &str) -> Vec<(PathBuf, Option<u64>)> {
     let groups = listed.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let groups = groups.filter(|(names, _)| names.is_empty() || names.split(',').any(|name| name == "memory"));
-    let limits = groups.flat_map(|(names, path)| {
+    let files = groups.flat_map(|(names, path)| {
         // A container may see its own group as the root.
         let folders = Path::new(path.trim_start_matches('/')).ancestors().map(move |it| root.join(names).join(it));
         folders.flat_map(|folder| {
-            let own = ["memory.max", "memory.high", "memory.limit_in_bytes"].map(|name| number_in(&folder.join(name)));
-            own.into_iter().chain([inherited_limit(&folder)])
+            ["memory.max", "memory.high", "memory.limit_in_bytes", "memory.stat"].map(|name| folder.join(name))
         })
     });
-    limits.flatten().min()
+    files.map(|file| (file.clone(), limit_in(&file))).collect()
 }
 
 /// The memory of the machine, in bytes.
@@ -35,9 +39,9 @@ pub(crate) fn machine_memory() -> Option<u64> {
     Some(kib << 10)
 }
 
-/// The limit of this process's control group, in bytes.
-pub(crate) fn cgroup_memory() -> Option<u64> {
-    of_cgroups(Path::new("/sys/fs/cgroup"), &std::fs::read_to_string("/proc/self/cgroup").ok()?)
+/// Each file that may limit the memory of this process, with its limit in bytes if it can be read.
+pub(crate) fn cgroup_limits() -> Vec<(PathBuf, Option<u64>)> {
+    of_cgroups(Path::new("/sys/fs/cgroup"), &std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default())
 }
 
 pub(crate) fn process_memory() -> Option<ProcessMemory> {
@@ -84,8 +88,10 @@ mod tests {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(file, text).unwrap();
         }
-        assert_eq!(of_cgroups(root.path(), "4:memory:/task\n"), Some(400));
+        let least = |listed| of_cgroups(root.path(), listed).into_iter().filter_map(|(_, limit)| limit).min();
+        assert_eq!(least("4:memory:/task\n"), Some(400));
         let found = ["0::/a/b\n", "0::/a/c\n", "0::/\n", "3:cpu:/\n2:memory:/docker/unseen\n", ""];
-        assert_eq!(found.map(|listed| of_cgroups(root.path(), listed)), [Some(300), Some(200), None, Some(500), None]);
+        assert_eq!(found.map(least), [Some(300), Some(200), None, Some(500), None]);
+        assert_eq!(limit_in(&root.path().join("a/b/memory.max")), Some(u64::MAX), "no limit is not unreadable");
     }
 }

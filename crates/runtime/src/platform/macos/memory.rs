@@ -4,13 +4,14 @@ use super::process::task_info;
 use super::{checked, sysctl};
 use crate::platform::ProcessMemory;
 use std::mem;
+use std::path::PathBuf;
 
 pub(crate) fn machine_memory() -> Option<u64> {
     sysctl(c"hw.memsize").map(u64::from_ne_bytes)
 }
 
-pub(crate) fn cgroup_memory() -> Option<u64> {
-    None
+pub(crate) fn cgroup_limits() -> Vec<(PathBuf, Option<u64>)> {
+    Vec::new()
 }
 
 /// Uses the physical footprint, which includes compressed pages and excludes clean mapped files.

@@ -190,7 +190,8 @@ impl<M: Hosted> Disk<M> for Files<M> {
 
     fn journal_max(&self) -> usize {
         // In whole MiB, so that a limit that follows the free space causes no small steps.
-        ((self.lmdb.budget.usage().limit / JOURNAL_PART) as usize >> 20 << 20).max(journal::BYTES)
+        let by_space = ((self.lmdb.budget.usage().limit / JOURNAL_PART) as usize >> 20 << 20).max(journal::BYTES);
+        by_space.min(self.lmdb.memory.journal_bytes_max())
     }
 
     fn reserve(&mut self, bytes: usize) -> bool {

@@ -18,7 +18,7 @@ use crate::{MessageOf, StoredOf};
 use files::Files;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::{Replica, State, Timer};
+use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::line::{At, Begin, Line, Outputs, StepLine, Taken, WithInputs, format_of};
 use paxos_model::trace::{Input, OutputOf};
 use serde::Serialize;
@@ -123,6 +123,14 @@ impl<M: Hosted> Trace<M> {
         self.0.lock().step(input, replica, outputs, state);
     }
 
+    /// Records that the replica goes on from `state` with other `options`. Only the first line of a
+    /// file has them.
+    pub(crate) fn change_options(&self, options: &Options, state: &State<M>) {
+        let mut writer = self.0.lock();
+        writer.flush();
+        writer.continue_in_new_file(options, state);
+    }
+
     /// Notes that all saves so far now go to the disk.
     pub(crate) fn hands_over(&self) {
         let mut writer = self.0.lock();
@@ -222,18 +230,17 @@ impl<M: Hosted> Writer<M> {
         if self.buffer.len() >= BUFFER_BYTES || self.files.is_full() {
             self.flush();
         }
-        if self.files.is_full()
-            && let Some(begin) = &self.begin
-        {
-            let after = self.files.latest();
-            let at = At::Middle {
-                step: self.step,
-                sent: self.sent,
-                saved: self.saved.clone(),
-                state: Box::new(state.clone()),
-            };
-            self.open(Begin { file: begin.file + 1, after, at, ..begin.clone() });
+        if self.files.is_full() {
+            self.continue_in_new_file(&replica.options, state);
         }
+    }
+
+    fn continue_in_new_file(&mut self, options: &Options, state: &State<M>) {
+        let Some(begin) = &self.begin else { return };
+        let after = self.files.latest();
+        let at =
+            At::Middle { step: self.step, sent: self.sent, saved: self.saved.clone(), state: Box::new(state.clone()) };
+        self.open(Begin { file: begin.file + 1, after, options: options.clone(), at, ..begin.clone() });
     }
 
     fn line(&mut self, line: &Line<M>) {

@@ -57,7 +57,7 @@ impl Drop for QueuedBytes {
 /// The sending end of the queue to one peer.
 struct PeerQueue {
     sent_bytes: metrics::Counter,
-    bytes_max: usize,
+    memory: Gauge,
     sender: mpsc::Sender<Encoded>,
     queued: Arc<QueuedBytes>,
     writer: Arc<DirectWriter>,
@@ -78,7 +78,7 @@ type Begin = dyn Fn(u64, String, PeerQueueEnd) + Send + Sync;
 /// The queues to all peers, for one transport. Its clones are the same queues.
 #[derive(Clone)]
 pub struct PeerQueues {
-    bytes_max: usize,
+    memory: Gauge,
     /// The number of this node.
     node: u64,
     /// For each peer its queue, and the address to which it leads.
@@ -95,9 +95,8 @@ impl PeerQueues {
         memory: Gauge,
         begin: impl Fn(u64, String, PeerQueueEnd) + Send + Sync + 'static,
     ) -> PeerQueues {
-        let (node, bytes_max) = (book.me.from, memory.share(shares::PEER_QUEUE, QUEUED_BYTES));
-        let queues =
-            PeerQueues { node, bytes_max, queues: Arc::default(), begin: Arc::new(begin), links: Arc::default() };
+        let node = book.me.from;
+        let queues = PeerQueues { node, memory, queues: Arc::default(), begin: Arc::new(begin), links: Arc::default() };
         queues.follow(&book.addresses);
         queues
     }
@@ -114,7 +113,7 @@ impl PeerQueues {
         queues.retain(|id, (address, _)| addresses.get(&number(id)) == Some(address));
         for (node, address) in addresses {
             queues.entry(Id::from(*node as usize)).or_insert_with(|| {
-                let (queue, end) = PeerQueue::new(self.node, *node, self.links.clone(), self.bytes_max);
+                let (queue, end) = PeerQueue::new(self.node, *node, self.links.clone(), self.memory);
                 (self.begin)(*node, address.clone(), end);
                 (address.clone(), queue)
             });
@@ -172,7 +171,7 @@ const URGENT_MAX: usize = 8 * 1024;
 const URGENT_BYTES: usize = 1 << 20;
 
 impl PeerQueue {
-    fn new(node: u64, peer: u64, links: Arc<Links>, bytes_max: usize) -> (PeerQueue, PeerQueueEnd) {
+    fn new(node: u64, peer: u64, links: Arc<Links>, memory: Gauge) -> (PeerQueue, PeerQueueEnd) {
         let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
         let queued = Arc::new(QueuedBytes(0.into(), crate::telemetry::metrics::peer_queue_bytes(node, peer)));
         let writer = Arc::new(DirectWriter::default());
@@ -181,7 +180,7 @@ impl PeerQueue {
         let (queued, writer) = (end.queued.clone(), end.writer.clone());
         let (reached, urgent) = (end.reached.clone(), end.urgent.clone());
         let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
-        (PeerQueue { sent_bytes, bytes_max, sender, queued, writer, reached, urgent }, end)
+        (PeerQueue { sent_bytes, memory, sender, queued, writer, reached, urgent }, end)
     }
 
     /// Writes encoded messages directly to the connection if possible, and queues them otherwise.
@@ -199,11 +198,12 @@ impl PeerQueue {
     }
 
     fn queue(&self, dst: Id, encoded: Encoded) {
-        if !self.queued.add(&encoded, self.bytes_max) {
-            queue_full(dst, self.bytes_max);
+        let bytes_max = self.memory.share(shares::PEER_QUEUE, QUEUED_BYTES);
+        if !self.queued.add(&encoded, bytes_max) {
+            queue_full(dst, bytes_max);
         } else if let Err(TrySendError::Full(message) | TrySendError::Closed(message)) = self.sender.try_send(encoded) {
             self.queued.take(&message);
-            queue_full(dst, self.bytes_max);
+            queue_full(dst, bytes_max);
         }
     }
 }

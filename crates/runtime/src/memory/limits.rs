@@ -1,0 +1,190 @@
+//! Derives the quota from the limits of the system, and follows a limit that changes while the
+//! process runs, as after `docker update` or the resize of a pod.
+//!
+//! Nothing is notified of a change. Whatever depends on the quota asks the [`Gauge`] each time.
+
+use super::{Gauge, used};
+use crate::platform;
+use rlimit::Resource;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+/// The default quota leaves at least this much of a machine to other programs.
+const SYSTEM_BYTES: u64 = 384 << 20;
+/// How often the limit of the cgroup is read. The kernel announces no change of it.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The limits that are in force, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Limits {
+    pub(super) quota: u64,
+    /// Where the system ends the process, if the quota was not set.
+    pub(super) ceiling: u64,
+    /// The limit of the cgroup, or else the memory of the machine.
+    pub(super) resident_max: u64,
+}
+
+/// What the limits are derived from, in bytes.
+#[derive(Debug, Default)]
+pub(super) struct Sources {
+    /// The quota that the operator has set.
+    explicit_quota: Option<u64>,
+    machine: u64,
+    /// What `ulimit -d` allows.
+    data_max: Option<u64>,
+    /// The last limit that was read from each file of the cgroups.
+    cgroups: BTreeMap<PathBuf, u64>,
+}
+
+impl Sources {
+    pub(super) fn read(explicit_quota: Option<u64>) -> Sources {
+        let mut sources = Sources {
+            explicit_quota,
+            machine: platform::machine_memory().unwrap_or(16 << 30),
+            // This limit also counts pages that are mapped and unused.
+            data_max: Resource::DATA.get().ok().map(|(soft, _)| soft / 3 * 2),
+            cgroups: BTreeMap::new(),
+        };
+        sources.update_cgroups(platform::cgroup_limits());
+        sources
+    }
+
+    fn read_again(&mut self) {
+        let before = self.cgroup_limit();
+        self.update_cgroups(platform::cgroup_limits());
+        // LXCFS shows a container's limit as the memory of the machine.
+        if self.cgroup_limit() != before {
+            self.machine = platform::machine_memory().unwrap_or(self.machine);
+        }
+    }
+
+    /// A file that cannot be read keeps its last limit. Otherwise a process that is out of file
+    /// descriptors would take the whole machine for its own.
+    fn update_cgroups(&mut self, files: Vec<(PathBuf, Option<u64>)>) {
+        if files.iter().all(|(_, limit)| limit.is_none()) {
+            return;
+        }
+        let known = files.into_iter().filter_map(|(file, limit)| {
+            let limit = limit.or_else(|| self.cgroups.get(&file).copied())?;
+            Some((file, limit))
+        });
+        self.cgroups = known.collect();
+    }
+
+    fn cgroup_limit(&self) -> Option<u64> {
+        self.cgroups.values().copied().min()
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        let machine = self.machine;
+        let resident_max = self.cgroup_limit().unwrap_or(machine).min(machine);
+        let least = resident_max.min(self.data_max.unwrap_or(u64::MAX));
+        match self.explicit_quota {
+            Some(quota) => Limits { quota, ceiling: quota, resident_max },
+            // The rest is for the program's code, sockets, and pages on their way to the disk.
+            None if least < machine => Limits { quota: least / 4 * 3, ceiling: least, resident_max },
+            None => {
+                let quota = machine.saturating_sub(SYSTEM_BYTES).clamp(machine / 4, machine / 5 * 4);
+                Limits { quota, ceiling: machine, resident_max }
+            }
+        }
+    }
+}
+
+impl Gauge {
+    /// Follows the limit of the cgroup until the task is aborted. Each node runs this, and one of
+    /// them at a time does the work.
+    pub async fn follow_limit(self) {
+        let _only_follower = self.0.follower.lock().await;
+        loop {
+            // The kernel sums up all groups below the one whose statistics are read.
+            let _ = spawn_blocking(move || self.update_limits()).await;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn update_limits(self) {
+        let mut sources = self.0.sources.lock();
+        sources.read_again();
+        let limits = sources.limits();
+        let before = self.0.limits.swap(limits);
+        if limits == before {
+            return;
+        }
+        tracing::info!(
+            previous_limit_mib = before.resident_max >> 20,
+            limit_mib = limits.resident_max >> 20,
+            previous_quota_mib = before.quota >> 20,
+            quota_mib = limits.quota >> 20,
+            "the memory limit has changed"
+        );
+        let allowed = self.limit().min(limits.resident_max);
+        if let Some(used) = used().filter(|used| *used > allowed) {
+            tracing::warn!(
+                used_mib = used >> 20,
+                allowed_mib = allowed >> 20,
+                "this process uses more memory than its new limit allows: raise the limit, or delete keys"
+            );
+        } else if sources.explicit_quota.is_some_and(|quota| quota > limits.resident_max) {
+            tracing::warn!("--memory-max-mib is above the new memory limit: raise the limit, or lower the flag");
+        }
+    }
+
+    /// The limit of the cgroup, or else the memory of the machine, in bytes.
+    pub fn system_limit(self) -> u64 {
+        self.0.limits.load().resident_max
+    }
+
+    /// Waits until the [system's limit](Gauge::system_limit) exceeds `bytes`, at which a store did
+    /// not fit. Then stores may be loaded again.
+    pub async fn allow_load_above(self, bytes: u64) {
+        while self.system_limit() <= bytes {
+            sleep(POLL_INTERVAL).await;
+        }
+        self.0.has_refused_load.store(false, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIB: u64 = 1 << 30;
+
+    fn read(sources: &mut Sources, files: &[(&str, Option<u64>)]) -> Limits {
+        sources.update_cgroups(files.iter().map(|(file, limit)| (file.into(), *limit)).collect());
+        sources.limits()
+    }
+
+    #[test]
+    fn the_quota_follows_the_limit_down_and_up_and_to_another_group() {
+        let mut sources = Sources { machine: 20 * GIB, ..Sources::default() };
+        assert_eq!(read(&mut sources, &[("own", Some(8 * GIB))]).quota, 6 * GIB);
+        assert_eq!(read(&mut sources, &[("own", Some(4 * GIB))]).quota, 3 * GIB);
+        assert_eq!(read(&mut sources, &[("other", Some(12 * GIB))]).quota, 9 * GIB);
+        assert_eq!(read(&mut sources, &[("other", Some(u64::MAX))]).quota, 16 * GIB);
+    }
+
+    #[test]
+    fn a_limit_that_cannot_be_read_stays_in_force() {
+        let mut sources = Sources { machine: 20 * GIB, ..Sources::default() };
+        let first = read(&mut sources, &[("own", Some(4 * GIB)), ("parent", Some(8 * GIB))]);
+        assert_eq!(read(&mut sources, &[("own", None), ("parent", Some(8 * GIB))]), first);
+        assert_eq!(read(&mut sources, &[("own", None), ("parent", None)]), first);
+        assert_eq!(read(&mut sources, &[]), first);
+        assert_eq!(read(&mut sources, &[("own", None), ("parent", Some(2 * GIB))]).ceiling, 2 * GIB);
+    }
+
+    #[test]
+    fn a_quota_that_was_set_stays_and_the_limit_of_the_system_still_counts() {
+        let mut sources = Sources { explicit_quota: Some(2 * GIB), machine: 20 * GIB, ..Sources::default() };
+        for resident_max in [8 * GIB, GIB] {
+            let limits = read(&mut sources, &[("own", Some(resident_max))]);
+            assert_eq!(limits, Limits { quota: 2 * GIB, ceiling: 2 * GIB, resident_max });
+        }
+    }
+}

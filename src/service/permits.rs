@@ -1,0 +1,114 @@
+//! Semaphores for limits that change with the memory quota.
+//!
+//! - Bytes are taken as a fraction of a fixed number of permits ([`permits_for`]). So a request
+//!   that waits while the limit falls never needs more permits than there are.
+//! - A connection may last for days, and would keep its old fraction. So each takes one permit, and
+//!   the number of permits changes ([`ConnectionPermits`]).
+
+use paxos_runtime::memory::{Gauge, shares};
+use paxos_runtime::options::Options;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::Semaphore;
+
+/// The size of a semaphore whose permits are taken with [`permits_for`].
+pub(crate) const ALL_PERMITS: usize = 1 << 28;
+/// About what an idle connection takes of memory, in bytes.
+const CONNECTION_BYTES: usize = 32 << 10;
+/// This many connections are accepted whatever the memory.
+pub(crate) const CONNECTIONS_MIN: usize = 1024;
+
+/// The permits for `bytes` under a limit of `bytes_max`. Anything larger takes all of them.
+pub(crate) fn permits_for(bytes: usize, bytes_max: usize) -> u32 {
+    if bytes >= bytes_max {
+        return ALL_PERMITS as u32;
+    }
+    (bytes as u64 * ALL_PERMITS as u64 / bytes_max as u64).max(1) as u32
+}
+
+/// How many connections of clients a node accepts.
+#[derive(Clone, Copy)]
+pub(crate) struct ConnectionLimit {
+    most: usize,
+    /// The memory, and the number of nodes that divide it.
+    shared_memory: Option<(Gauge, usize)>,
+}
+
+impl ConnectionLimit {
+    pub(crate) fn fixed(most: usize) -> ConnectionLimit {
+        ConnectionLimit { most, shared_memory: None }
+    }
+
+    pub(crate) fn of(config: &Options) -> ConnectionLimit {
+        let shared_memory = config.serving.nodes_sharing_connections.map(|nodes| (config.memory, nodes));
+        ConnectionLimit { most: config.connections_max, shared_memory }
+    }
+
+    pub(crate) fn current(self) -> usize {
+        let Some((memory, nodes)) = self.shared_memory else { return self.most };
+        let by_memory = memory.share(shares::CONNECTIONS, usize::MAX) / CONNECTION_BYTES / nodes;
+        self.most.min(by_memory.max(CONNECTIONS_MIN))
+    }
+}
+
+/// One permit for each connection.
+pub(crate) struct ConnectionPermits {
+    free: Arc<Semaphore>,
+    /// The permits that are free or in use.
+    total: Mutex<usize>,
+}
+
+impl ConnectionPermits {
+    pub(crate) fn new() -> ConnectionPermits {
+        ConnectionPermits { free: Arc::new(Semaphore::new(0)), total: Mutex::new(0) }
+    }
+
+    /// The permits that are free under a limit of `most`. Connections above it stay open, and later
+    /// calls withdraw their permits.
+    pub(crate) fn free_under(&self, most: usize) -> Arc<Semaphore> {
+        let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
+        if *total < most {
+            self.free.add_permits(most - *total);
+            *total = most;
+        } else {
+            *total -= self.free.forget_permits(*total - most);
+        }
+        self.free.clone()
+    }
+
+    /// Resolves when the last connection has ended.
+    pub(crate) async fn until_all_free(self) {
+        let total = self.total.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let _ = self.free.acquire_many(u32::try_from(total).expect("the configuration bounds it")).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn bytes_take_their_fraction_of_the_limit_and_never_more_than_all() {
+        let all = ALL_PERMITS as u32;
+        assert_eq!([1 << 20, 4 << 20].map(|most| permits_for(1 << 19, most)), [all / 2, all / 8]);
+        assert_eq!([0, 1000].map(|most| permits_for(1 << 19, most)), [all, all]);
+        assert_eq!(permits_for(1, 1 << 30), 1);
+    }
+
+    #[test]
+    fn a_lower_limit_closes_no_connection_and_admits_none_until_enough_have_ended() {
+        let permits = ConnectionPermits::new();
+        let connect = |most| permits.free_under(most).try_acquire_owned().ok();
+        let mut open = Vec::from_iter(std::iter::from_fn(|| connect(4)));
+        assert_eq!(open.len(), 4);
+        open.truncate(2);
+        assert!(connect(2).is_none());
+        open.truncate(1);
+        assert!(connect(2).is_some());
+        open.extend(std::iter::from_fn(|| connect(6)));
+        assert_eq!(open.len(), 6);
+        assert!(connect(2).is_none());
+        drop(open);
+        assert!(permits.until_all_free().now_or_never().is_some());
+    }
+}
