@@ -6,6 +6,7 @@
 pub mod allocator;
 pub mod commands;
 pub mod config_file;
+pub mod dev;
 pub mod directory;
 mod etcd_member;
 pub mod files;

@@ -1,24 +1,20 @@
-//! Runs nodes until a signal stops them: one node of a configuration, or a whole cluster.
+//! Runs a node of a configuration until a signal stops it.
 
 use super::directory::{self, StartCheck, origin};
 use super::output::print_line;
 use super::signals::Signals;
-use super::started_with::{StartedWith, absolute};
+use super::started_with::StartedWith;
 use super::{etcd_member, service_manager, spare_bootstrap};
 use crate::addresses::NodeSockets;
-use crate::first_token;
-use crate::join_command::word;
 use crate::metrics;
 use crate::model::mvcc::Mvcc;
 use crate::node::Status;
-use crate::private_files::create_directory;
-use crate::server::{self, Server, Sockets};
+use crate::server::{self, Server};
 use crate::service::permits::CONNECTIONS_MIN;
 use crate::storage::Store;
 use crate::storage::disk::DiskStore;
 use crate::storage::memory::MemoryStore;
 use crate::storage::process_limits::{SmallerStore, store_mib_max};
-use crate::tls::authority::{Authority, Wanted};
 use crate::trace::Trace;
 use crate::transport::pins::Pins;
 use clap::Args;
@@ -29,11 +25,9 @@ use paxos_runtime::errors::Failure;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::TOO_SMALL;
 use paxos_runtime::memory::shares;
-use paxos_runtime::options::{NodeConfig, Options, TlsMode, TlsOptions};
-use std::future::pending;
+use paxos_runtime::options::{NodeConfig, Options};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -247,112 +241,6 @@ async fn released<T>(take: impl AsyncFn() -> Result<T, String>) -> Result<T, Str
     }
 }
 
-/// Runs a cluster of `count` nodes on free ports, with their data below `data` or in a temporary
-/// directory.
-pub async fn dev_cluster(
-    count: usize,
-    data: Option<PathBuf>,
-    encrypts: bool,
-    logs_json: bool,
-    with_flags: impl Fn(Options) -> Options,
-    trace: &TraceFlags,
-    allowed: Allowed,
-) -> Result<(), String> {
-    let mut signals = Signals::listen()?;
-    // A signal must not leave the temporary directory behind.
-    signals.serve();
-    let temporary = match data {
-        Some(_) => None,
-        None => Some(tempfile::tempdir().map_err(|error| format!("cannot make a temporary directory: {error}"))?),
-    };
-    let root = data.or_else(|| temporary.as_ref().map(|dir| dir.path().into())).unwrap_or_default();
-    let mut sockets = Vec::new();
-    let mut nodes = Vec::new();
-    for index in 0..count {
-        let bound = Sockets::bind("127.0.0.1:0", "127.0.0.1:0").await?;
-        let address = |listener: &TcpListener| {
-            listener.local_addr().map(|address| address.to_string()).map_err(|error| error.to_string())
-        };
-        let data = root.join(format!("node{index}"));
-        nodes.push(NodeConfig { data, rpc: address(&bound.tcp)?, store: address(&bound.http)?, transport: None });
-        sockets.push(bound);
-    }
-    let mut config = with_flags(Options::of_nodes(nodes));
-    limit_connections(&mut config, count)?;
-    config.limit_store(count)?;
-    let token = if encrypts { Some(secure(&mut config, &root)?) } else { None };
-    config.validate().map_err(|error| error.to_string())?;
-    let metrics = metrics::install()?;
-    let mut servers = Vec::new();
-    for (index, sockets) in sockets.into_iter().enumerate() {
-        let seat = Seat::InFile(index);
-        let trace = open_trace(trace, &config, seat)?;
-        let store = open_store(&config, seat, allowed.allow_network_disk)?;
-        store.1.init(false)?;
-        servers.push((seat.number(), start(&config, seat, store, sockets, metrics.clone(), trace)?));
-    }
-    // The node deletes the file once the token counts. If it cannot, its log says why.
-    let counts = async {
-        while encrypts && config.nodes[0].data.join(first_token::FILE).exists() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    let _ = tokio::time::timeout(Duration::from_secs(10), counts).await;
-    let tell_first_steps = |servers: &[(u64, Server)]| {
-        let Some((_, first)) = servers.first() else { return };
-        if !logs_json {
-            suggest_first_steps(&first.url(), encrypts);
-        }
-        let Some(token) = token else { return };
-        let ca = root.join(TLS).join("ca.pem");
-        let ca = word(&absolute(&ca).display().to_string());
-        let all: Vec<String> = servers.iter().map(|(_, server)| server.url()).collect();
-        print_line(format_args!("export PAXOS_TOKEN={token} PAXOS_CA={ca} PAXOS_ENDPOINTS={}", all.join(",")));
-        print_line(format_args!("curl --cacert {ca} -H \"Authorization: Bearer {token}\" {}/kvstore/", first.url()));
-    };
-    until_stopped(&mut servers, &mut signals, tell_first_steps, pending::<()>()).await.map(drop).map_err(String::from)
-}
-
-/// Writes to the standard error, because scripts parse every line of the standard output.
-fn suggest_first_steps(url: &str, needs_token: bool) {
-    let log = super::output::log();
-    log.push(&format!("Open the console:  {url}/"));
-    if needs_token {
-        log.push("Sign in with the value of PAXOS_TOKEN.");
-    } else {
-        log.push(&format!(r#"Write a first key: curl {url}/kvstore/hello -X PUT -d '{{"val": "world"}}'"#));
-    }
-}
-
-/// Where a cluster that is tried out has its certificates, below the data of its nodes.
-const TLS: &str = "tls";
-
-/// Makes certificates for the nodes of `config`, and a token, which is returned.
-fn secure(config: &mut Options, root: &Path) -> Result<String, String> {
-    let directory = root.join(TLS);
-    if !directory.join("ca.pem").exists() {
-        // A first start that was killed may have left a key that has signed nothing.
-        let _ = std::fs::rename(directory.join("ca.key"), directory.join("ca.key.aside"));
-    }
-    let authority = Authority::open(&directory, &config.cluster)?;
-    for number in 0..config.nodes.len() {
-        authority.certify(&Wanted::Node(number as u64, vec!["127.0.0.1".into()]), 365, false)?;
-    }
-    let ca = Some(directory.join("ca.pem"));
-    config.tls = Some(TlsOptions {
-        certificate: directory.join("node{node}.pem"),
-        key: directory.join("node{node}.key"),
-        client_ca: ca.clone(),
-        ca,
-        revoked: None,
-        peers: TlsMode::Required,
-        clients: TlsMode::Required,
-    });
-    let first = &config.nodes.first().ok_or("there is no node")?.data;
-    create_directory(first).map_err(|error| format!("{}: {error}", first.display()))?;
-    first_token::make(first, "admin")
-}
-
 /// Refuses to run a node that allows unencrypted connections from peers or clients. It is called
 /// only if other hosts can reach the node. It warns instead of failing in three cases: `--insecure`
 /// was given (`is_wanted`); the node is listed in a configuration file that uses only options of
@@ -375,7 +263,7 @@ fn refuse_insecure(config: &Options, seat: Seat, is_wanted: bool) -> Result<(), 
 /// Raises the limit of open files as far as the system allows. If the limit is still too low for
 /// `nodes` nodes with `connections_max` connections each, lowers `connections_max`. Its default
 /// also yields to a quarter of the memory quota.
-fn limit_connections(config: &mut Options, nodes: usize) -> Result<(), String> {
+pub(super) fn limit_connections(config: &mut Options, nodes: usize) -> Result<(), String> {
     let limit =
         rlimit::increase_nofile_limit(u64::MAX).map_err(|error| format!("cannot raise the limit of files: {error}"))?;
     let each = usize::try_from(limit.saturating_sub(OTHER_DESCRIPTORS)).unwrap_or(usize::MAX) / nodes;
@@ -394,13 +282,13 @@ fn limit_connections(config: &mut Options, nodes: usize) -> Result<(), String> {
 }
 
 /// The trace of a node, if the command line asks for one.
-fn open_trace(flags: &TraceFlags, config: &Options, seat: Seat) -> Result<Option<Trace<Mvcc>>, String> {
+pub(super) fn open_trace(flags: &TraceFlags, config: &Options, seat: Seat) -> Result<Option<Trace<Mvcc>>, String> {
     let create = |directory: &PathBuf| Trace::of_machine(directory, &config.cluster, seat.number(), flags.trace_mib);
     flags.trace.as_ref().map(create).transpose()
 }
 
 /// Starts a node with its `store`.
-fn start(
+pub(super) fn start(
     config: &Options,
     seat: Seat,
     (store, pins): (impl Store<Mvcc>, Pins),
@@ -443,7 +331,7 @@ async fn name_leader(number: u64, status: watch::Receiver<Status>) {
 /// Prints the URL of each node, and tells the service manager that the process is ready. Runs until
 /// a signal asks it to stop or `event` ends, and then stops all nodes. If a node fails before that,
 /// returns its error at once.
-async fn until_stopped<T>(
+pub(super) async fn until_stopped<T>(
     servers: &mut Vec<(u64, Server)>,
     signals: &mut Signals,
     tell_more: impl FnOnce(&[(u64, Server)]),

@@ -8,6 +8,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use paxos::arguments;
 use paxos::checked_build;
 use paxos::daemon::commands::{certs, init, recover, recovered_members, replace, token};
+use paxos::daemon::dev::{DevCluster, ListenAddress};
 use paxos::daemon::serve::{self, Allowed, Seat, TraceFlags};
 use paxos::daemon::{config_file, log, output};
 use paxos::join_command::certs_command;
@@ -106,9 +107,9 @@ struct LimitFlags {
 #[derive(Args)]
 struct LogFlags {
     /// What is logged: a level, or directives as in RUST_LOG. If RUST_LOG is set, it overrides this
-    /// option.
-    #[arg(long, global = true, default_value = "info")]
-    log_level: String,
+    /// option. The default is info, and error for `node dev` without --log-json.
+    #[arg(long, global = true)]
+    log_level: Option<String>,
     /// Logs one JSON object per line.
     #[arg(long, global = true)]
     log_json: bool,
@@ -116,7 +117,7 @@ struct LogFlags {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Runs a whole cluster in one process on free ports, and prints its addresses.
+    /// Runs a whole cluster in one process, and prints its addresses.
     Dev {
         /// How many nodes: 1, 2, 3, 5 or 7.
         #[arg(long, default_value_t = 3, value_parser = count_of_nodes)]
@@ -124,6 +125,13 @@ enum Task {
         /// Where the nodes keep their data. Without it they use a temporary directory.
         #[arg(long)]
         data: Option<PathBuf>,
+        /// Where the nodes listen for clients: an IP address, optionally with a port for node 0.
+        ///
+        /// Without a port, node 0 takes 4000, which `kv` assumes, or a free port if that one is in
+        /// use. The other nodes take free ports. In a container, use 0.0.0.0. Without --tls, anyone
+        /// who reaches the address can read and write all data.
+        #[arg(long, value_name = "IP[:PORT]", default_value = "127.0.0.1")]
+        listen: ListenAddress,
         /// Uses TLS for all connections, and requires a token from every client.
         #[arg(long)]
         tls: bool,
@@ -295,7 +303,11 @@ pub(crate) fn main() -> ExitCode {
 
 fn run(cli: Cli) -> Result<(), String> {
     process_limits::ignore_size_signal();
-    log::start(&cli.log.log_level, cli.log.log_json)?;
+    // The log would bury the few lines that a newcomer needs. Even warnings would: each node warns
+    // about its peers while they start and stop.
+    let is_quiet = matches!(cli.command, Some(Task::Dev { .. })) && !cli.log.log_json;
+    let default_level = if is_quiet { "error" } else { "info" };
+    log::start(cli.log.log_level.as_deref().unwrap_or(default_level), cli.log.log_json)?;
     if cli.require_checked {
         checked_build::require(checked_build::CHECKED)?;
     }
@@ -358,13 +370,11 @@ fn run(cli: Cli) -> Result<(), String> {
             )
             .map_err(|why| certs::with_remedy(why, (&config.0, Seat::Joins(node, cluster_id)), &certs))
         }
-        Some(Task::Dev { nodes, data, tls, initial_feature_level }) => {
+        Some(Task::Dev { nodes, data, listen, tls, initial_feature_level }) => {
             let options =
                 |config: Options| with_flags(Options { initial_feature_level: Some(initial_feature_level), ..config });
-            serve::block_on(
-                memory,
-                serve::dev_cluster(nodes, data, tls, cli.log.log_json, options, &cli.trace, cli.allowed),
-            )
+            let cluster = DevCluster { nodes, data, listen, uses_tls: tls, logs_json: cli.log.log_json };
+            serve::block_on(memory, cluster.run(options, &cli.trace, cli.allowed))
         }
         Some(Task::Certs(certs)) => certs.run(),
         Some(Task::Token { from, index, user, prepare }) => token::token(&from, index, &user, prepare),

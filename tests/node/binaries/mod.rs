@@ -1,6 +1,7 @@
 //! Tests the programs as an operator runs them. Each error must be one line, the exit status must
 //! tell the outcome, and logs must have the expected format.
 
+mod dev;
 pub(crate) mod printed_commands;
 pub(crate) mod typed_input;
 
@@ -200,7 +201,7 @@ fn logcat_prints_a_line_a_slot() {
 
 fn dev(arguments: &[&str]) -> (Child, Vec<String>) {
     let mut child = Command::new(program("node"))
-        .args(["--log-level=error", "dev"])
+        .args(["--log-level=error", "dev", "--listen=127.0.0.1:0"])
         .args(arguments)
         .stdout(Stdio::piped())
         .spawn()
@@ -245,7 +246,7 @@ fn a_whole_cluster_runs_in_one_process() {
 fn a_cluster_in_one_process_suggests_its_console_and_a_command_that_works() {
     let log = tempfile::NamedTempFile::new().expect("a temporary file");
     let mut command = Command::new(program("node"));
-    command.args(["--log-level=error", "dev", "--nodes=1"]).stdout(Stdio::piped());
+    command.args(["--log-level=error", "dev", "--nodes=1", "--listen=127.0.0.1:0"]).stdout(Stdio::piped());
     let child = command.stderr(log.reopen().expect("the file opens")).spawn().expect("the program runs");
     let [console, write] = ["Open the console:", "Write a first key:"].map(|label| {
         until(label, || {

@@ -1,0 +1,258 @@
+//! `node dev`: runs a whole cluster in one process, to try it out.
+
+use super::output::{self, print_line};
+use super::serve::{Allowed, Seat, TraceFlags, limit_connections, open_store, open_trace, start, until_stopped};
+use super::signals::Signals;
+use super::started_with::absolute;
+use crate::checked_build;
+use crate::first_token;
+use crate::join_command::word;
+use crate::metrics;
+use crate::private_files::create_directory;
+use crate::server::{Server, Sockets};
+use crate::tls::authority::{Authority, Wanted};
+use paxos_runtime::options::{NodeConfig, Options, TlsMode, TlsOptions};
+use std::future::pending;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::Duration;
+use tokio::net::TcpListener;
+
+/// The address that `kv` assumes.
+const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 4000);
+
+/// Where the nodes listen for clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListenAddress {
+    host: IpAddr,
+    /// The port of node 0, if the user has chosen one.
+    port: Option<u16>,
+}
+
+impl FromStr for ListenAddress {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<ListenAddress, Self::Err> {
+        let text = text.replacen("localhost", "127.0.0.1", 1);
+        if let Ok(address) = text.parse::<SocketAddr>() {
+            return Ok(ListenAddress { host: address.ip(), port: Some(address.port()) });
+        }
+        let host = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(&text);
+        let host = host.parse().map_err(|_| "it must be an IP address with an optional port, such as 0.0.0.0:4000")?;
+        Ok(ListenAddress { host, port: None })
+    }
+}
+
+impl ListenAddress {
+    /// Listens for the clients of node `index`. A port that the user has chosen may be published,
+    /// so no other one replaces it.
+    async fn bind(self, index: usize) -> Result<TcpListener, String> {
+        let port = if index == 0 { self.port.unwrap_or(DEFAULT_ADDRESS.port()) } else { 0 };
+        let address = SocketAddr::new(self.host, port);
+        let bound = match TcpListener::bind(address).await {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && self.port.is_none() => {
+                TcpListener::bind((self.host, 0)).await
+            }
+            bound => bound,
+        };
+        bound.map_err(|error| format!("--listen: cannot listen for clients on {address}: {error}"))
+    }
+
+    /// The address at which a client on this host reaches the nodes.
+    fn advertised_host(self) -> IpAddr {
+        match self.host {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+            host => host,
+        }
+    }
+}
+
+/// The flags of `node dev`.
+pub struct DevCluster {
+    pub nodes: usize,
+    /// Where the nodes keep their data, if not in a temporary directory.
+    pub data: Option<PathBuf>,
+    pub listen: ListenAddress,
+    pub uses_tls: bool,
+    pub logs_json: bool,
+}
+
+impl DevCluster {
+    /// Runs the cluster until a signal stops it.
+    pub async fn run(
+        self,
+        with_flags: impl Fn(Options) -> Options,
+        trace: &TraceFlags,
+        allowed: Allowed,
+    ) -> Result<(), String> {
+        let mut signals = Signals::listen()?;
+        // A signal must not leave the temporary directory behind.
+        signals.serve();
+        let temporary = match self.data {
+            Some(_) => None,
+            None => Some(tempfile::tempdir().map_err(|error| format!("cannot make a temporary directory: {error}"))?),
+        };
+        let root = self.data.clone().or_else(|| temporary.as_ref().map(|dir| dir.path().into())).unwrap_or_default();
+        let mut sockets = Vec::new();
+        let mut nodes = Vec::new();
+        let mut addresses = Vec::new();
+        for index in 0..self.nodes {
+            let http = self.listen.bind(index).await?;
+            let bound = Sockets { http, ..Sockets::bind("127.0.0.1:0", "127.0.0.1:0").await? };
+            let local = |listener: &TcpListener| listener.local_addr().map_err(|error| error.to_string());
+            let address = SocketAddr::new(self.listen.advertised_host(), local(&bound.http)?.port());
+            let data = root.join(format!("node{index}"));
+            nodes.push(NodeConfig {
+                data,
+                rpc: local(&bound.tcp)?.to_string(),
+                store: address.to_string(),
+                transport: None,
+            });
+            addresses.push(address);
+            sockets.push(bound);
+        }
+        let mut config = with_flags(Options::of_nodes(nodes));
+        limit_connections(&mut config, self.nodes)?;
+        config.limit_store(self.nodes)?;
+        let token = self.uses_tls.then(|| secure(&mut config, &root, self.listen.advertised_host())).transpose()?;
+        config.validate().map_err(|error| error.to_string())?;
+        let metrics = metrics::install()?;
+        let mut servers = Vec::new();
+        for (index, sockets) in sockets.into_iter().enumerate() {
+            let seat = Seat::InFile(index);
+            let trace = open_trace(trace, &config, seat)?;
+            let store = open_store(&config, seat, allowed.allow_network_disk)?;
+            store.1.init(false)?;
+            servers.push((seat.number(), start(&config, seat, store, sockets, metrics.clone(), trace)?));
+        }
+        // The node deletes the file once the token counts. If it cannot, its log says why.
+        let counts = async {
+            while self.uses_tls && config.nodes[0].data.join(first_token::FILE).exists() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let _ = tokio::time::timeout(Duration::from_secs(10), counts).await;
+        let print_first_steps = |_: &[(u64, Server)]| {
+            self.warn_about_address(addresses[0]);
+            if !self.logs_json {
+                self.suggest_first_steps(addresses[0]);
+            }
+            if let Some(token) = token {
+                self.print_credentials(&token, &root, &addresses);
+            }
+        };
+        until_stopped(&mut servers, &mut signals, print_first_steps, pending::<()>())
+            .await
+            .map(drop)
+            .map_err(String::from)
+    }
+
+    fn url(&self, address: SocketAddr) -> String {
+        format!("{}://{address}", if self.uses_tls { "https" } else { "http" })
+    }
+
+    fn warn_about_address(&self, first: SocketAddr) {
+        let warn = |text: String| {
+            if self.logs_json {
+                tracing::warn!("{text}");
+            } else {
+                output::log().push(&text);
+            }
+        };
+        let default_port = DEFAULT_ADDRESS.port();
+        if self.listen.port.is_none() && first.port() != default_port {
+            warn(format!(
+                "Port {default_port} is in use, so node 0 has port {}, and `kv` needs --endpoint.",
+                first.port()
+            ));
+        }
+        if !self.listen.host.is_loopback() && !self.uses_tls {
+            let address = SocketAddr::new(self.listen.host, first.port());
+            warn(format!(
+                "INSECURE: anyone who reaches {address} can read and write all data. --tls requires a token."
+            ));
+        }
+    }
+
+    /// Writes to the standard error, because scripts parse every line of the standard output.
+    fn suggest_first_steps(&self, first: SocketAddr) {
+        let log = output::log();
+        let url = self.url(first);
+        log.push(if checked_build::CHECKED { "The nodes run the checked protocol." } else { checked_build::TOLD });
+        log.push("Ctrl-C stops the nodes, and --log-level info shows their log.");
+        log.push(&format!("Open the console:  {url}/"));
+        if self.uses_tls {
+            log.push("Sign in with the value of PAXOS_TOKEN.");
+            return;
+        }
+        log.push(&format!(r#"Write a first key: curl {url}/kvstore/hello -X PUT -d '{{"val": "world"}}'"#));
+        let endpoint = if first == DEFAULT_ADDRESS { String::new() } else { format!(" --endpoint {}", word(&url)) };
+        // In backquotes, the command gets the name under which `kv` is installed.
+        log.push(&format!("Read it with `kv get hello{endpoint}`."));
+    }
+
+    fn print_credentials(&self, token: &str, root: &Path, addresses: &[SocketAddr]) {
+        let ca = root.join(TLS).join("ca.pem");
+        let ca = word(&absolute(&ca).display().to_string());
+        let urls: Vec<String> = addresses.iter().map(|address| self.url(*address)).collect();
+        print_line(format_args!("export PAXOS_TOKEN={token} PAXOS_CA={ca} PAXOS_ENDPOINTS={}", urls.join(",")));
+        print_line(format_args!("curl --cacert {ca} -H \"Authorization: Bearer {token}\" {}/kvstore/", urls[0]));
+    }
+}
+
+/// Where a cluster that is tried out has its certificates, below the data of its nodes.
+const TLS: &str = "tls";
+
+/// Makes certificates for the nodes of `config`, and a token, which is returned.
+fn secure(config: &mut Options, root: &Path, host: IpAddr) -> Result<String, String> {
+    let directory = root.join(TLS);
+    if !directory.join("ca.pem").exists() {
+        // A first start that was killed may have left a key that has signed nothing.
+        let _ = std::fs::rename(directory.join("ca.key"), directory.join("ca.key.aside"));
+    }
+    let authority = Authority::open(&directory, &config.cluster)?;
+    // A published port is reached at the first two, whatever the node listens on.
+    let hosts = vec!["127.0.0.1".into(), "localhost".into(), host.to_string()];
+    for number in 0..config.nodes.len() {
+        authority.certify(&Wanted::Node(number as u64, hosts.clone()), 365, false)?;
+    }
+    let ca = Some(directory.join("ca.pem"));
+    config.tls = Some(TlsOptions {
+        certificate: directory.join("node{node}.pem"),
+        key: directory.join("node{node}.key"),
+        client_ca: ca.clone(),
+        ca,
+        revoked: None,
+        peers: TlsMode::Required,
+        clients: TlsMode::Required,
+    });
+    let first = &config.nodes.first().ok_or("there is no node")?.data;
+    create_directory(first).map_err(|error| format!("{}: {error}", first.display()))?;
+    first_token::make(first, "admin")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listen_address_is_a_host_with_an_optional_port() {
+        for (text, advertised, port) in [
+            ("0.0.0.0", "127.0.0.1", None),
+            ("localhost:8080", "127.0.0.1", Some(8080)),
+            ("10.0.0.1:0", "10.0.0.1", Some(0)),
+            ("::", "::1", None),
+            ("[::]", "::1", None),
+            ("[::1]:4000", "::1", Some(4000)),
+        ] {
+            let address: ListenAddress = text.parse().expect(text);
+            assert_eq!((address.advertised_host().to_string(), address.port), (advertised.into(), port));
+        }
+        for text in ["", "4000", ":4000", "http://0.0.0.0:4000", "0.0.0.0:65536"] {
+            assert!(text.parse::<ListenAddress>().is_err(), "{text}");
+        }
+    }
+}

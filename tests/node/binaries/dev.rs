@@ -1,0 +1,103 @@
+//! Where `node dev` listens, and what it says about that.
+
+use paxos_harness::programs::program;
+use paxos_harness::{request, send_signal, until, wait};
+use serde_json::json;
+use std::net::TcpListener;
+use std::process::{Child, Command};
+use tempfile::NamedTempFile;
+
+struct Dev {
+    child: Option<Child>,
+    output: NamedTempFile,
+}
+
+impl Dev {
+    fn start(command: &mut Command) -> Dev {
+        let output = NamedTempFile::new().expect("a temporary file");
+        let file = || output.as_file().try_clone().expect("a descriptor");
+        let child = command.env_remove("RUST_LOG").stdout(file()).stderr(file()).spawn().expect("the program runs");
+        Dev { child: Some(child), output }
+    }
+
+    fn with(arguments: &[&str]) -> Dev {
+        Dev::start(Command::new(program("node")).args(["dev", "--nodes=1"]).args(arguments))
+    }
+
+    fn output(&self) -> String {
+        std::fs::read_to_string(self.output.path()).expect("the output")
+    }
+
+    /// Waits for a line with `label`, and returns its rest.
+    fn after(&self, label: &str) -> String {
+        until(label, || Some(self.output().split_once(label)?.1.split_once('\n')?.0.trim().to_owned()))
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        if let Some(child) = self.child.take() {
+            send_signal(&child, "TERM");
+            wait(child);
+        }
+    }
+}
+
+/// `node dev` in a network of its own, where port 4000 is free. `None` if the system allows none.
+#[cfg(target_os = "linux")]
+fn in_own_network(arguments: &[&str]) -> Option<Dev> {
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--net", "sh", "-ec", r#"ip link set lo up; exec "$@""#, "-"]);
+        command
+    };
+    if !unshare().arg("true").output().is_ok_and(|output| output.status.success()) {
+        eprintln!("SKIPPED: this test needs `ip`, and root or user namespaces");
+        return None;
+    }
+    Some(Dev::start(unshare().arg(program("node")).args(["dev", "--nodes=1"]).args(arguments)))
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_first_cluster_takes_the_port_of_kv_and_a_second_one_says_that_it_could_not() {
+    let Some(first) = in_own_network(&[]) else { return };
+    assert_eq!(first.after("Open the console:"), "http://127.0.0.1:4000/");
+    assert_eq!(first.after("Read it with"), "`kv get hello`.");
+    assert!(!first.output().contains("INSECURE"));
+
+    let target = format!("--target={}", first.child.as_ref().expect("it runs").id());
+    let mut beside = Command::new("nsenter");
+    beside.args([&target, "--user", "--net", "--preserve-credentials"]).arg(program("node"));
+    let second = Dev::start(beside.args(["dev", "--nodes=1"]));
+    let console = second.after("Open the console:");
+    assert!(second.output().contains("Port 4000 is in use"));
+    assert!(second.after("Read it with").contains(console.trim_end_matches('/')));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_cluster_that_listens_everywhere_warns_and_suggests_an_address_that_a_browser_opens() {
+    let Some(dev) = in_own_network(&["--listen=0.0.0.0"]) else { return };
+    assert_eq!(dev.after("Open the console:"), "http://127.0.0.1:4000/");
+    assert!(dev.after("INSECURE:").contains("anyone who reaches 0.0.0.0:4000 can read and write"));
+}
+
+#[test]
+fn a_chosen_port_that_is_in_use_is_an_error() {
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = taken.local_addr().expect("an address").to_string();
+    let output = Command::new(program("node")).args(["dev", "--listen", &address]).output().expect("the program runs");
+    let said = super::text(&output.stderr);
+    assert!(output.status.code() == Some(1) && said.contains(&format!("clients on {address}")), "{said}");
+}
+
+#[test]
+fn the_log_is_shown_only_on_request() {
+    for (flags, is_shown) in [(&[][..], false), (&["--log-level=info"], true), (&["--log-json"], true)] {
+        let dev = Dev::with(&[&["--listen=127.0.0.1:0"], flags].concat());
+        let url = format!("{}k", dev.after("node 0 serves"));
+        until("a write", || request(&url, "PUT", Some(json!({"val": "v"}))).filter(|answer| answer.status == 200));
+        until("the log, or none", || (dev.output().contains("INFO") == is_shown).then_some(()));
+    }
+}
