@@ -39,8 +39,8 @@ Next: step through it in a browser: cargo run --bin agreement explore
 
 /// A scope takes seconds, but a bug in the replica can make the number of states infinite.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
-/// The port of stateright's own examples.
-const PORT: u16 = 3000;
+/// Next to the Explorer's. Stateright's own examples use 3000, but so does `conf/kvstore.json`.
+const PORT: u16 = 8301;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();

@@ -87,4 +87,6 @@ fn explore_serves_the_model_at_the_address_that_it_prints() {
     server.wait().unwrap();
     let status = status.unwrap();
     assert!(status.contains(r#"["Always","agreement""#), "{status}");
+    // The README's tour starts nodes while the page is still open.
+    assert!(!line.contains(":3000/") && !line.contains(":4000/"), "{line}");
 }
