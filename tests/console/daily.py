@@ -153,7 +153,7 @@ class Day:
         self.sign_in(token)
         self.sees("prefix", "body", "Signed in as shop", "You may read and write orders/", "1 key at revision")
         shows(browser, "#watching", "from revision")
-        assert not browser.count("main .critical") and browser.count("nav a:not([hidden])") == 3
+        assert not browser.count("main .failure") and browser.count("nav a:not([hidden])") == 3
         browser.click("nav a", "Space")
         shows(browser, "#prefixes", "orders/", "in 1 key")
 
@@ -165,7 +165,7 @@ class Day:
         assert browser.count("#listing li") == 2
         browser.click("#listing a", "orders/")
         shows(browser, "#listing", "1 key at revision")
-        assert not browser.count("main .critical")
+        assert not browser.count("main .failure")
 
     def removal(self):
         self.open("users?user=ops")

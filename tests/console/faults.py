@@ -7,7 +7,7 @@ import signal
 import struct
 import threading
 
-from page import FAILURES, PROGRAMS, ROOT, Cluster, Links, inspect, main, shows, window
+from page import FAILURES, PROGRAMS, ROOT, Cluster, Links, colours, inspect, main, shows, window
 
 
 class Faulty(Cluster):
@@ -61,6 +61,8 @@ def travel(j):
         shows(browser, "#members tr:nth-child(3)", "follower")
         shows(browser, "#events li", " s ago")
         names("slow-disk", "node 1 has a slow disk")
+        assert colours(browser, "#members tr:nth-child(3) .health") == [("amber", "warning: slow disk")]
+        assert colours(browser, "#charts path.dash1") == [("amber", "")]
         assert browser.count("#charts path[d*=L]") >= 5 and browser.count("#log .decided")
         cluster.delay_disk(one, 0)
         cluster.make_leader(own)
@@ -89,6 +91,7 @@ def travel(j):
         j.step("the quorum is lost")
         one.kill()
         names("no-quorum", "no quorum", "No node that answers serves writes")
+        assert "green" not in dict(colours(browser, "body *"))
         browser.open(f"http://{own.http}/#keys?key=k")
         shows(browser, "#history", "still here")
         shows(browser, "#stale", "may be old")

@@ -13,13 +13,13 @@ export const form = (submit, ...inside) => make('form', {class: 'row', onsubmit(
 
 /** A button that shows a second one in `place`, which then calls `act`. */
 export const confirmed = (label, place, warning, answer, act) => button(`${label}…`, () => fill(place,
-  make('p', {}, warning), make('p', {class: 'row'}, button(answer, act, 'critical'), button('Cancel', () => fill(place)))));
+  make('p', {}, warning), make('p', {class: 'row'}, button(answer, act, 'destructive'), button('Cancel', () => fill(place)))));
 
 /** Runs `change` with the buttons of `section` disabled. An error goes to `place`, and gives null. */
 export async function attempt(section, place, change) {
   const buttons = [...section.querySelectorAll('button')];
   buttons.forEach((one) => one.disabled = true);
-  section.querySelector('.good[role=status]:not(:has(#new-token))')?.remove();
+  section.querySelector('.done[role=status]:not(:has(#new-token))')?.remove();
   try {
     return await change();
   } catch (error) {

@@ -44,7 +44,7 @@ export const whole = (bytes) => make('pre', {class: 'bytes'}, plain(bytes) ?? es
 
 /** Says so if a typed prefix looks like a list or a pattern. */
 export const takenLiterally = (prefixes) => prefixes.some((prefix) => /[,*]|^\s|\s$/.test(prefix))
-  && make('span', {class: 'warning'}, ' A comma, a * or a space in a prefix stands for itself.');
+  && make('span', {class: 'caution'}, ' A comma, a * or a space in a prefix stands for itself.');
 
 /** The first key above all that begin with `prefix`, or a zero byte if there is none. */
 export function endOf(prefix) {

@@ -1,10 +1,12 @@
 // Charts of what this page has seen: the nodes only keep sums.
 
-import {$, draw, duration, make, number, tone, update} from './elements.js';
+import {$, draw, duration, make, number, update} from './elements.js';
 
 const SPAN_MAX_MS = 300000;
 /** A line is interrupted where the page has not asked for this long. */
 const GAP_MS = 10000;
+/** The number of dash patterns in the style sheet. */
+const DASHES = 7;
 let points = [];
 let sums = new Map();
 
@@ -24,7 +26,7 @@ function addPoint(members) {
 }
 
 /** Each of `lines` is a class, and a function from a point to its value. */
-function chart(title, format, lines, remark) {
+function chart(title, format, lines, remark, legend) {
   const latest = points.at(-1);
   const span = Math.max(10000, latest.at - points[0].at);
   const valuesAt = (point) => lines.map(([, of]) => of(point)).filter((value) => value != null);
@@ -40,16 +42,27 @@ function chart(title, format, lines, remark) {
     make('p', {}, make('b', {}, valuesAt(latest).length ? format(Math.max(...valuesAt(latest))) : '–'), ' ', remark),
     draw('svg', {viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': title},
       lines.map(([kind, of]) => draw('path', {class: kind, d: path(of)}))),
-    make('small', {}, `0 to ${format(top)}, over ${duration(span)}`));
+    make('small', {}, `0 to ${format(top)}, over ${duration(span)}`),
+    legend);
 }
 
-export function showCharts(members) {
+/** Dashes tell the nodes apart, since a colour would say something about their health. */
+function syncLine({node}, index, findings) {
+  const slow = findings.find(({code, nodes}) => code === 'slow_disk' && nodes.includes(node));
+  return {node, kind: `dash${index % DASHES} ${slow?.severity ?? ''}`, name: `node ${node}${slow ? ' (slow)' : ''}`};
+}
+
+const legendEntry = ({kind, name}) => make('small', {},
+  draw('svg', {width: 28, height: 8, 'aria-hidden': true}, draw('line', {class: kind, x2: 28, y1: 4, y2: 4})), ` ${name}`);
+
+export function showCharts(members, findings) {
   addPoint(members);
   const {failed} = points.at(-1);
+  const syncLines = members.map((member, index) => syncLine(member, index, findings));
   update($('charts'),
     chart('Requests a second', number, [['', (it) => it.requests], ['critical', (it) => it.failed || null]],
       failed > 0 && make('span', {class: 'critical'}, `(${number(failed)} failing)`)),
     chart('Mean latency', duration, [['', (it) => it.latency]]),
-    chart('Sync time', duration, members.map(({node}) => [tone(node), (it) => it.syncs.get(node)]),
-      make('small', {}, 'at the slowest node')));
+    chart('Sync time', duration, syncLines.map(({node, kind}) => [kind, (it) => it.syncs.get(node)]),
+      make('small', {}, 'at the slowest node'), make('p', {class: 'row'}, syncLines.map(legendEntry))));
 }

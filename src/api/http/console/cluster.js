@@ -1,16 +1,16 @@
 // The view of the cluster. It shows a diagnosis, and judges nothing itself.
 
 import {showCharts} from './charts.js';
-import {$, capital, counted, duration, list, make, soft, table, tone, update} from './elements.js';
+import {$, capital, counted, duration, list, make, soft, table, update} from './elements.js';
+import {healthBadge, unknownHealthBadge} from './health.js';
 
 const SLOTS = 14;
 /** The same on a narrow screen. */
 const FEW_SLOTS = 4;
 const NONE = '–';
 
-const who = (node, text = `node ${node}`) => make('span', {class: `who ${tone(node)}`}, text);
-const ownerOf = (ballot) => tone(Number(ballot.split('.')[1]));
-const ballot = (text) => make('span', {class: `ballot ${ownerOf(text)}`}, text);
+const who = (node, text = `node ${node}`) => make('span', {class: 'who'}, text);
+const ballot = (text) => make('span', {class: 'ballot'}, text);
 
 /** Marks commands, nodes and ballots in a sentence. */
 const marked = (text) => text.split(/(`[^`]+`|\b[Nn]ode \d+|(?<=ballot )\d+\.\d+)/).map((part, index) => {
@@ -43,8 +43,9 @@ function memberRow(member, findings) {
   }
   return [
     who(node),
+    healthBadge(member, findings),
     soft(address),
-    cell(member, roleOf, 'silent', 'unreachable', 'fenced', 'two_leaders'),
+    cell(member, roleOf, 'two_leaders'),
     cell(member.lag_slots, (slots) => counted(slots, 'slot'), 'lagging'),
     cell(member.heard_ms_ago, (ms) => (ms < 2000 ? 'now' : `${duration(ms)} ago`), 'silent', 'cut_off'),
     cell(status?.vitals?.sync_ms, duration, 'slow_disk'),
@@ -65,7 +66,7 @@ function logGrid(members) {
     const vote = votesOf(status).get(slot);
     if (!status) return soft('?');
     if (slot < status.decided) return make('span', {class: 'cell decided'}, '✓');
-    return make('span', {class: vote ? `cell vote ${ownerOf(vote)}` : 'cell'}, vote);
+    return make('span', {class: vote ? 'cell vote' : 'cell'}, vote);
   }
   const name = (slot, index) => (index === 0 ? `slot ${slot}` : slot < 1000 ? slot : `…${String(slot).slice(-2)}`);
   return table(['', 'promised', ...slots.map(name)], members.map(({node, status}) =>
@@ -75,10 +76,16 @@ function logGrid(members) {
 export function showCluster({findings, members, events}) {
   $('findings').hidden = findings.length === 0;
   update($('findings'), list(findings.map(finding)));
-  const names = ['', 'address', 'role', 'lag', 'last contact', 'sync', 'round trip', 'version', 'certificate expires'];
+  const names =
+    ['', 'health', 'address', 'role', 'lag', 'last contact', 'sync', 'round trip', 'version', 'certificate expires'];
   update($('members'), table(names, members.map((member) => memberRow(member, findings)), 'cards'));
   update($('log'), logGrid(members));
   update($('events'), events.map(({ms_ago, text}) =>
     make('li', {}, soft(ms_ago < 2000 ? 'now' : `${duration(ms_ago)} ago`), make('span', {}, marked(text)))));
-  showCharts(members);
+  showCharts(members, findings);
+}
+
+/** Without a diagnosis the last one stays in view, but a node that was healthy may be down by now. */
+export function forgetHealth() {
+  for (const badge of $('members').querySelectorAll('.health')) badge.replaceWith(unknownHealthBadge());
 }

@@ -62,7 +62,7 @@ function show(record, message) {
     if (done) drafts.delete(record.key);
     if (signal.aborted) return;
     setBusy(false);
-    if (done) return show(now, make('p', {class: 'good'}, now.exists ? 'Saved.' : 'Deleted.'));
+    if (done) return show(now, make('p', {class: 'done'}, now.exists ? 'Saved.' : 'Deleted.'));
     if (error?.body?.code === 'foreign_page') {
       return say(failure({message: 'Nothing was written. Open this page with TLS, or at the address of a member.'}));
     }
@@ -72,7 +72,7 @@ function show(record, message) {
       return say(failure(error), outcome);
     }
     say(make('div', {id: 'conflict'},
-      make('b', {class: 'critical'}, `Conflict: the key was ${now.exists ? 'written' : 'deleted'} since you read it.`),
+      make('b', {class: 'caution'}, `Conflict: the key was ${now.exists ? 'written' : 'deleted'} since you read it.`),
       now.exists && [make('p', {class: 'soft'}, 'Now: ', facts(now)), whole(now.val)],
       make('p', {class: 'row'},
         button(deletes ? 'Delete that too' : 'Write mine over it', () => write(now, deletes)),
@@ -93,8 +93,8 @@ function show(record, message) {
     make('div', {class: 'row'},
       save,
       button('Reload', reload),
-      record.exists && button('Delete…', () => say(make('p', {}, button('Delete this key', () => write(record, true), 'critical')))),
-      make('span', {id: 'changed', class: 'warning'})),
+      record.exists && button('Delete…', () => say(make('p', {}, button('Delete this key', () => write(record, true), 'destructive')))),
+      make('span', {id: 'changed', class: 'caution'})),
     make('div', {id: 'outcome', role: 'status'}, message));
   showHistory(record, signal);
 }
@@ -104,7 +104,7 @@ export async function edit(key) {
   const {signal} = opened = new AbortController();
   shown = null;
   $('history').hidden = true;
-  if (drafts.has(key)) return show(drafts.get(key).record, make('p', {class: 'warning'}, 'This is your unsaved text.'));
+  if (drafts.has(key)) return show(drafts.get(key).record, make('p', {class: 'caution'}, 'This is your unsaved text.'));
   fill($('editor'), soft(key ? 'Reading…' : 'Choose a key, or type one to open or create it.'));
   if (!key) return;
   try {

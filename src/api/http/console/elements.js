@@ -34,8 +34,7 @@ export const table = (names, rows, kind) => make('table', {class: kind},
 export const list = (items) => make('ul', {}, items.map((item) => make('li', {}, item)));
 export const soft = (...inside) => make('span', {class: 'soft'}, ...inside);
 export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
-export const failure = (error) => make('p', {class: 'critical', role: 'alert'}, error.message);
-export const tone = (node) => `tone${node % 6}`;
+export const failure = (error) => make('p', {class: 'failure', role: 'alert'}, error.message);
 
 export const number = (value) => value.toLocaleString('en', {maximumFractionDigits: value < 10 ? 1 : 0});
 export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? '' : 's'}`;

@@ -63,7 +63,7 @@ function offerRevoking(lease, signal) {
   const outcome = make('div', {role: 'status'});
   async function revoke() {
     const done = await attempt($('revoke'), outcome, () => ask(`leases/${BigInt(lease)}`, {}, undefined, 'DELETE'));
-    if (done && !signal.aborted) fill($('revoke'), make('p', {class: 'good'}, 'Revoked.'));
+    if (done && !signal.aborted) fill($('revoke'), make('p', {class: 'done'}, 'Revoked.'));
   }
   fill($('revoke'), isId(lease) && [confirmed('Revoke', outcome, 'All its keys are deleted.', 'Revoke this lease', revoke), outcome]);
 }

@@ -2,8 +2,8 @@
 
 import {ask, repeat} from './api.js';
 import {escaped} from './bytes.js';
-import {showCluster} from './cluster.js';
-import {$, href, make, update} from './elements.js';
+import {forgetHealth, showCluster} from './cluster.js';
+import {$, href, make, soft, update} from './elements.js';
 import {learn, me} from './identity.js';
 import {leaveKeys, showKeys} from './keys.js';
 import {showLeases} from './leases.js';
@@ -66,6 +66,15 @@ function offerLogin() {
   reveal();
 }
 
+/** A link to each other node. Behind a published or forwarded port, the browser may reach none. */
+function linksToOthers(fragment, label) {
+  const others = (last?.members ?? []).filter(({node}) => node !== last.node);
+  const links = others.map(({node, address}) => [' ', make('a', {href: `//${address}/${fragment}`}, label(node))]);
+  const isDirect = last?.members.some(({node, address}) => node === last.node && address === location.host);
+  const caveat = ' These links use the addresses that the nodes advertise, which may not be reachable from here.';
+  return [links, others.length > 0 && !isDirect && soft(caveat)];
+}
+
 function sayFailure(error) {
   if (error.status === 401) {
     isLockedOut = true;
@@ -73,12 +82,11 @@ function sayFailure(error) {
     offerLogin();
     route();
     const refused = sessionStorage.token?.startsWith('pxl_') ? 'Your login has ended.' : 'No user has this token.';
-    say('warning', sessionStorage.token ? refused : 'This cluster needs a token.');
+    say('caution', sessionStorage.token ? refused : 'This cluster needs a token.');
   } else if (error.status !== 403) {
-    const others = (last?.members ?? []).filter(({node}) => node !== last.node);
-    const link = ({node, address}) => [' ', make('a', {href: `//${address}/`}, `Ask node ${node}.`)];
+    const links = linksToOthers('', (node) => `Ask node ${node}.`);
     const who = last ? `Node ${last.node}, which serves this page,` : 'This node';
-    say('critical', error.status ? `No diagnosis: ${error.message}.` : `${who} does not answer.`, others.map(link));
+    say('critical', error.status ? `No diagnosis: ${error.message}.` : `${who} does not answer.`, links);
   }
 }
 
@@ -109,13 +117,14 @@ async function diagnose() {
   const keep = (diagnosis) => void (last = steady(diagnosis, performance.now()));
   const error = await ask('diagnosis', {timeout_ms: 7000}).then(keep, (why) => why);
   $('cluster').classList.toggle('old', !!error);
-  if (error) sayFailure(error);
-  else {
+  if (error) {
+    forgetHealth();
+    sayFailure(error);
+  } else {
     const [first, ...rest] = last.summary.split(/(?<=\.) /);
     update($('name'), last.members.find(({status}) => status)?.status.cluster ?? 'Console');
     update($('source'), `as node ${last.node} saw it at ${new Date().toLocaleTimeString()}`);
-    const others = last.members.filter(({node}) => node !== last.node);
-    update($('other-nodes'), others.map(({node, address}) => make('a', {href: `//${address}/#clients`}, `Clients of node ${node}`)));
+    update($('other-nodes'), linksToOthers('#clients', (node) => `Clients of node ${node}`));
     say(last.healthy ? 'good' : last.findings[0].severity, first, rest.join(' '));
     showCluster(last);
   }

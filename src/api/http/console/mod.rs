@@ -26,9 +26,9 @@ macro_rules! files {
 const FILES: &[(&str, &str, &str)] = files! {
     "text/css": "console.css" "theme.css";
     "image/svg+xml": "icon.svg";
-    "text/javascript": "actions.js" "api.js" "bytes.js" "charts.js" "cluster.js" "editor.js" "elements.js" "history.js"
-        "identity.js" "keys.js" "leases.js" "main.js" "roles.js" "steady.js" "store.js" "usage.js" "users.js"
-        "values.js";
+    "text/javascript": "actions.js" "api.js" "bytes.js" "charts.js" "cluster.js" "editor.js" "elements.js" "health.js"
+        "history.js" "identity.js" "keys.js" "leases.js" "main.js" "roles.js" "steady.js" "store.js" "usage.js"
+        "users.js" "values.js";
 };
 
 fn served(content_type: &'static str, text: &str) -> HttpResponse {

@@ -93,7 +93,7 @@ function userEditor(name, {users, roles}, again) {
 
 export async function showUsers(parameters, signal, message) {
   // The message may have a token, which must be shown even if the lists cannot be read.
-  const said = message && make('p', {class: 'good', role: 'status'}, message);
+  const said = message && make('p', {class: 'done', role: 'status'}, message);
   const again = (next) => (signal.aborted ? fill($('notice'), next) : showUsers(parameters, signal, next));
   fill($('notice'));
   if (!message) fill($('account'), soft('Reading…'));
@@ -105,7 +105,7 @@ export async function showUsers(parameters, signal, message) {
     if (signal.aborted) return;
     const open = users.length ? ['Permissions are not enforced. ', make('code', {}, 'kv user enforce'), ' or ', make('code', {}, 'etcdctl auth enable'), ' begins that.']
       : ['Whoever reaches a node may do everything. ', make('code', {}, 'node token'), ' or ', make('code', {}, 'etcdctl user add root'), ' makes the first user.'];
-    fill($('user-list'), make('h2', {}, counted(users.length, 'user')), !needs_rights && make('p', {class: 'warning'}, open),
+    fill($('user-list'), make('h2', {}, counted(users.length, 'user')), !needs_rights && make('p', {class: 'caution'}, open),
       users.length > 0 && table(['', 'permissions', 'roles', 'signs in with'], users.map(userRow), 'cards'));
     fill($('role-list'), make('h2', {}, counted(roles.length, 'role')), list(roles.map(roleLink)));
     fill($('account'), editor, said);
