@@ -53,6 +53,9 @@ pub(super) async fn serve(
 ) {
     let Connection { mut stream, address, certificate, activity, beyond, lacks_tls, audience, idle_timeout, mut stop } =
         connection;
+    if audience != Audience::Probes && !etcd.client_hold.admits().await {
+        return;
+    }
     let client = Client {
         address,
         activity: activity.clone(),

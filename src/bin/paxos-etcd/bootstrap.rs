@@ -1,6 +1,7 @@
 //! Which node a data directory belongs to. etcd's `--initial-*` flags say that once, and a file
 //! beside the store remembers it.
 
+use super::bootstrap_marker;
 use super::flags::Flags;
 use super::urls::{self, Url};
 use paxos::model::identity::lineage;
@@ -57,6 +58,15 @@ pub(crate) fn name_of_token(flags: &Flags) -> String {
     if lineage::is_unambiguous(token) { token.into() } else { format!("{:x}", digest(token)) }
 }
 
+/// Whether an empty data directory means a new cluster.
+fn may_bootstrap(flags: &Flags) -> Result<bool, String> {
+    let state = flags.one_of("initial-cluster-state", &["new", "existing"])?;
+    if flags.given("bootstrap-once").is_some() {
+        return Ok(bootstrap_marker::missing(flags)?.is_some());
+    }
+    Ok(state == "new")
+}
+
 impl Bootstrap {
     /// Decides by the flags. `config` has the certificates for peers.
     pub(crate) async fn of_flags(flags: &Flags, config: &Options) -> Result<Bootstrap, String> {
@@ -75,7 +85,7 @@ impl Bootstrap {
             others: members.keys().filter(|other| *other != name).cloned().collect(),
             ..Bootstrap::default()
         };
-        if flags.one_of("initial-cluster-state", &["new", "existing"])? == "new" {
+        if may_bootstrap(flags)? {
             return Ok(founder);
         }
         let others = members.iter().filter(|(other, _)| *other != name).flat_map(|(_, urls)| urls);

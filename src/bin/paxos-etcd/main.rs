@@ -3,11 +3,13 @@
 //! `table.rs` says what becomes of each flag, and `flags.rs` reads them from the command line, the
 //! environment or a YAML file. `urls.rs`, `security.rs` and `options.rs` make a configuration of
 //! them. `directory.rs` knows the data directory, and `bootstrap.rs` decides which node an empty
-//! one belongs to. `founder.rs` does so for etcd's files. `start.rs` puts these together.
+//! one belongs to. `founder.rs` does so for etcd's files. `bootstrap_marker.rs` tells a first start
+//! from a lost disk. `start.rs` puts these together.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 mod bootstrap;
+mod bootstrap_marker;
 mod directory;
 mod flags;
 mod founder;
@@ -88,6 +90,9 @@ fn run(flags: &Flags) -> Result<(), String> {
     let level = flags.one_of("log-level", &["debug", "info", "warn", "error", "dpanic", "panic", "fatal"])?;
     let level = if level.ends_with("panic") || level == "fatal" { "error" } else { level };
     log::start(level, flags.one_of("log-format", &["json", "console"])? == "json")?;
+    if flags.is_set("require-checked") {
+        checked_build::require(checked_build::CHECKED)?;
+    }
     tracing::info!("{}", checked_build::TOLD);
     flags.notes.iter().for_each(|note| tracing::warn!("{note}"));
     flags.refuse_unsupported()?;

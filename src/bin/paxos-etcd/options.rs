@@ -6,7 +6,9 @@ use super::security;
 use super::urls::{self, Url};
 use paxos::daemon::directory::EtcdDirectory;
 use paxos::daemon::serve::Seat;
-use paxos::model::mvcc::{Kept, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, RequestLimits, RevisionJump};
+use paxos::model::mvcc::{
+    Kept, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, PasswordHash, RequestLimits, RevisionJump,
+};
 use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::options::{Listen, NodeConfig, Options, OwnLimits, PasswordLogin, Serving};
@@ -106,6 +108,17 @@ fn password_login(flags: &Flags) -> PasswordLogin {
     }
 }
 
+fn root_password(flags: &Flags, cost: Option<u32>) -> Result<Option<PasswordHash>, String> {
+    const FLAG: &str = "initial-root-password-file";
+    // An unset variable in a script must not leave the cluster open.
+    if flags.is_blank(FLAG) {
+        return Err(flags.wrong(FLAG, "the path of a file"));
+    }
+    let Some(file) = flags.given(FLAG).map(paxos::typed::path) else { return Ok(None) };
+    let hash = paxos::hash_of_password_file(&file, cost);
+    hash.map(Some).map_err(|why| format!("--{FLAG} {}: {why}", file.display()))
+}
+
 fn first_address(urls: &str) -> Result<String, String> {
     Ok(Url::parse("initial-cluster", urls.split(',').next().unwrap_or_default())?.address)
 }
@@ -166,6 +179,7 @@ impl<'a> Translation<'a> {
         // etcd goes by its default, too, if bcrypt has no such cost.
         serving.bcrypt_cost =
             Some(flags.number("bcrypt-cost")?).filter(|cost| (4..=31).contains(cost)).map(|it| it as u32);
+        serving.root_password = root_password(flags, serving.bcrypt_cost)?;
         serving.password_login = password_login(flags);
         serving.revision_jump = revision_jump(flags)?;
         Ok(Translation { flags, config: Options { serving, ..config }, client_urls, peer_urls })

@@ -4,7 +4,7 @@ use super::bootstrap::{Bootstrap, own_urls};
 use super::directory::{self, remembered};
 use super::flags::Flags;
 use super::options::Translation;
-use super::{founder, security, urls};
+use super::{bootstrap_marker, founder, security, urls};
 use paxos::daemon::directory::{Inputs, NewCluster, Paths, Settings, apply, has_store, inspect, may_succeed, succeed};
 use paxos::daemon::serve::{Allowed, Seat, check_start};
 use paxos::daemon::spare_bootstrap;
@@ -16,6 +16,7 @@ use paxos_runtime::options::Options;
 pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> Result<(Options, Seat), String> {
     let (directory, mut options) = (directory::open(flags)?, Translation::read(flags, memory)?);
     let (paths, forces) = (Paths::from(directory.clone()), flags.is_set("force-new-cluster"));
+    let missing_marker = bootstrap_marker::missing(flags)?;
     spare_bootstrap::restore(&paths.store);
     let (has_store, known) = (has_store(&paths.store), remembered(&paths.store, flags)?);
     if has_store && known.is_none() && directory.seed().file.exists() {
@@ -81,7 +82,13 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
         options.secure(&directory.member)?;
     }
     security::publish_self_signed(&directory);
-    options.of_member(&bootstrap, &directory, has_store)
+    let (config, seat) = options.of_member(&bootstrap, &directory, has_store)?;
+    if let Some(marker) = missing_marker {
+        // A start that fails on a port or a certificate must not use up the one bootstrap.
+        check_start(&config, seat, allowed, true).await?;
+        bootstrap_marker::create(&marker)?;
+    }
+    Ok((config, seat))
 }
 
 /// The only member of the `new` cluster, which was `old` before.

@@ -68,6 +68,17 @@ pub(crate) const ROWS: &[Row] = &[
         "memory-max-mib=0 allow-network-disk=false revision-floor=0",
         "not etcd flags; they work as in `node`",
     ),
+    security(Honoured, "require-checked=false", "not an etcd flag; only a checked build starts"),
+    row(
+        Honoured,
+        "bootstrap-once=",
+        "not an etcd flag; the state is `new` until the member has created this file, and `existing` afterwards",
+    ),
+    security(
+        Honoured,
+        "initial-root-password-file=",
+        "not an etcd flag; if authentication is disabled at the start, `root` gets this password and it is enabled",
+    ),
     security(
         Honoured,
         "cert-file= key-file= trusted-ca-file= client-cert-auth=false client-crl-file= client-cert-allowed-hostname= \

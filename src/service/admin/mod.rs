@@ -6,6 +6,7 @@ pub mod join_command;
 mod member_changes;
 mod members;
 mod roles;
+pub(crate) mod root_password;
 pub(crate) mod seed;
 mod unfinished;
 mod users;

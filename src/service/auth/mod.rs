@@ -9,4 +9,4 @@ mod users_cache;
 pub(crate) use audit::{Audit, Audited};
 pub(crate) use authorizer::Authorizer;
 pub(crate) use logins::token_for;
-pub(crate) use passwords::Passwords;
+pub(crate) use passwords::{Passwords, hash_new_password};

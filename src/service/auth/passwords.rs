@@ -47,6 +47,17 @@ async fn in_turn<T: Send + 'static>(turn: Turn, work: impl FnOnce() -> T + Send 
     hashing.await.map_err(|_| Unavailable::Stopping.because("the node is shutting down; try another endpoint"))
 }
 
+/// Hashes on the calling thread. Only new passwords are limited, since stored ones may be longer.
+pub(crate) fn hash_new_password(password: &str, cost: Option<u32>) -> Result<PasswordHash, Error> {
+    if password.len() > PASSWORD_BYTES_MAX {
+        return Err(Error::invalid(format!("bcrypt: password length exceeds {PASSWORD_BYTES_MAX} bytes")));
+    }
+    let hashed = bcrypt::hash_with_result(password, cost.unwrap_or(COST));
+    let hashed = hashed.map_err(|_| Error::Internal("bcrypt has failed".into()))?;
+    let text = hashed.format_for_version(bcrypt::Version::TwoA);
+    PasswordHash::new(text.as_bytes()).ok_or_else(|| Error::Internal("a hash of bcrypt is too long".into()))
+}
+
 impl Passwords {
     pub(crate) fn new(cost: Option<u32>) -> Passwords {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -73,16 +84,10 @@ impl Passwords {
         timeout_at(context.limit(), both).await.ok().flatten().ok_or_else(busy)
     }
 
-    /// The hash of a new password. Only new ones are limited, since stored ones may be longer.
+    /// The hash of a new password.
     pub(crate) async fn hash(&self, context: &Context<'_>, password: String) -> Result<PasswordHash, Error> {
-        if password.len() > PASSWORD_BYTES_MAX {
-            return Err(Error::invalid(format!("bcrypt: password length exceeds {PASSWORD_BYTES_MAX} bytes")));
-        }
-        let cost = self.cost;
-        let hashed = in_turn(self.turn(context).await?, move || bcrypt::hash_with_result(password, cost)).await?;
-        let text =
-            hashed.map_err(|_| Error::Internal("bcrypt has failed".into()))?.format_for_version(bcrypt::Version::TwoA);
-        PasswordHash::new(text.as_bytes()).ok_or_else(|| Error::Internal("a hash of bcrypt is too long".into()))
+        let cost = Some(self.cost);
+        in_turn(self.turn(context).await?, move || hash_new_password(&password, cost)).await?
     }
 
     /// Whether `password` is the one of the user `name`, which has this `own` hash.

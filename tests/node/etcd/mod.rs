@@ -4,6 +4,7 @@ mod admission;
 mod bounds;
 mod bursts;
 mod calls;
+mod containers;
 mod faults;
 mod gateway;
 mod grpc;

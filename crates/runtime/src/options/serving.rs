@@ -1,7 +1,7 @@
 //! What flags can say of a node, and no configuration file.
 
 use super::{Options, TlsMode, TlsOptions};
-use paxos_model::mvcc::{Kept, Label, LoginLifetime, RequestLimits, RevisionJump};
+use paxos_model::mvcc::{Kept, Label, LoginLifetime, PasswordHash, RequestLimits, RevisionJump};
 use std::path::PathBuf;
 
 /// How a node serves, beyond its configuration file.
@@ -16,6 +16,8 @@ pub struct Serving {
     pub logins: LoginLifetime,
     /// Whether users log in with passwords at this node.
     pub password_login: PasswordLogin,
+    /// The password that `root` gets if the node finds authentication disabled at its start.
+    pub root_password: Option<PasswordHash>,
     /// bcrypt's cost for new passwords, if not the default.
     pub bcrypt_cost: Option<u32>,
     /// Whether the call `Snapshot` streams etcd's format, and not a backup.

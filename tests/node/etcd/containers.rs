@@ -1,0 +1,101 @@
+//! The flags of `paxos-etcd` that the Compose file and the chart use. `tests/containers/` runs those.
+
+use super::swap::{Members, assert_refused};
+use paxos_harness::{request, until};
+use serde_json::json;
+use std::fs;
+use std::net::TcpListener;
+use std::process::Command;
+
+impl Members {
+    /// The command of member `n` as the Compose file has it.
+    fn with_marker(&self, n: usize, list: &str) -> Command {
+        let mut command = self.command(n, list, &["--initial-cluster-state=existing"]);
+        command.env("ETCD_BOOTSTRAP_ONCE", format!("m{n}.started"));
+        command
+    }
+
+    fn start_with_marker(&mut self, n: usize, list: &str) {
+        self.cluster.start_as(n, &mut self.with_marker(n, list));
+    }
+
+    fn logs_in(&self, n: usize, password: &str) -> bool {
+        self.post(n, "auth/authenticate", json!({"name": "root", "password": password}))["token"].is_string()
+    }
+}
+
+#[test]
+fn a_member_starts_with_require_checked_exactly_if_it_is_checked() {
+    let mut members = Members::new(1);
+    let mut command = members.command(0, &members.list([0]), &[]);
+    command.env("ETCD_REQUIRE_CHECKED", "true");
+    if paxos::checked_build::CHECKED {
+        members.cluster.start_as(0, &mut command);
+        members.until_ready(0);
+        assert!(!members.log(0).contains("ETCD_REQUIRE_CHECKED"));
+    } else {
+        assert_refused(command, "--require-checked: ");
+    }
+    assert_refused(members.command(0, &members.list([0]), &["--require-checked="]), "must be true or false");
+}
+
+#[test]
+fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
+    let mut members = Members::new(3);
+    let list = members.list(0..3);
+    let root = members.cluster.directory.path().to_owned();
+    let taken = TcpListener::bind(&members.cluster.stores[0]).unwrap();
+    assert_refused(members.with_marker(0, &list), "cannot listen");
+    assert!(!root.join("m0.started").exists());
+    drop(taken);
+
+    (0..3).for_each(|n| members.start_with_marker(n, &list));
+    (0..3).for_each(|n| members.until_ready(n));
+    members.put(0, "old");
+    (0..3).for_each(|n| members.cluster.kill(n));
+    fs::rename(root.join("m0.etcd"), root.join("m0.aside")).unwrap();
+    let log = root.join("empty.log");
+    let mut empty = members.with_marker(0, &list).stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
+    until("the member to ask its peers", || fs::read_to_string(&log).unwrap().find("cannot join the cluster yet"));
+    empty.kill().unwrap();
+    empty.wait().unwrap();
+
+    members.start_with_marker(1, &list);
+    members.start_with_marker(2, &list);
+    members.until_ready(1);
+    assert!(members.has(1, "old"));
+    assert_refused(members.with_marker(0, &list), "has already been bootstrapped");
+    assert_refused(members.command(0, &list, &["--bootstrap-once=unmounted/m0"]), "its directory does not exist");
+}
+
+#[test]
+fn a_cluster_with_a_root_password_is_never_open() {
+    let mut members = Members::new(3);
+    let list = members.list(0..3);
+    let file = members.cluster.directory.path().join("password");
+    let flag = "--initial-root-password-file=password";
+    assert_refused(members.command(0, &list, &[flag]), "--initial-root-password-file password: ");
+    assert_refused(members.command(0, &list, &["--initial-root-password-file="]), "the path of a file");
+    for (content, why) in [("\n".into(), "one line"), ("a\nb".into(), "one line"), ("x".repeat(73), "72 bytes")] {
+        fs::write(&file, content).unwrap();
+        assert_refused(members.command(0, &list, &[flag]), why);
+    }
+
+    fs::write(&file, "\u{feff}first secret\r\n").unwrap();
+    let probes = members.cluster.address();
+    members.start(0, &list, &[flag, &format!("--listen-metrics-urls=http://{probes}")]);
+    assert_eq!(request(&format!("http://{probes}/livez"), "GET", None).unwrap().status, 200);
+    assert_eq!(members.get(0, "/status").0, 0, "without a quorum, nobody has enabled authentication");
+    (1..3).for_each(|n| members.start(n, &list, &[flag]));
+    for n in 0..3 {
+        let first_answer = until("an answer", || Some(members.get(n, "/kvstore/").0).filter(|status| *status != 0));
+        assert_eq!(first_answer, 401);
+        assert!(members.logs_in(n, "first secret"));
+    }
+
+    fs::write(&file, "second secret").unwrap();
+    (0..3).for_each(|n| members.cluster.kill(n));
+    (0..3).for_each(|n| members.start(n, &list, &[flag]));
+    (0..3).for_each(|n| members.until_ready(n));
+    assert!(members.logs_in(0, "first secret") && !members.logs_in(0, "second secret"));
+}
