@@ -8,6 +8,9 @@ import threading
 from page import PROGRAMS, Cluster, colours, expect, inspect, main, shows, until, window
 
 HEALTHY, DOWN = ("green", "healthy"), ("red", "down")
+HEALTH_WITH_WARNING = """
+    const finding = {severity: 'warning', code: arguments[0], nodes: [0]};
+    return import('/console/health.js').then((it) => it.healthBadge({node: 0, status: {}}, [finding]).textContent);"""
 
 
 def spawn(function, *arguments):
@@ -67,6 +70,8 @@ def look(j, name, cluster, dark):
         j.step(f"{name}: all nodes are green")
         browser.open(url)
         health_becomes("healthy", HEALTHY, HEALTHY, HEALTHY)
+        assert browser.run(HEALTH_WITH_WARNING, "no_tls") == "healthy"
+        assert browser.run(HEALTH_WITH_WARNING, "lagging") == "warning: lagging"
 
         j.step(f"{name}: a key is written and watched through the forwarded port")
         browser.open(f"{url}#keys?key=greeting")

@@ -2,9 +2,13 @@
 
 import {make} from './elements.js';
 
+/** These name every node of a cluster on a private network, and say nothing about how one runs. */
+const ABOUT_SETUP = ['no_tls', 'no_users'];
+
 /** `kind` is the class with the colour. `findings` has the worst first. */
 function healthOf({node, status}, findings) {
-  const own = findings.filter(({severity, nodes}) => severity !== 'note' && nodes.includes(node));
+  const own = findings.filter(({severity, code, nodes}) =>
+    severity !== 'note' && !ABOUT_SETUP.includes(code) && nodes.includes(node));
   if (!status) {
     // Its peers still hear from such a node: only its address for clients does not answer.
     const isHeard = own.some(({code}) => code === 'unreachable');
