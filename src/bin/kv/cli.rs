@@ -2,6 +2,9 @@
 
 use super::connection::Connection;
 use super::import_options::ImportTask;
+use super::load::LoadTask;
+use super::save::SaveTask;
+use super::selection::Selection;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand};
 use paxos::model::mvcc::limits::TTL_MAX;
@@ -32,27 +35,31 @@ Examples:
   kv put page --file index.html    writes what is in a file
   kv keys --prefix user/           lists keys
   kv list --prefix user/           lists keys with their values
+  kv delete --prefix user/         deletes these keys
   kv watch --prefix user/          prints every change of these keys
   kv lock backup -- ./backup.sh    runs a command while it holds a lock
   kv status --table                shows all nodes
   kv doctor                        says what is wrong with the cluster
+  kv save --prefix user/ u.jsonl   saves keys for `kv load`
   kv backup store.ndjson           saves everything
 
 kv help COMMAND says more about a command.";
 
 #[derive(Subcommand)]
 pub(crate) enum Task {
-    /// Prints a key's value and version.
+    /// Prints the value and version of a key, or of all keys with a prefix.
     Get {
-        /// The key.
-        #[arg(value_parser = NonEmptyStringValueParser::new())]
-        key: String,
+        #[command(flatten)]
+        keys: Selection,
+        /// Reads the keys as they were at this revision.
+        #[arg(long, alias = "rev", value_parser = clap::value_parser!(i64).range(1..))]
+        revision: Option<i64>,
         /// Reads the node's local state, which may be stale.
         #[arg(long)]
         local: bool,
         /// Prints the bytes of the value and nothing else, not even a line break. Prints nothing
         /// for an absent key.
-        #[arg(long)]
+        #[arg(long, conflicts_with_all = ["prefix", "all"])]
         raw: bool,
     },
     /// Sets a key.
@@ -73,13 +80,12 @@ pub(crate) enum Task {
         #[command(flatten)]
         options: PutOptions,
     },
-    /// Deletes a key.
+    /// Deletes a key, or all keys with a prefix.
     Delete {
-        /// The key.
-        #[arg(value_parser = NonEmptyStringValueParser::new())]
-        key: String,
+        #[command(flatten)]
+        keys: Selection,
         /// Deletes only if this is greater than the key's current version.
-        #[arg(long)]
+        #[arg(long, conflicts_with_all = ["prefix", "all"])]
         ver: Option<u64>,
     },
     /// Lists keys in order, one per line.
@@ -110,6 +116,16 @@ pub(crate) enum Task {
         #[arg(long)]
         print_revision: bool,
     },
+    /// Saves keys and values as JSON lines, all read at the same revision.
+    ///
+    /// Unlike a backup, the file has no revisions, users or settings, and `kv load` can write it
+    /// into a cluster that is in use.
+    Save(SaveTask),
+    /// Loads keys and values from JSON lines into a cluster that may be in use.
+    ///
+    /// The whole file is checked first, and then written in several transactions. If the load
+    /// stops, the keys so far stay written, and it is safe to run it again.
+    Load(LoadTask),
     /// Runs a transaction: conditions, and operations for success and for failure.
     ///
     /// The transaction is JSON, as POST /txn takes it:
@@ -163,11 +179,17 @@ pub(crate) enum Task {
     },
     /// Checks all nodes, and prints problems and their remedies, most severe first.
     ///
-    /// The exit status is 1 if there is a critical finding or a warning.
+    /// The exit status is 1 if there is a critical finding or a warning that is not accepted.
     Doctor {
         /// Prints the whole diagnosis as one line of JSON.
         #[arg(long)]
         json: bool,
+        /// Shows the findings with this name, but does not count them against the cluster's health.
+        ///
+        /// The name, such as no_tls, ends each remedy. Give several with commas between them, or by
+        /// repeating this option. The names in the variable PAXOS_ACCEPT are accepted, too.
+        #[arg(long, value_name = "NAME")]
+        accept: Vec<String>,
     },
     /// Prints the entry of a key now, and again whenever it changes.
     ///
@@ -229,7 +251,8 @@ pub(crate) enum Task {
         into: Option<PathBuf>,
         /// Then deletes this cluster's oldest backups in that directory, so that N remain. Only
         /// files that --into has written are deleted.
-        #[arg(long, value_name = "N", requires = "into", conflicts_with = "file", value_parser = clap::value_parser!(u64).range(1..))]
+        #[arg(long, value_name = "N", requires = "into", conflicts_with = "file")]
+        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
         keep: Option<u64>,
         /// Overwrites the file if it exists.
         #[arg(long)]

@@ -1,5 +1,6 @@
 //! `kv doctor`: asks all nodes, and prints what is wrong.
 
+use super::accept;
 use super::output::{self, Exit};
 use super::status::{ask, ask_all, members_in};
 use paxos::diagnosis::{self, Answer, Diagnosis, Finding, Severity};
@@ -39,19 +40,24 @@ fn ask_everybody(client: &Client) -> Vec<Answer> {
     answers
 }
 
-pub(crate) fn run(client: &Client, json: bool) -> Result<(), Exit> {
-    let diagnosis = Diagnosis::of(ask_everybody(client));
+pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), Exit> {
+    let diagnosis = Diagnosis::accepting(ask_everybody(client), accepted);
     let mut lines = vec![diagnosis.summary.clone()];
     for Finding { severity, code, title, detail, remedy, .. } in &diagnosis.findings {
-        let severity = match severity {
+        let is_accepted = accepted.contains(code);
+        let label = match severity {
+            _ if is_accepted => "accepted",
             Severity::Critical => "CRITICAL",
             Severity::Warning => "WARNING",
             Severity::Note => "note",
         };
-        lines.extend([String::new(), format!("{severity}: {title}")]);
+        lines.extend([String::new(), format!("{label}: {title}")]);
         for text in [format!("  {detail}"), format!("  Remedy: {remedy} (In the runbook: {code})")] {
             // Each alternative gets a line. A line break from a node must not begin one.
             lines.extend(output::visible(&text).replace(". If ", ".\n    If ").lines().map(String::from));
+        }
+        if !is_accepted && *severity != Severity::Note {
+            lines.extend(accept::hint(code));
         }
     }
     if json {

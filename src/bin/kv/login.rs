@@ -63,7 +63,8 @@ impl Login {
                 Ok(Outcome::Undecided(why)) => causes.push(why),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => {
-                    return Err(Failure::Refused(format!("cannot log in as {}: {}", self.user, causes.join("; "))));
+                    let why = format!("cannot log in as {}: {}. A login needs a quorum", self.user, causes.join("; "));
+                    return Err(Failure::Refused(why));
                 }
             }
         }
@@ -105,7 +106,6 @@ fn authenticate(endpoint: &Endpoint, request: &Request) -> Outcome {
         (Some(INVALID_ARGUMENT), Some(why)) if why.contains("authentication failed") => Outcome::WrongPassword,
         (Some(FAILED_PRECONDITION), Some(why)) if why.contains("not enabled") => Outcome::Accepted(None),
         _ if status == 404 => undecided("this port has no JSON gateway, which a login needs (--enable-grpc-gateway)"),
-        (Some(_), Some(why)) if status >= 500 => undecided(&format!("{why} (a login needs a quorum)")),
         (_, Some(why)) => undecided(why),
         (_, None) => undecided(&format!("the answer has status {status}, and is not that of a node")),
     }

@@ -3,6 +3,7 @@
 //! Each write is sent in a session of its own. So `kv` can send a write again, to another node, and
 //! it is still carried out once.
 
+mod accept;
 mod backup;
 mod cli;
 mod cluster;
@@ -13,19 +14,26 @@ mod etcd;
 mod etcd_cursor;
 mod import;
 mod import_options;
+mod json_lines;
+mod keys;
 mod lease;
+mod load;
 mod lock;
 mod login;
 mod member;
 mod needs;
 mod output;
+mod pages;
 mod process;
+mod ranges;
 mod records;
 mod refusals;
 mod restore;
 mod resume;
 mod rotation;
+mod save;
 mod saved;
+mod selection;
 mod status;
 mod user;
 mod value;
@@ -35,8 +43,9 @@ use cli::{Cli, ConfigTask, LeaderTask, PutOptions, Task, UpgradeTask};
 use connection::Reach;
 use output::Exit;
 use paxos_client::answer::{self, Failure};
-use paxos_client::nodes::{Client, Request, encode, from_base64, to_base64, with};
+use paxos_client::nodes::{Client, Request, encode, from_base64, to_base64};
 use paxos_client::{Keys, Store};
+use selection::Selected;
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -65,34 +74,36 @@ pub(crate) fn main() -> ExitCode {
 fn run(store: &Store, command: Task) -> Result<(), Exit> {
     let client = store.client();
     let done = match command {
-        Task::Get { key, local, raw } => get(client, &key, local, raw),
+        Task::Get { keys, revision, local, raw } => match (keys.checked()?, revision) {
+            (Selected::Key(key), None) => get(client, &key, local, raw),
+            (Selected::Key(key), Some(revision)) => return ranges::get_at(client, &key, revision, local, raw),
+            (Selected::Prefix(prefix), _) => return ranges::get_prefix(client, &prefix, revision, local),
+        },
         Task::Put { key, val, file, ver, options } => {
             let done = put(client, &key, val, file.as_deref(), ver, &options);
             return done.map_err(|failure| lease::with_other_reading(client, options.lease, failure.into()));
         }
-        Task::Delete { key, ver } => {
-            let mut request = client.key_request("DELETE", &key);
-            if let Some(ver) = ver {
-                request.add_parameter(&format!("ver={ver}"));
-            }
-            output::print_written(&client.write(request)?);
-            Ok(())
-        }
+        Task::Delete { keys, ver } => match keys.checked()? {
+            Selected::Key(key) => delete(client, &key, ver),
+            Selected::Prefix(prefix) => return ranges::delete_prefix(store, &prefix),
+        },
         Task::Keys { prefix, start, after, limit } => {
             // The least key above `after`.
             let start = after.map_or(start, |after| format!("{after}\0"));
-            list(client, &prefix, &start, limit)
+            return keys::run(client, &prefix, &start, limit);
         }
         Task::List { prefix, revision, print_revision } => {
             return records::list(store, &prefix, revision, print_revision);
         }
+        Task::Save(task) => return save::run(client, &task),
+        Task::Load(task) => return load::run(client, &task),
         Task::Txn { file, base64 } => return records::txn(client, &file, base64),
         Task::Compact { revision } => return records::compact(store, revision),
         Task::Lease { task } => return lease::run(store, task),
         Task::Lock(task) => return lock::run(store, &task),
         Task::Status { table, wide } if table || wide || io::stdout().is_terminal() => status::table(client, wide),
         Task::Status { .. } => status::lines(client),
-        Task::Doctor { json } => return doctor::run(client, json),
+        Task::Doctor { json, accept } => return doctor::run(client, json, &accept::codes(&accept)?),
         Task::Backup { file, into, keep, force, local, data } => {
             let of_node = if local { backup::Source::Node(client) } else { backup::Source::Cluster(client) };
             let source = data.as_deref().map_or(of_node, backup::Source::Directory);
@@ -191,11 +202,11 @@ fn put(
     Ok(())
 }
 
-fn list(client: &Client, prefix: &str, start: &str, limit: Option<u64>) -> Result<(), Failure> {
-    let mut path = format!("/kvstore/?prefix={}&start={}", encode(prefix), encode(start));
-    if let Some(limit) = limit {
-        path = with(&path, &format!("limit={limit}"));
+fn delete(client: &Client, key: &str, ver: Option<u64>) -> Result<(), Failure> {
+    let mut request = client.key_request("DELETE", key);
+    if let Some(ver) = ver {
+        request.add_parameter(&format!("ver={ver}"));
     }
-    let keys = client.read(client.request("GET", &path, answer::is_listing))?;
-    output::print_lines(keys.as_array().into_iter().flatten().filter_map(Value::as_str))
+    output::print_written(&client.write(request)?);
+    Ok(())
 }

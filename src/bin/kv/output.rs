@@ -69,7 +69,7 @@ impl Exit {
     }
 }
 
-const NOT_TEXT: &str =
+pub(crate) const NOT_TEXT: &str =
     "a key or a value is not UTF-8. `kv list`, `kv get`, `kv watch --prefix` and `kv txn --base64` show any bytes";
 
 impl From<Failure> for Exit {

@@ -12,6 +12,7 @@ pub(crate) enum Refusal {
     TooLarge,
     LevelTooLow,
     UnknownParameter,
+    UnknownRoute,
     RightsMissing,
 }
 
@@ -25,6 +26,8 @@ impl Refusal {
             Refusal::TooLarge => "max_request_bytes",
             Refusal::LevelTooLow => "needs feature level",
             Refusal::UnknownParameter => "there is no parameter",
+            // The client library adds these words to the answer.
+            Refusal::UnknownRoute => "this node runs another version",
             Refusal::RightsMissing => "missing field `rights`",
         })
     }

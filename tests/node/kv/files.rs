@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 /// Runs `kv` at a node and gives it `input`.
-fn kv_with(store: &str, arguments: &[&str], input: &[u8]) -> Output {
+pub(super) fn kv_with(store: &str, arguments: &[&str], input: &[u8]) -> Output {
     let mut command = Command::new(program("kv"));
     command.arg(format!("--endpoint=http://{store}")).args(arguments);
     let mut child =

@@ -1,12 +1,15 @@
 //! Tests `kv`, the operator's client: its output and its exit statuses. Also tests that a write is
 //! applied only once when `kv` retries it.
 
+mod accept;
 mod files;
 pub(crate) mod import;
 mod logins;
 pub(crate) mod proxy;
+mod ranges;
 mod requests;
 mod rotation;
+mod save_load;
 
 use paxos_harness::background::until_idle;
 use paxos_harness::programs::program;

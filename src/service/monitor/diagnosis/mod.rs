@@ -55,6 +55,9 @@ pub struct Diagnosis {
     leader: Option<u64>,
     members: Vec<Member>,
     events: Vec<Event>,
+    /// The codes of the findings that were accepted.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    accepted: BTreeSet<&'static str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -212,9 +215,19 @@ impl Overview {
 
 impl Diagnosis {
     pub fn of(answers: Vec<Answer>) -> Diagnosis {
+        Diagnosis::accepting(answers, &[])
+    }
+
+    /// Findings with one of these `codes` come last, and leave the cluster healthy.
+    pub fn accepting(answers: Vec<Answer>, codes: &[&str]) -> Diagnosis {
         let overview = Overview::of(answers);
-        let (findings, survives, events) = (findings::of(&overview), overview.survives(), overview.events());
-        let troubles = findings.iter().filter(|finding| finding.severity != Severity::Note).count();
+        let survives = overview.survives();
+        let events = overview.events();
+        let mut findings = findings::of(&overview);
+        let is_accepted = |finding: &Finding| codes.contains(&finding.code);
+        findings.sort_by_key(is_accepted);
+        let accepted = findings.iter().filter(|it| is_accepted(it)).map(|it| it.code).collect();
+        let troubles = findings.iter().filter(|it| it.severity != Severity::Note && !is_accepted(it)).count();
         let all_checked = overview.statuses().all(|status| status.protocol.checked);
         let all_answer = overview.statuses().count() == overview.members.len().max(1);
         let checked = (all_answer || !all_checked).then_some(all_checked);
@@ -244,6 +257,6 @@ impl Diagnosis {
             None => format!("{health}."),
         };
         let Overview { leader, members, .. } = overview;
-        Diagnosis { healthy: troubles == 0, summary, findings, survives, checked, leader, members, events }
+        Diagnosis { healthy: troubles == 0, summary, findings, survives, checked, leader, members, events, accepted }
     }
 }

@@ -1,0 +1,71 @@
+//! The findings that `kv doctor` is told to accept.
+
+use paxos_client::answer::Failure;
+
+const VARIABLE: &str = "PAXOS_ACCEPT";
+
+/// Findings that may describe a deliberate setup. The report says how to accept these.
+const DELIBERATE: [&str; 7] =
+    ["admits_everybody", "even_voters", "implicit_certificate_login", "no_tls", "no_users", "slow_link", "upgrade"];
+/// The other findings that can be accepted.
+const OTHERS: [&str; 28] = [
+    "broken_link",
+    "certificate",
+    "certificate_files",
+    "client_at_peer_port",
+    "cut_off",
+    "disk_error",
+    "elections",
+    "far_leader",
+    "fenced",
+    "gateway_certificate_login",
+    "lagging",
+    "long_revisions",
+    "memory_full",
+    "memory_too_small",
+    "removed",
+    "repaired",
+    "restore_unfinished",
+    "retention_not_kept",
+    "silent",
+    "slow_disk",
+    "store_damaged",
+    "store_full",
+    "store_refused",
+    "stranger",
+    "two_clusters",
+    "two_leaders",
+    "unchecked",
+    "unreachable",
+];
+/// With one of these accepted, the doctor would call a cluster healthy that does not serve.
+const OUTAGES: [&str; 2] = ["no_answer", "no_quorum"];
+
+/// The codes in the `lists` of `--accept`, and those in the environment.
+pub(crate) fn codes(lists: &[String]) -> Result<Vec<&'static str>, Failure> {
+    let variable = std::env::var_os(VARIABLE).unwrap_or_default();
+    let mut codes = parse(VARIABLE, &variable.to_string_lossy())?;
+    codes.extend(parse("--accept", &lists.join(","))?);
+    Ok(codes)
+}
+
+fn parse(source: &str, list: &str) -> Result<Vec<&'static str>, Failure> {
+    let names = list.split(|it: char| it == ',' || it.is_whitespace()).filter(|name| !name.is_empty());
+    names.map(|name| code(name).map_err(|why| Failure::Usage(format!("{source} has {name:?}, {why}")))).collect()
+}
+
+fn code(name: &str) -> Result<&'static str, String> {
+    let name = name.to_lowercase().replace('-', "_");
+    if OUTAGES.contains(&name.as_str()) {
+        return Err("which cannot be accepted, because it means that the cluster does not serve".into());
+    }
+    let mut known = [&DELIBERATE[..], &OTHERS].concat();
+    known.sort_unstable();
+    let found = known.iter().find(|code| **code == name);
+    found.copied().ok_or_else(|| format!("which names no finding. The names are: {}", known.join(", ")))
+}
+
+/// The line that tells how to accept a finding, if it may be deliberate.
+pub(crate) fn hint(code: &str) -> Option<String> {
+    DELIBERATE.contains(&code).then(|| format!("  If this is intended, add --accept {code}, or set {VARIABLE}={code}."))
+}

@@ -1,0 +1,171 @@
+//! The file of `kv save` and `kv load`: one JSON object for each key.
+//!
+//! A line has `key` or `key_base64`, `val` or `val_base64`, and a `lease` if the key had one. The
+//! output of `kv list` and `kv get` can be read, too.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::output;
+use super::pages::Entry;
+use super::records::set_bytes;
+use paxos::model::mvcc::limits::KEY_BYTES_MAX;
+use paxos_client::answer::Failure;
+use paxos_client::nodes::from_base64;
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+use text_file::Utf8Reader;
+
+/// The longest line, in bytes. The largest value has 10 MiB, and an escape takes six bytes.
+const LINE_BYTES_MAX: u64 = 64 << 20;
+const FIELDS: [&str; 5] = ["key", "key_base64", "val", "val_base64", "lease"];
+/// What `kv list` also prints. The cluster assigns these when it writes a key.
+const IGNORED_FIELDS: [&str; 4] = ["ver", "version", "create_revision", "mod_revision"];
+const EXAMPLE: &str = r#"{"key": "a", "val": "1"}"#;
+
+/// The line that `kv save` writes.
+pub(crate) fn line(entry: &Entry) -> String {
+    let mut object = json!({});
+    set_bytes(&mut object, "key", &entry.key);
+    set_bytes(&mut object, "val", &entry.val);
+    if entry.lease != 0 {
+        object["lease"] = entry.lease.into();
+    }
+    object.to_string()
+}
+
+/// A key as a file has it.
+pub(crate) struct KeyLine {
+    /// The number of the line, counted from 1.
+    pub(crate) number: usize,
+    pub(crate) key: Vec<u8>,
+    pub(crate) val: Vec<u8>,
+    pub(crate) has_lease: bool,
+}
+
+/// The name of a file in messages.
+pub(crate) fn name_of(file: &Path) -> String {
+    if file == Path::new("-") { "the standard input".into() } else { file.display().to_string() }
+}
+
+/// Reads a whole file, so that an error in its last line is found before the first is loaded.
+pub(crate) fn read(file: &Path) -> Result<Vec<KeyLine>, Failure> {
+    let name = name_of(file);
+    let unreadable = |error: io::Error| Failure::Refused(format!("{name} cannot be read: {error}"));
+    let mut input: Box<dyn Read> =
+        if file == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(file).map_err(unreadable)?) };
+    let mut magic = Vec::new();
+    input.by_ref().take(2).read_to_end(&mut magic).map_err(unreadable)?;
+    match magic[..] {
+        [0x1f, 0x8b] => return Err(Failure::Usage(format!("{name} is compressed: use `gzip -dc FILE | kv load -`"))),
+        // Some shells on Windows also garble other characters than ASCII when they write UTF-16.
+        [0xff, 0xfe] | [0xfe, 0xff] | [1..=255, 0] | [0, 1..=255] => {
+            output::note(&format!("{name} is in UTF-16, so its keys and values are converted to UTF-8"));
+        }
+        _ => {}
+    }
+    let mut input = BufReader::new(Utf8Reader::new(magic.as_slice().chain(input)));
+    let wrong = |number: usize, why: &str| Failure::Usage(format!("{name}, line {number}: {why}. Nothing was written"));
+    let mut lines = Vec::new();
+    for number in 1.. {
+        let mut bytes = Vec::new();
+        match input.by_ref().take(LINE_BYTES_MAX + 1).read_until(b'\n', &mut bytes) {
+            Ok(0) => break,
+            Ok(_) => lines.extend(parse(number, &bytes).map_err(|why| wrong(number, &why))?),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                return Err(Failure::Usage(format!("{name} cannot be read: {error}. Save it as UTF-8")));
+            }
+            Err(error) => return Err(unreadable(error)),
+        }
+    }
+    let mut seen = BTreeMap::new();
+    for line in &lines {
+        if let Some(earlier) = seen.insert(&line.key, line.number) {
+            return Err(wrong(line.number, &format!("line {earlier} has the same key")));
+        }
+    }
+    Ok(lines)
+}
+
+/// Returns `None` for a line without a key.
+fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyLine>, String> {
+    if bytes.len() as u64 > LINE_BYTES_MAX {
+        return Err(format!("it is longer than {LINE_BYTES_MAX} bytes"));
+    }
+    let text = str::from_utf8(bytes).map_err(|error| {
+        format!("the byte 0x{:02x} is not UTF-8. Save the file with the encoding UTF-8", bytes[error.valid_up_to()])
+    })?;
+    // Files that were joined with `cat` have byte order marks in the middle.
+    let text = text.trim_start_matches('\u{feff}').trim_end();
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let Fields(fields) = serde_json::from_str(text).map_err(|error| not_an_object(&error))?;
+    // `kv list --print-revision` begins with such a line.
+    if fields.len() == 1 && fields.contains_key("revision") {
+        return Ok(None);
+    }
+    if fields.contains_key("cluster") && fields.contains_key("slot") {
+        return Err("this is a file of `kv backup`, which only `kv restore` reads".into());
+    }
+    if let Some(unknown) = fields.keys().find(|name| !FIELDS.iter().chain(&IGNORED_FIELDS).any(|known| known == name)) {
+        return Err(format!("the field {unknown:?} is unknown. A line looks like {EXAMPLE}"));
+    }
+    let key = bytes_of(&fields, "key")?;
+    if key.is_empty() || key.len() > KEY_BYTES_MAX {
+        return Err(format!("a key must have 1 to {KEY_BYTES_MAX} bytes, but this one has {}", key.len()));
+    }
+    let val = bytes_of(&fields, "val")?;
+    let lease = fields.get("lease").map_or(Some(0), Value::as_i64).ok_or("\"lease\" must be a whole number")?;
+    Ok(Some(KeyLine { number, key, val, has_lease: lease != 0 }))
+}
+
+fn not_an_object(error: &serde_json::Error) -> String {
+    // The parser sees only this line, so its own line number is always 1.
+    let message = error.to_string();
+    let cause = message.rsplit_once(" at line ").map_or(message.as_str(), |(cause, _)| cause);
+    let cause = if error.is_eof() { "it ends too early" } else { cause };
+    format!("{cause} (column {}). Each line must be one JSON object, as in {EXAMPLE}", error.column().max(1))
+}
+
+/// The bytes in the field `name`, or in `NAME_base64`.
+fn bytes_of(fields: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> {
+    let encoded_name = format!("{name}_base64");
+    match (fields.get(name), fields.get(&encoded_name)) {
+        (Some(Value::String(text)), None) => Ok(text.as_bytes().to_vec()),
+        (Some(_), None) => Err(format!("{name:?} must be a string in quotes")),
+        (None, Some(encoded)) => from_base64(encoded).ok_or_else(|| format!("{encoded_name:?} is not standard base64")),
+        (Some(_), Some(_)) => Err(format!("it has both {name:?} and {encoded_name:?}")),
+        (None, None) => Err(format!("the field {name:?} is missing")),
+    }
+}
+
+/// An object in which no field occurs twice. `Value` would silently keep the last one.
+struct Fields(Map<String, Value>);
+
+impl<'de> Deserialize<'de> for Fields {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Fields, D::Error> {
+        deserializer.deserialize_map(Fields(Map::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Fields {
+    type Value = Fields;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Fields, A::Error> {
+        while let Some((name, value)) = map.next_entry::<String, Value>()? {
+            if self.0.insert(name.clone(), value).is_some() {
+                return Err(A::Error::custom(format!("the field {name:?} is given twice")));
+            }
+        }
+        Ok(self)
+    }
+}

@@ -1,0 +1,63 @@
+//! `kv keys`: lists keys without their values.
+
+use super::output::{self, Exit};
+use super::pages::{Pages, Query};
+use super::refusals::Refusal;
+use paxos_client::answer::{self, Failure};
+use paxos_client::nodes::{Client, encode, with};
+use paxos_client::{Error, HistoryError};
+use serde_json::Value;
+
+/// How often a listing begins before it reports that compactions overtake it.
+const ATTEMPTS: u32 = 3;
+
+pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>) -> Result<(), Exit> {
+    let mut query = Query { limit: limit.unwrap_or(u64::MAX), keys_only: true, ..Query::prefix(prefix) };
+    query.start = query.start.max(start.into());
+    if query.is_empty() {
+        // `/range` takes the limit 0 for no limit, and a node must still check the permission.
+        return Ok(print_legacy(client, prefix, start, limit)?);
+    }
+    let keys = match all_keys(client, &query) {
+        Ok(keys) => keys,
+        Err(Error::Wrong(why) | Error::NotDone(why)) if has_no_ranges(&why) => {
+            return Ok(print_legacy(client, prefix, start, limit)?);
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let keys: Result<Vec<&str>, _> = keys.iter().map(|key| str::from_utf8(key)).collect();
+    Ok(output::print_lines(keys.map_err(|_| Exit::new(2, output::NOT_TEXT))?)?)
+}
+
+fn has_no_ranges(why: &str) -> bool {
+    Refusal::LevelTooLow.is(why) || Refusal::UnknownRoute.is(why)
+}
+
+fn all_keys(client: &Client, query: &Query) -> Result<Vec<Vec<u8>>, Error> {
+    let mut pages = Pages::new(client, query.clone());
+    let mut keys = Vec::new();
+    let mut attempt = 1;
+    loop {
+        match pages.next_page() {
+            Ok(Some(page)) => keys.extend(page.into_iter().map(|entry| entry.key)),
+            Ok(None) => return Ok(keys),
+            Err(HistoryError::Compacted { .. }) if attempt < ATTEMPTS => {
+                pages = Pages::new(client, query.clone());
+                keys.clear();
+                attempt += 1;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// Lists through `/kvstore/`, which omits keys with empty values. Below feature level 2 there are
+/// no such keys, and no other route.
+fn print_legacy(client: &Client, prefix: &str, start: &str, limit: Option<u64>) -> Result<(), Failure> {
+    let mut path = format!("/kvstore/?prefix={}&start={}", encode(prefix), encode(start));
+    if let Some(limit) = limit {
+        path = with(&path, &format!("limit={limit}"));
+    }
+    let keys = client.read(client.request("GET", &path, answer::is_listing))?;
+    output::print_lines(keys.as_array().into_iter().flatten().filter_map(Value::as_str))
+}

@@ -1,0 +1,219 @@
+//! `kv load`: writes the keys of a file of JSON lines into a cluster that may be in use.
+//!
+//! The keys go in batches, in the order of the file. Each batch is one transaction, which also
+//! finds out which of its keys exist. So a key that another client has just written is never
+//! replaced without `--overwrite`.
+
+use super::json_lines::{self, KeyLine};
+use super::output::{self, Exit};
+use super::process::LastWords;
+use super::refusals::Refusal;
+use clap::Args;
+use paxos::model::mvcc::limits::OPERATIONS_MAX;
+use paxos_client::answer::Failure;
+use paxos_client::nodes::{Client, Request, to_base64};
+use serde_json::{Value, json};
+use std::path::PathBuf;
+use std::thread;
+use std::time::Duration;
+
+/// The most keys in a batch. The operations of a nested transaction count towards the limit.
+const BATCH_KEYS: usize = OPERATIONS_MAX - 2;
+/// The most bytes in a batch. It is well below the default limit, to leave other clients a turn.
+const BATCH_BYTES: usize = 512 << 10;
+/// How often a batch is sent, and the pause in between. Together they outlast an election.
+const ATTEMPTS: u32 = 10;
+const PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Args)]
+pub(crate) struct LoadTask {
+    /// The file, with lines such as {"key": "a", "val": "1"}. `-` is the standard input.
+    file: PathBuf,
+    /// Replaces the values of keys that exist, and detaches them from their leases. By default,
+    /// such keys are kept as they are.
+    #[arg(long)]
+    overwrite: bool,
+    /// Also loads the keys that had a lease, as keys that never expire. By default, they are
+    /// skipped.
+    #[arg(long)]
+    ignore_leases: bool,
+}
+
+/// What became of the keys.
+#[derive(Default)]
+struct Counts {
+    created: u64,
+    overwritten: u64,
+    kept: u64,
+    /// Overwritten keys that had a lease in the cluster.
+    detached: u64,
+}
+
+pub(crate) fn run(client: &Client, task: &LoadTask) -> Result<(), Exit> {
+    let mut lines = json_lines::read(&task.file)?;
+    let leased = lines.iter().filter(|line| line.has_lease).count() as u64;
+    // A copy of a lock or a registration has no owner, and would stay for ever.
+    lines.retain(|line| task.ignore_leases || !line.has_lease);
+
+    let _last_words = LastWords::are(output::noted("the load was interrupted. Run it again to load the rest"));
+    let mut loader = Loader {
+        client,
+        session: client.open_session()?,
+        sequence: 0,
+        overwrite: task.overwrite,
+        batch_keys: BATCH_KEYS,
+        batch_bytes: BATCH_BYTES,
+        counts: Counts::default(),
+    };
+    let loaded = loader.load(&lines, &json_lines::name_of(&task.file));
+    client.end_session(&loader.session);
+    loaded?;
+
+    let Counts { created, overwritten, kept, detached } = loader.counts;
+    let skipped = if task.ignore_leases { 0 } else { leased };
+    output::print_written(&json!({"created": created, "overwritten": overwritten, "kept": kept, "skipped": skipped}));
+    for (count, what) in [
+        (kept, "kept, because they exist (--overwrite replaces them)"),
+        (skipped, "skipped, because they had a lease (--ignore-leases loads them)"),
+        (leased - skipped, "that had a lease in the file, which was ignored"),
+        (detached, "overwritten and detached from their leases, so that they no longer expire"),
+    ] {
+        if count > 0 {
+            output::note(&format!("keys {what}: {count}"));
+        }
+    }
+    Ok(())
+}
+
+struct Loader<'a> {
+    client: &'a Client,
+    session: String,
+    sequence: u64,
+    overwrite: bool,
+    batch_keys: usize,
+    batch_bytes: usize,
+    counts: Counts,
+}
+
+/// About what a key adds to a request. The key itself is sent twice.
+fn size(line: &KeyLine) -> usize {
+    2 * line.key.len() + line.val.len()
+}
+
+fn get(line: &KeyLine) -> Value {
+    json!({"get": {"key": to_base64(&line.key), "keys_only": true}})
+}
+
+fn put(line: &KeyLine) -> Value {
+    json!({"put": {"key": to_base64(&line.key), "val": to_base64(&line.val)}})
+}
+
+impl Loader<'_> {
+    fn load(&mut self, mut rest: &[KeyLine], file_name: &str) -> Result<(), Exit> {
+        while !rest.is_empty() {
+            let batch = self.next_batch(rest);
+            match self.write(batch) {
+                Ok(()) => rest = &rest[batch.len()..],
+                // Each node may have its own limits, and not every user may read them. Halving
+                // finds them, and also the one line that is refused for another reason.
+                Err(Failure::Usage(why)) if batch.len() > 1 && Refusal::TooLarge.is(&why) => {
+                    self.batch_bytes = batch.iter().map(size).sum::<usize>() / 2;
+                }
+                Err(Failure::Usage(_)) if batch.len() > 1 => self.batch_keys = batch.len() / 2,
+                Err(failure) => return Err(self.stopped(failure, file_name, batch)),
+            }
+        }
+        Ok(())
+    }
+
+    fn next_batch<'a>(&self, rest: &'a [KeyLine]) -> &'a [KeyLine] {
+        let mut bytes = 0;
+        let fitting = rest.iter().take(self.batch_keys).take_while(|line| {
+            bytes += size(line);
+            bytes <= self.batch_bytes
+        });
+        &rest[..fitting.count().max(1)]
+    }
+
+    /// Says where the load has stopped, and what was written before.
+    fn stopped(&self, failure: Failure, file_name: &str, batch: &[KeyLine]) -> Exit {
+        let Exit { status, why } = failure.into();
+        let place = match batch {
+            [first, .., last] => format!("lines {} to {}", first.number, last.number),
+            _ => format!("line {}", batch[0].number),
+        };
+        let Counts { created, overwritten, kept, .. } = self.counts;
+        let why = why.unwrap_or_default();
+        let progress = format!("Of the keys before, {created} were created, {overwritten} overwritten and {kept} kept");
+        Exit::new(status, format!("{file_name}, {place}: {why}. {progress}. It is safe to run the load again"))
+    }
+
+    fn write(&mut self, batch: &[KeyLine]) -> Result<(), Failure> {
+        let results = if let [line] = batch {
+            vec![self.write_alone(line)?]
+        } else {
+            let nested: Vec<Value> = batch.iter().map(|line| json!({"txn": self.txn_of(line)})).collect();
+            let answer = self.send(&json!({"success": nested}))?;
+            answer["responses"].as_array().into_iter().flatten().map(|response| response["txn"].clone()).collect()
+        };
+        for result in results {
+            let previous = &result["responses"][0]["get"]["records"][0];
+            if result["succeeded"] == false {
+                self.counts.kept += 1;
+            } else if previous.is_null() {
+                self.counts.created += 1;
+            } else {
+                self.counts.overwritten += 1;
+                self.counts.detached += u64::from(previous["lease"] != 0);
+            }
+        }
+        Ok(())
+    }
+
+    /// The transaction that loads one key.
+    fn txn_of(&self, line: &KeyLine) -> Value {
+        if self.overwrite {
+            return json!({"success": [get(line), put(line)]});
+        }
+        json!({"compare": [{"key": to_base64(&line.key), "op": "=", "create_revision": 0}], "success": [put(line)]})
+    }
+
+    /// Loads one key with the smallest possible request, since it may be at the cluster's limits.
+    fn write_alone(&mut self, line: &KeyLine) -> Result<Value, Failure> {
+        if self.overwrite {
+            let previous = self.client.read(self.request(&json!({"success": [get(line)]})))?;
+            self.send(&json!({"success": [put(line)]}))?;
+            return Ok(previous);
+        }
+        self.send(&self.txn_of(line)).map_err(|failure| match failure {
+            Failure::Usage(why) if Refusal::TooLarge.is(&why) => {
+                Failure::Usage(format!("{why}. Without --overwrite, the key counts twice"))
+            }
+            other => other,
+        })
+    }
+
+    fn request(&self, txn: &Value) -> Request {
+        let mut request = self.client.request("POST", "/txn?encoding=base64", |body| body["responses"].is_array());
+        request.body = txn.to_string();
+        request
+    }
+
+    /// Sends a transaction until it has an outcome. The session applies it at most once.
+    fn send(&mut self, txn: &Value) -> Result<Value, Failure> {
+        self.sequence += 1;
+        // Why an earlier attempt may have been applied.
+        let mut unknown = None;
+        let mut attempt = 1;
+        loop {
+            match self.client.write_in(&self.session, self.sequence, self.request(txn)) {
+                Ok(answer) => return Ok(answer),
+                Err(Failure::Unknown(why)) if attempt < ATTEMPTS => unknown = Some(why),
+                Err(Failure::Refused(_)) if attempt < ATTEMPTS => {}
+                Err(failure) => return Err(failure.after_unknown(unknown.as_deref())),
+            }
+            thread::park_timeout(PAUSE);
+            attempt += 1;
+        }
+    }
+}

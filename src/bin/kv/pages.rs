@@ -1,0 +1,178 @@
+//! Reads a range of keys page by page, all at one revision.
+//!
+//! Unlike `Store::list`, this holds only one page in memory, and can leave out the values.
+
+use paxos::model::mvcc::limits::KEY_BYTES_MAX;
+use paxos_client::HistoryError;
+use paxos_client::answer::Failure;
+use paxos_client::nodes::{Client, Request, encode, from_base64, to_base64};
+use serde_json::{Value, json};
+use std::thread;
+use std::time::Duration;
+
+/// The keys in the first page. Nothing is known about their size yet.
+const FIRST_PAGE_KEYS: u64 = 32;
+const PAGE_KEYS_MAX: u64 = 10_000;
+/// The factor by which a page may have more keys than the one before, or fewer after a failure.
+const GROWTH: u64 = 8;
+/// Pages grow or shrink towards this many bytes of keys and values.
+const PAGE_BYTES: u64 = 4 << 20;
+/// The longest path of a read, in bytes. Nodes take 64 KiB, and proxies less.
+const PATH_BYTES_MAX: usize = 4000;
+/// How often a later page is requested, and the pause in between. Together they outlast an
+/// election.
+const ATTEMPTS: u32 = 10;
+const PAUSE: Duration = Duration::from_millis(500);
+/// As the end of a range, this means no end. As its start, it is the least key.
+const ZERO: [u8; 1] = [0];
+
+/// A key with what `kv` prints of it.
+pub(crate) struct Entry {
+    pub(crate) key: Vec<u8>,
+    pub(crate) val: Vec<u8>,
+    pub(crate) ver: u64,
+    pub(crate) lease: i64,
+}
+
+impl Entry {
+    fn of(record: &Value) -> Option<Entry> {
+        Some(Entry {
+            key: from_base64(&record["key"])?,
+            val: from_base64(&record["val"])?,
+            ver: record["ver"].as_u64()?,
+            lease: record["lease"].as_i64()?,
+        })
+    }
+}
+
+/// What is read.
+#[derive(Clone)]
+pub(crate) struct Query {
+    pub(crate) start: Vec<u8>,
+    pub(crate) end: Vec<u8>,
+    /// `None` is the present revision.
+    pub(crate) revision: Option<i64>,
+    pub(crate) limit: u64,
+    pub(crate) keys_only: bool,
+    pub(crate) local: bool,
+}
+
+impl Query {
+    pub(crate) fn prefix(prefix: &str) -> Query {
+        let start = if prefix.is_empty() { ZERO.to_vec() } else { prefix.into() };
+        let end = end_of(prefix.as_bytes());
+        Query { start, end, revision: None, limit: u64::MAX, keys_only: false, local: false }
+    }
+
+    pub(crate) fn key(key: &str) -> Query {
+        Query { end: successor(key.as_bytes()), ..Query::prefix(key) }
+    }
+
+    /// Whether no key can match.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.limit == 0 || (self.end != ZERO && self.start >= self.end)
+    }
+}
+
+/// The least key above all that begin with `prefix`.
+fn end_of(prefix: &[u8]) -> Vec<u8> {
+    match prefix.iter().rposition(|byte| *byte < u8::MAX) {
+        Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
+        None => ZERO.to_vec(),
+    }
+}
+
+/// The least key above `key` that a node accepts.
+fn successor(key: &[u8]) -> Vec<u8> {
+    if key.len() < KEY_BYTES_MAX { [key, &ZERO].concat() } else { end_of(key) }
+}
+
+fn is_range(body: &Value) -> bool {
+    body["revision"].is_i64() && body["records"].is_array()
+}
+
+pub(crate) struct Pages<'a> {
+    client: &'a Client,
+    /// What is still to be read.
+    rest: Query,
+    page_keys: u64,
+    has_begun: bool,
+}
+
+impl Pages<'_> {
+    pub(crate) fn new(client: &Client, query: Query) -> Pages<'_> {
+        Pages { client, rest: query, page_keys: FIRST_PAGE_KEYS, has_begun: false }
+    }
+
+    /// The revision of all pages. It is known after the first.
+    pub(crate) fn revision(&self) -> Option<i64> {
+        self.rest.revision
+    }
+
+    /// Returns `None` after the last page.
+    pub(crate) fn next_page(&mut self) -> Result<Option<Vec<Entry>>, HistoryError> {
+        if self.rest.is_empty() {
+            return Ok(None);
+        }
+        let body = self.fetch()?;
+        if body["code"] == "compacted" {
+            return Err(HistoryError::Compacted { oldest: body["oldest"].as_i64().unwrap_or_default() });
+        }
+        let entries: Option<Vec<Entry>> = body["records"].as_array().into_iter().flatten().map(Entry::of).collect();
+        let entries = entries.ok_or_else(|| Failure::Refused("the answer has a record that cannot be read".into()))?;
+        self.has_begun = true;
+        // The answer has the present revision, also for a read of an earlier one.
+        self.rest.revision = self.rest.revision.or(body["revision"].as_i64());
+        match entries.last() {
+            Some(last) if body["more"] == true => {
+                let count = entries.len() as u64;
+                let bytes: usize = entries.iter().map(|entry| entry.key.len() + entry.val.len()).sum();
+                let fitting = PAGE_BYTES * count / (bytes as u64).max(1);
+                self.page_keys = fitting.clamp(1, PAGE_KEYS_MAX.min(GROWTH * self.page_keys));
+                self.rest.start = successor(&last.key);
+                self.rest.limit = self.rest.limit.saturating_sub(count);
+            }
+            _ => self.rest.limit = 0,
+        }
+        Ok(Some(entries))
+    }
+
+    fn fetch(&mut self) -> Result<Value, Failure> {
+        let mut attempt = 1;
+        loop {
+            match self.client.read_or_error(self.request(), &["compacted"]) {
+                Ok(mut body) => return Ok(body.pointer_mut("/responses/0/get").map(Value::take).unwrap_or(body)),
+                // If not even the first page arrives, the endpoints are probably wrong.
+                Err(Failure::Refused(_)) if self.has_begun && attempt < ATTEMPTS => thread::park_timeout(PAUSE),
+                Err(failure) => return Err(failure),
+            }
+            // Large values may have followed small ones, and made the page too slow.
+            self.page_keys = self.page_keys.div_ceil(GROWTH);
+            attempt += 1;
+        }
+    }
+
+    fn request(&self) -> Request {
+        let key = to_base64(&self.rest.start);
+        let end = to_base64(&self.rest.end);
+        let limit = self.page_keys.min(self.rest.limit);
+        let revision = self.rest.revision.unwrap_or(0);
+        let keys_only = self.rest.keys_only;
+        let path = format!(
+            "/range?encoding=base64&key={}&end={}&limit={limit}&revision={revision}&keys_only={keys_only}",
+            encode(&key),
+            encode(&end)
+        );
+        let mut request = self.client.request("GET", &path, is_range);
+        if path.len() > PATH_BYTES_MAX {
+            let get = json!({"key": key, "end": end, "limit": limit, "revision": revision, "keys_only": keys_only});
+            request =
+                self.client.request("POST", "/txn?encoding=base64", |body| is_range(&body["responses"][0]["get"]));
+            request.body = json!({"success": [{"get": get}]}).to_string();
+        }
+        if self.rest.local {
+            request.add_parameter("consistency=local");
+        }
+        request
+    }
+}

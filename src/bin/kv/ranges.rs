@@ -1,0 +1,51 @@
+//! `kv get --prefix`, `kv get --revision` and `kv delete --prefix`.
+
+use super::output::{self, Exit};
+use super::pages::{Entry, Pages, Query};
+use super::records::set_bytes;
+use paxos_client::nodes::Client;
+use paxos_client::{Keys, Operation, Response, Store, Txn};
+use serde_json::json;
+
+/// An entry as `kv get` prints it.
+fn line(entry: &Entry) -> String {
+    let mut object = json!({"ver": entry.ver});
+    set_bytes(&mut object, "key", &entry.key);
+    set_bytes(&mut object, "val", &entry.val);
+    object.to_string()
+}
+
+pub(crate) fn get_prefix(client: &Client, prefix: &str, revision: Option<i64>, local: bool) -> Result<(), Exit> {
+    let mut pages = Pages::new(client, Query { revision, local, ..Query::prefix(prefix) });
+    while let Some(page) = pages.next_page()? {
+        let lines: Vec<String> = page.iter().map(line).collect();
+        output::print_lines(lines.iter().map(String::as_str))?;
+        if output::nobody_reads() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn get_at(client: &Client, key: &str, revision: i64, local: bool, raw: bool) -> Result<(), Exit> {
+    let page = Pages::new(client, Query { revision: Some(revision), local, ..Query::key(key) }).next_page()?;
+    let absent = || Entry { key: key.into(), val: Vec::new(), ver: 0, lease: 0 };
+    let entry = page.and_then(|mut page| page.pop()).unwrap_or_else(absent);
+    if raw {
+        output::print_raw(&entry.val)?;
+    } else {
+        output::print(&line(&entry))?;
+    }
+    Ok(())
+}
+
+/// Deletes all keys with `prefix` in one revision.
+pub(crate) fn delete_prefix(store: &Store, prefix: &str) -> Result<(), Exit> {
+    let result = store.txn(&Txn::new().then(Operation::delete(Keys::prefix(prefix))))?;
+    let deleted = match result.responses.first() {
+        Some(Response::Delete { deleted, .. }) => Some(deleted),
+        _ => None,
+    };
+    output::print_written(&json!({"deleted": deleted, "revision": result.revision}));
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! `kv save`: writes keys and values as JSON lines, all at one revision.
+
+use super::destination::{self, Destination};
+use super::json_lines;
+use super::output::{self, Exit};
+use super::pages::{Pages, Query};
+use clap::Args;
+use paxos_client::HistoryError;
+use paxos_client::nodes::Client;
+use serde_json::{Value, json};
+use std::io::{self, IsTerminal, Write};
+use std::path::PathBuf;
+
+#[derive(Args)]
+pub(crate) struct SaveTask {
+    /// The file. It appears only when it is complete, and only its owner may read it. `-` is the
+    /// standard output.
+    file: PathBuf,
+    /// Saves only keys that begin with this.
+    #[arg(long, default_value = "")]
+    prefix: String,
+    /// Saves the keys as they were at this revision.
+    #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
+    revision: Option<i64>,
+    /// Overwrites the file if it exists.
+    #[arg(long)]
+    force: bool,
+}
+
+pub(crate) fn run(client: &Client, task: &SaveTask) -> Result<(), Exit> {
+    let summary = match Destination::open(&task.file, task.force, "save")? {
+        Destination::Stream(mut stream) => write(client, task, &mut stream)?,
+        Destination::File(mut staged) => {
+            let summary = write(client, task, staged.file())?;
+            staged.commit()?;
+            summary
+        }
+    };
+    Ok(destination::report(&task.file, "save", &summary)?)
+}
+
+/// Writes each page as it arrives, and returns a summary.
+fn write(client: &Client, task: &SaveTask, file: &mut dyn Write) -> Result<Value, Exit> {
+    let is_standard_output = destination::is_standard_output(&task.file);
+    let is_terminal = is_standard_output && io::stdout().is_terminal();
+    let name = if is_standard_output { "the standard output".into() } else { task.file.display().to_string() };
+    let mut pages = Pages::new(client, Query { revision: task.revision, ..Query::prefix(&task.prefix) });
+    let mut saved = 0;
+    let mut leased = 0;
+    while let Some(page) = pages.next_page().map_err(|error| interrupted(error, saved))? {
+        let mut text = String::new();
+        for entry in &page {
+            let line = json_lines::line(entry);
+            text += &if is_terminal { output::visible(&line) } else { line.as_str().into() };
+            text.push('\n');
+        }
+        let written = file.write_all(text.as_bytes()).and_then(|()| file.flush());
+        written.map_err(|error| Exit::new(1, format!("the save is incomplete: cannot write to {name}: {error}")))?;
+        saved += page.len();
+        leased += page.iter().filter(|entry| entry.lease != 0).count();
+    }
+    Ok(json!({"saved": saved, "leased": leased, "revision": pages.revision()}))
+}
+
+fn interrupted(error: HistoryError, saved: usize) -> Exit {
+    let mut exit = Exit::from(error);
+    if saved > 0 {
+        exit.why = exit.why.map(|why| format!("the save broke off after {saved} keys, so run it again: {why}"));
+    }
+    exit
+}

@@ -1,0 +1,41 @@
+//! The keys of `kv get` and `kv delete`: one key, or all with a prefix.
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use paxos_client::answer::Failure;
+
+#[derive(Args)]
+pub(crate) struct Selection {
+    /// The key.
+    #[arg(value_parser = NonEmptyStringValueParser::new(), required_unless_present_any = ["prefix", "all"])]
+    key: Option<String>,
+    /// Selects all keys that begin with PREFIX. `KEY --prefix` does the same, as in etcdctl.
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<Option<String>>,
+    /// Selects every key if there is no prefix, or if it is empty.
+    #[arg(long)]
+    all: bool,
+}
+
+pub(crate) enum Selected {
+    Key(String),
+    Prefix(String),
+}
+
+impl Selection {
+    pub(crate) fn checked(self) -> Result<Selected, Failure> {
+        let wrong = |why: &str| Err(Failure::Usage(why.into()));
+        let prefix = match (self.key, self.prefix) {
+            (Some(_), None) if self.all => return wrong("--all cannot be used with a key"),
+            (Some(key), None) => return Ok(Selected::Key(key)),
+            (Some(_), Some(Some(_))) => return wrong("give either a key or a prefix, but not both"),
+            (Some(prefix), Some(None)) | (None, Some(Some(prefix))) => prefix,
+            (None, Some(None) | None) => String::new(),
+        };
+        // An unset variable in a script must not select everything.
+        if prefix.is_empty() && !self.all {
+            return wrong("an empty prefix selects every key; add --all if you mean that");
+        }
+        Ok(Selected::Prefix(prefix))
+    }
+}
