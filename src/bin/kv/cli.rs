@@ -251,8 +251,13 @@ pub(crate) enum Task {
         into: Option<PathBuf>,
         /// Then deletes this cluster's oldest backups in that directory, so that N remain. Only
         /// files that --into has written are deleted.
-        #[arg(long, value_name = "N", requires = "into", conflicts_with = "file")]
-        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+        #[arg(
+            long,
+            value_name = "N",
+            requires = "into",
+            conflicts_with = "file",
+            value_parser = clap::value_parser!(u64).range(1..)
+        )]
         keep: Option<u64>,
         /// Overwrites the file if it exists.
         #[arg(long)]
