@@ -8,9 +8,8 @@
 //! - A message of etcd's API that its client is still sending or reading is *pending*. That is only
 //!   counted, so that the right connection yields in a shortage: see `listener/stalls.rs`.
 
-use crate::service::permits::{ALL_PERMITS, permits_for};
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::memory::shares;
+use paxos_runtime::memory::shares::{self, ALL_PERMITS, permits_for};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,6 +1,6 @@
 //! Builds the parts of the service, and runs their background tasks.
 
-use super::admin::root_password::ClientHold;
+use super::admin::root_password::ClientGate;
 use super::admin::{Cluster, UserAdmin, first_token, seed};
 use super::auth::{Audit, Authorizer};
 use super::backup::Backups;
@@ -38,7 +38,7 @@ pub struct Service {
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) leader: Arc<LeaderTracker>,
     pub(crate) audit: Arc<Audit>,
-    pub(crate) client_hold: ClientHold,
+    pub(crate) client_gate: ClientGate,
     auth: Arc<Authorizer>,
     default_timeout: DefaultTimeout,
     pub(super) gate: Arc<Gate>,
@@ -83,7 +83,7 @@ impl Service {
         let service = Service::of_node(node, lease_timers, metrics, DefaultTimeout::of(config));
         running.spawn(first_token::run(service.users.clone()));
         if config.serving.root_password.is_some() {
-            running.spawn(service.client_hold.clone().release_when_enabled(service.users.clone()));
+            running.spawn(service.client_gate.clone().open_when_enabled(service.users.clone()));
         } else if is_exposed && !service.node.deployment.demands_certificates {
             running.spawn(service.users.clone().warn_if_open());
         }
@@ -115,7 +115,7 @@ impl Service {
                 metrics,
             )),
             leader: Arc::new(LeaderTracker::new(node.status().clone(), node.vitals().clone())),
-            client_hold: ClientHold::new(&node.deployment.serving),
+            client_gate: ClientGate::new(&node.deployment.serving),
             default_timeout,
             store,
             watches,

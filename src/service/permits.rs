@@ -1,29 +1,17 @@
-//! Semaphores for limits that change with the memory quota.
+//! A limit of connections that changes with the memory quota.
 //!
-//! - Bytes are taken as a fraction of a fixed number of permits ([`permits_for`]). So a request
-//!   that waits while the limit falls never needs more permits than there are.
-//! - A connection may last for days, and would keep its old fraction. So each takes one permit, and
-//!   the number of permits changes ([`ConnectionPermits`]).
+//! A connection may last for days, so it cannot take a fraction of a fixed number of permits, as
+//! [`shares::permits_for`] gives it. Each takes one permit, and the number of permits changes.
 
 use paxos_runtime::memory::{Gauge, shares};
 use paxos_runtime::options::Options;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 
-/// The size of a semaphore whose permits are taken with [`permits_for`].
-pub(crate) const ALL_PERMITS: usize = 1 << 28;
 /// About what an idle connection takes of memory, in bytes.
 const CONNECTION_BYTES: usize = 32 << 10;
 /// This many connections are accepted whatever the memory.
 pub(crate) const CONNECTIONS_MIN: usize = 1024;
-
-/// The permits for `bytes` under a limit of `bytes_max`. Anything larger takes all of them.
-pub(crate) fn permits_for(bytes: usize, bytes_max: usize) -> u32 {
-    if bytes >= bytes_max {
-        return ALL_PERMITS as u32;
-    }
-    (bytes as u64 * ALL_PERMITS as u64 / bytes_max as u64).max(1) as u32
-}
 
 /// How many connections of clients a node accepts.
 #[derive(Clone, Copy)]
@@ -86,14 +74,6 @@ impl ConnectionPermits {
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-
-    #[test]
-    fn bytes_take_their_fraction_of_the_limit_and_never_more_than_all() {
-        let all = ALL_PERMITS as u32;
-        assert_eq!([1 << 20, 4 << 20].map(|most| permits_for(1 << 19, most)), [all / 2, all / 8]);
-        assert_eq!([0, 1000].map(|most| permits_for(1 << 19, most)), [all, all]);
-        assert_eq!(permits_for(1, 1 << 30), 1);
-    }
 
     #[test]
     fn a_lower_limit_closes_no_connection_and_admits_none_until_enough_have_ended() {

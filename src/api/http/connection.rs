@@ -53,7 +53,7 @@ pub(super) async fn serve(
 ) {
     let Connection { mut stream, address, certificate, activity, beyond, lacks_tls, audience, idle_timeout, mut stop } =
         connection;
-    if audience != Audience::Probes && !etcd.client_hold.admits().await {
+    if audience != Audience::Probes && !etcd.client_gate.admits().await {
         return;
     }
     let client = Client {

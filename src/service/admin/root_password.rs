@@ -37,23 +37,23 @@ pub fn hash_of_file(file: &Path, cost: Option<u32>) -> Result<PasswordHash, Stri
 
 /// Keeps clients out of a node that has a root password until authentication is enabled.
 #[derive(Clone)]
-pub(crate) struct ClientHold {
-    is_released: watch::Sender<bool>,
+pub(crate) struct ClientGate {
+    is_open: watch::Sender<bool>,
 }
 
-impl ClientHold {
-    pub(crate) fn new(serving: &Serving) -> ClientHold {
-        ClientHold { is_released: watch::Sender::new(serving.root_password.is_none()) }
+impl ClientGate {
+    pub(crate) fn new(serving: &Serving) -> ClientGate {
+        ClientGate { is_open: watch::Sender::new(serving.root_password.is_none()) }
     }
 
     /// Whether a new connection may be served. It waits a while for that.
     pub(crate) async fn admits(&self) -> bool {
-        let mut is_released = self.is_released.subscribe();
-        timeout(HOLD_TIME, is_released.wait_for(|it| *it)).await.is_ok()
+        let mut is_open = self.is_open.subscribe();
+        timeout(HOLD_TIME, is_open.wait_for(|it| *it)).await.is_ok()
     }
 
     /// Enables authentication if need be, and then lets clients in.
-    pub(crate) async fn release_when_enabled(self, users: Arc<UserAdmin>) {
+    pub(crate) async fn open_when_enabled(self, users: Arc<UserAdmin>) {
         let Some(password) = &users.node.deployment.serving.root_password else { return };
         // A member that restarts must serve local reads without a quorum, so this check is local.
         let mut permissions = users.node.permissions().clone();
@@ -63,7 +63,7 @@ impl ClientHold {
             enabled = enabled => enabled.is_ok(),
             () = keep_enabling(&users, password) => false,
         };
-        self.is_released.send_replace(is_enabled);
+        self.is_open.send_replace(is_enabled);
     }
 }
 

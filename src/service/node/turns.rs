@@ -4,10 +4,9 @@
 //! deadline, none would have time left to finish. So it waits for only a part of its time. A write
 //! with a sliding deadline waits for all of it, and the loop cuts the queue if it keeps growing.
 
-use crate::service::permits::{ALL_PERMITS, permits_for};
 use crate::service::request::Error;
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::memory::shares;
+use paxos_runtime::memory::shares::{self, ALL_PERMITS, permits_for};
 use paxos_runtime::node::Timeouts;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};

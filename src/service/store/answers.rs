@@ -2,11 +2,10 @@
 
 use super::calls::Store;
 use crate::service::level::result_of_read;
-use crate::service::permits::{ALL_PERMITS, permits_for};
 use crate::service::request::{AtRevision, Context, Error, Rejection};
 use paxos_model::mvcc::{self, Listing, Read, Record, Response, Returned, Txn, TxnResponse};
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::memory::shares;
+use paxos_runtime::memory::shares::{self, ALL_PERMITS, permits_for};
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};

@@ -91,11 +91,31 @@ shares! {
     }
 }
 
+/// The size of a semaphore whose permits are taken with [`permits_for`].
+pub const ALL_PERMITS: usize = 1 << 28;
+
+/// The permits for `bytes` under a limit of `bytes_max`. Anything larger takes all of them. So a
+/// request that waits while the quota falls never needs more permits than there are.
+pub fn permits_for(bytes: usize, bytes_max: usize) -> u32 {
+    if bytes >= bytes_max {
+        return ALL_PERMITS as u32;
+    }
+    (bytes as u64 * ALL_PERMITS as u64 / bytes_max as u64).max(1) as u32
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::{Pressure, pressure_of};
     use super::*;
     use paxos_model::mvcc::Footprint;
+
+    #[test]
+    fn bytes_take_their_fraction_of_the_limit_and_never_more_than_all() {
+        let all = ALL_PERMITS as u32;
+        assert_eq!([1 << 20, 4 << 20].map(|most| permits_for(1 << 19, most)), [all / 2, all / 8]);
+        assert_eq!([0, 1000].map(|most| permits_for(1 << 19, most)), [all, all]);
+        assert_eq!(permits_for(1, 1 << 30), 1);
+    }
 
     #[test]
     fn a_full_store_fits_with_its_writes_and_after_a_trim_with_any_other_group() {
