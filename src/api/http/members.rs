@@ -100,7 +100,7 @@ pub(super) async fn remove(service: &Service, request: &HttpRequest, node: &str)
     Ok(to_response(service.cluster.remove_member(&request.context(), node, how).await?))
 }
 
-fn to_response(Changed { voters, may_fail, not_voting_yet, node, command }: Changed) -> HttpResponse {
+fn to_response(Changed { voters, may_fail, not_voting_yet, node, command, is_like_etcd }: Changed) -> HttpResponse {
     let mut answer = json!({
         "voters": {"before": voters.0, "after": voters.1},
         "may_fail": {"before": may_fail.0, "after": may_fail.1},
@@ -114,6 +114,9 @@ fn to_response(Changed { voters, may_fail, not_voting_yet, node, command }: Chan
     }
     if let Some(command) = command {
         answer["command"] = command.into();
+        if is_like_etcd {
+            answer["initial_cluster_state"] = "existing".into();
+        }
     }
     json_of(200, &answer)
 }

@@ -62,7 +62,12 @@ fn change(client: &Client, method: &'static str, path: &str, fields: Fields, how
     }
     let changed = client.repeat(request).map_err(|why| if how.dry_run { why.without_effect() } else { why })?;
     output::print(&changed.to_string())?;
-    if let Some(command) = changed["command"].as_str() {
+    if let Some(state) = changed["initial_cluster_state"].as_str() {
+        output::note(&format!(
+            "start paxos-etcd at that address, on an empty data directory and with --initial-cluster-state {state}. \
+             The Compose file and the chart set that already"
+        ));
+    } else if let Some(command) = changed["command"].as_str() {
         let has_tls = command.ends_with(" FILE");
         if let (true, Some(node)) = (has_tls, changed["node"].as_u64()) {
             let addresses: Vec<&str> = ["rpc", "http"].iter().filter_map(|name| fields.get(*name)?.as_str()).collect();

@@ -63,6 +63,8 @@ pub(crate) struct Changed {
     pub(crate) node: Option<u64>,
     /// The command that starts that node, if it is new.
     pub(crate) command: Option<String>,
+    /// Whether the members run `paxos-etcd`, which needs no such command to join.
+    pub(crate) is_like_etcd: bool,
 }
 
 /// A change whose caller a quorum has authorized. Nothing is changed yet.
@@ -384,6 +386,7 @@ impl Cluster {
             not_voting_yet: desired.not_voting_yet(done.map_or(before, |(_, settings)| settings)),
             node: done.map(|(node, _)| usize::from(node) as u64),
             command: added.and_then(|(node, settings)| self.command_to_start(node, settings)),
+            is_like_etcd: self.node.deployment.serving.is_like_etcd,
         }
     }
 

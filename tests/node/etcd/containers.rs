@@ -1,7 +1,7 @@
 //! The flags of `paxos-etcd` that the Compose file and the chart use. `tests/containers/` runs those.
 
 use super::swap::{Members, assert_refused};
-use paxos_harness::{request, until};
+use paxos_harness::{kv, request, until};
 use serde_json::json;
 use std::fs;
 use std::net::TcpListener;
@@ -66,6 +66,14 @@ fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
     assert!(members.has(1, "old"));
     assert_refused(members.with_marker(0, &list), "has already been bootstrapped");
     assert_refused(members.command(0, &list, &["--bootstrap-once=unmounted/m0"]), "its directory does not exist");
+
+    let address = members.peers[0].trim_start_matches("http://");
+    let (status, _, advice) = kv(&members.cluster.stores[1..], &["member", "replace", "0", address]);
+    assert!(status == 0 && advice.contains("--initial-cluster-state existing"), "{status}: {advice}");
+    members.start_with_marker(0, &list);
+    members.until_listed(1, &[1, 2, 0]);
+    members.until_ready(0);
+    assert!(members.has(0, "old"));
 }
 
 #[test]

@@ -37,8 +37,10 @@ impl Identity {
     pub fn vacancy(&self, address: &str, founder: Option<Id>, view: &View) -> Vacancy {
         let Some(settings) = view.settings.as_ref().filter(|_| !self.is_excluded()) else { return Vacancy::Unknown };
         let members = &settings.latest().members;
-        let mut registered = settings.registered.iter().filter(|(node, _)| members.contains_key(node));
-        let at_address = registered.find(|(_, registration)| *registration.rpc == *address).map(|(node, _)| *node);
+        let registered = settings.registered.iter().filter(|(node, _)| members.contains_key(node));
+        let at_address = registered.filter(|(_, registration)| *registration.rpc == *address);
+        // A replacement may have the address of the member that it replaces. Its number is higher.
+        let at_address = at_address.map(|(node, _)| *node).max();
         let is_unregistered = |node: &Id| members.contains_key(node) && settings.registration(*node).is_none();
         let Some(node) = at_address.or(founder.filter(is_unregistered)) else { return Vacancy::Unknown };
         let has_store = settings.registration(node).is_some_and(|registration| !registration.store.is_empty());

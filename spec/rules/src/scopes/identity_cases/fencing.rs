@@ -1,6 +1,6 @@
 //! Which evidence fences a node, and what the operator may overrule.
 
-use super::{COMPLETE, OTHER, OWN, PEER, SINCE, Tables, runs};
+use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, runs};
 use paxos_model::identity::Holder::{Expected, Met, Registered};
 use paxos_model::identity::Origin::{Awaiting, Existing, Explicit, Implicit};
 use paxos_model::identity::{Fence, History, Holder, Known, Refusal, Vacancy};
@@ -197,6 +197,10 @@ fn vacancies(tables: &Tables<'_>) {
     moved.is("a founder was given that address before it ran", unmet(0, 7, &[0, 1]));
     let added = moved.given(|c| _ = c.members(&[0, 1], &[2]));
     added.is("the member was only added", Vacancy::Open(2.into(), 7));
+    let replaces_node_1 = |c: &mut Case| {
+        c.registers(1, PEER).settings().registered.sort_by_key(|(node, _)| *node);
+    };
+    added.case("it replaces a member at the same address", replaces_node_1, Vacancy::Open(2.into(), 7));
     added.case("it is elsewhere", |c| c.settings().registered[0].1.rpc = "a:2".into(), Vacancy::Unknown);
     added.case("the node has met its store", |c| c.settings().registered[0].0 = 1.into(), Vacancy::Taken(1.into()));
     moved.case("it was removed again", |c| _ = c.members(&[0, 1], &[]), Vacancy::Unknown);
