@@ -274,7 +274,8 @@ pub(crate) enum Task {
     /// Restores a backup into an empty cluster.
     Restore {
         /// The file, from `kv backup` or from `etcdctl snapshot save` at a node. If it is truncated
-        /// or altered, nothing is written. `-` is the standard input.
+        /// or altered, nothing is written. `-` is the standard input. A directory stands for the
+        /// newest file of `kv backup --into`.
         file: PathBuf,
         /// Continues an interrupted restore of the same file. The cluster must have no other keys.
         #[arg(long)]

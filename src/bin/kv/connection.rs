@@ -16,6 +16,9 @@ const ENDPOINTS: &str = "PAXOS_ENDPOINTS";
 /// The variables with the token, and with the file of the authorities.
 const TOKEN: &str = "PAXOS_TOKEN";
 const CA: &str = "PAXOS_CA";
+/// The variables with the files of the client certificate and its key.
+const CERT: &str = "PAXOS_CERT";
+const CERT_KEY: &str = "PAXOS_CERT_KEY";
 /// The endpoint that is used if there is no other: the first node of a cluster on this machine.
 const ENDPOINT: &str = "http://localhost:4000";
 const TIMEOUT_MS: u32 = 5000;
@@ -24,7 +27,7 @@ const TIMEOUT_MS: u32 = 5000;
 pub(crate) struct Connection {
     /// The address of a node: HOST:PORT, http://HOST:PORT or https://HOST:PORT
     ///
-    /// Without a scheme, https is used if --ca, PAXOS_CA or --cert is given.
+    /// Without a scheme, https is used if a CA or a certificate is given.
     ///
     /// If you give several, with commas between them or by repeating this option,
     /// the next node is asked when one is down or hangs. The default is the list
@@ -63,7 +66,10 @@ pub(crate) struct Connection {
     #[arg(long, global = true, value_name = "FILE", verbatim_doc_comment)]
     ca: Option<PathBuf>,
     /// The TLS client certificate to present instead of a token
-    #[arg(long, global = true, value_name = "FILE", requires = "cert_key")]
+    ///
+    /// Without this option, the files named in the variables PAXOS_CERT and
+    /// PAXOS_CERT_KEY are presented. A token or a login takes precedence over those.
+    #[arg(long, global = true, value_name = "FILE", requires = "cert_key", verbatim_doc_comment)]
     cert: Option<PathBuf>,
     /// The private key of that certificate
     #[arg(long, global = true, value_name = "FILE", requires = "cert")]
@@ -127,14 +133,27 @@ impl Connection {
     }
 
     fn ca(&self) -> Option<PathBuf> {
-        self.ca.clone().or_else(|| std::env::var_os(CA).filter(|file| !file.is_empty()).map(typed::path))
+        self.ca.clone().or_else(|| file_in(CA))
+    }
+
+    /// The files of the client certificate and of its key.
+    fn certificate(&self) -> Result<Option<(PathBuf, PathBuf)>, String> {
+        if self.cert.is_some() {
+            return Ok(self.cert.clone().zip(self.cert_key.clone()));
+        }
+        match (file_in(CERT), file_in(CERT_KEY)) {
+            (Some(_), None) => Err(format!("{CERT} is set, but {CERT_KEY} is not")),
+            (None, Some(_)) => Err(format!("{CERT_KEY} is set, but {CERT} is not")),
+            (certificate, key) => Ok(certificate.zip(key)),
+        }
     }
 
     fn tls(&self, endpoints: &[String]) -> Result<TlsConfig, String> {
         if !endpoints.iter().any(|endpoint| endpoint.starts_with("https:")) {
             return Ok(TlsConfig::default());
         }
-        let own = self.cert.as_deref().zip(self.cert_key.as_deref());
+        let own = self.certificate()?;
+        let own = own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
         tls::agent::of_files(self.ca().as_deref(), own)
     }
 
@@ -148,10 +167,15 @@ impl Connection {
         if found.is_empty() {
             return Ok(vec![ENDPOINT.into()]);
         }
-        let scheme = if self.ca().is_some() || self.cert.is_some() { "https" } else { "http" };
+        let scheme = if self.ca().is_some() || self.certificate()?.is_some() { "https" } else { "http" };
         let with_scheme = |found: String| if found.contains("://") { found } else { format!("{scheme}://{found}") };
         Ok(found.into_iter().map(with_scheme).collect())
     }
+}
+
+/// The file that an environment variable names.
+fn file_in(variable: &str) -> Option<PathBuf> {
+    std::env::var_os(variable).filter(|file| !file.is_empty()).map(typed::path)
 }
 
 /// Reads a token file. An empty one is no error, since a cluster without users needs no token.

@@ -113,6 +113,7 @@ fn run(store: &Store, command: Task) -> Result<(), Exit> {
             }
         }
         Task::Restore { file, resume } => {
+            let file = rotation::file_to_restore(&file)?;
             output::print_written(&restore::restore(client, &file, resume)?);
             Ok(())
         }

@@ -1,4 +1,5 @@
-//! `kv backup --into DIR --keep N`: names a backup after the time, and deletes older ones.
+//! A directory of backups: `kv backup --into DIR --keep N` names a backup after the time and
+//! deletes older ones, and `kv restore DIR` finds the newest.
 //!
 //! Nothing is deleted before the new backup is durable. A backup is deleted only if it is a regular
 //! file, has a name of this module, and is of the same cluster.
@@ -9,12 +10,12 @@
 use super::backup::{self, Source};
 use super::destination::failed;
 use super::output;
-use paxos::backup::format2::Reader;
+use paxos::backup::format2::{Line, Reader};
 use paxos_client::answer::Failure;
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{self, BufReader};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The form of a name, with `0` for any digit. Milliseconds keep quick successive runs apart.
@@ -50,6 +51,39 @@ pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Re
     outcome
 }
 
+/// The file that `kv restore` reads: `path` itself, or the newest backup if it is a directory.
+pub(crate) fn file_to_restore(path: &Path) -> Result<PathBuf, Failure> {
+    if !path.is_dir() {
+        return Ok(path.to_owned());
+    }
+    let refused = |why: String| Failure::Refused(format!("nothing was written, since {} {why}", path.display()));
+    let entries = fs::read_dir(path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let entries = entries.map_err(|error| refused(format!("cannot be read: {error}")))?;
+    let names = entries.iter().filter_map(|entry| entry.file_name().into_string().ok());
+    let mut names = Vec::from_iter(names.filter(|name| is_backup_name(name)));
+    names.sort();
+    let newest = names.pop().ok_or_else(|| refused("is a directory without files of `kv backup --into`".into()))?;
+    let file = path.join(&newest);
+    // The schedule may have backed up the new cluster already, which would hide the real backups.
+    if has_no_keys(&file) {
+        let older = names.iter().rev().find(|name| !has_no_keys(&path.join(name)));
+        let advice = older.map_or(String::new(), |name| format!(". The newest one with keys is {name}"));
+        return Err(refused(format!("has the empty backup {newest} as its newest. Name the file to restore{advice}")));
+    }
+    output::note(&format!("restoring {}", file.display()));
+    Ok(file)
+}
+
+/// False for a damaged file, so that the restore names the damage.
+fn has_no_keys(file: &Path) -> bool {
+    let is_no_key = |line| matches!(line, Ok(line) if !matches!(line, Line::Key(_) | Line::Entry(_)));
+    reader_of(file).is_some_and(|mut reader| reader.all(is_no_key))
+}
+
+fn reader_of(file: &Path) -> Option<Reader<BufReader<File>>> {
+    Reader::new(BufReader::new(File::open(file).ok()?)).ok()
+}
+
 /// The files to delete, so that `keep` backups remain, including `newest`.
 fn expired(directory: &Path, newest: &str, cluster: &Value, keep: u64) -> io::Result<Vec<String>> {
     let mut older = Vec::new();
@@ -83,8 +117,7 @@ fn is_temporary_name(name: &str) -> bool {
 }
 
 fn is_backup_of(file: &Path, cluster: &Value) -> bool {
-    let reader = File::open(file).ok().and_then(|file| Reader::new(BufReader::new(file)).ok());
-    reader.is_some_and(|reader| *cluster == *reader.head.cluster)
+    reader_of(file).is_some_and(|reader| *cluster == *reader.head.cluster)
 }
 
 /// The name of a backup that begins at this time since 1970.

@@ -59,6 +59,10 @@ fn an_endpoint_without_a_scheme_has_tls_only_with_a_ca_or_a_certificate() {
     assert_eq!(asked(&[("PAXOS_ENDPOINTS", &mixed)], &["--ca", &ca]), format!("{encrypted} {plain}"));
     let certificate = ["--cert", &file("user-ada.pem"), "--cert-key", &file("user-ada.key")];
     assert_eq!(asked(&[("PAXOS_ENDPOINTS", address)], &certificate), encrypted);
+    let variables = [("PAXOS_ENDPOINTS", address), ("PAXOS_CERT", certificate[1]), ("PAXOS_CERT_KEY", certificate[3])];
+    assert_eq!(asked(&variables, &[]), encrypted);
+    let (status, _, err) = kv_in(&variables[..2], &["get", "k"]);
+    assert!(status == 2 && err.contains("PAXOS_CERT is set, but PAXOS_CERT_KEY is not"), "{status}: {err}");
 
     let port = address.rsplit(':').next().expect("a port");
     let names = format!("localhost:{port},[::ffff:127.0.0.1]:{port}");

@@ -68,3 +68,29 @@ fn scheduled_backups_delete_only_their_own_older_files() {
     assert_eq!(kv(&stores, &["backup", "--into", into, "--keep=1"]).0, 1);
     assert_eq!(names_in(&directory), expected);
 }
+
+#[test]
+fn a_directory_restores_its_newest_backup_unless_that_is_empty() {
+    let [old, new] = [(); 2].map(|()| Cluster::started(1, &[]));
+    until_ready(&old, 0);
+    until_ready(&new, 0);
+    let directory = old.directory.path().join("backups");
+    let into = directory.to_str().expect("text");
+    fs::create_dir(&directory).unwrap();
+    let (status, _, err) = kv(&new.stores, &["restore", into]);
+    assert!(status == 1 && err.contains("without files of `kv backup --into`"), "{status}: {err}");
+
+    for value in ["older", "newer"] {
+        assert_eq!(kv(&old.stores, &["put", "k", value]).0, 0);
+        assert_eq!(kv(&old.stores, &["backup", "--into", into]).0, 0);
+    }
+    assert_eq!(kv(&new.stores, &["backup", "--into", into]).0, 0);
+    let [_, newer, empty] = names_in(&directory).try_into().expect("three backups");
+    let (status, _, err) = kv(&new.stores, &["restore", into]);
+    assert!(status == 1 && err.contains(&format!("The newest one with keys is {newer}")), "{status}: {err}");
+
+    fs::remove_file(directory.join(empty)).unwrap();
+    let (status, _, err) = kv(&new.stores, &["restore", "--resume", into]);
+    assert!(status == 0 && err.contains(&newer), "{status}: {err}");
+    assert_eq!(kv(&new.stores, &["get", "--raw", "k"]).1, "newer");
+}
