@@ -1,0 +1,16 @@
+# The image of `paxos-etcd`, `paxos-node` and `paxos-kv`: see docs/operate/etcd-image.md.
+# `packaging/image` decides what it contains. This file builds with and without BuildKit.
+ARG BUILDER=rust:1.95-bookworm
+
+FROM ${BUILDER} AS build
+WORKDIR /src
+COPY . .
+# Without target/, the build cache is some GB smaller.
+RUN python3 packaging/image --directory /image && rm -rf target
+
+FROM scratch
+COPY --from=build /image/ /
+ENV PATH=/usr/local/bin PAXOS_IMAGE_WORKDIR=/var/lib/etcd
+WORKDIR /var/lib/etcd
+EXPOSE 2379 2380
+CMD ["/usr/local/bin/etcd"]

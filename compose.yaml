@@ -1,0 +1,83 @@
+# Three checked nodes on one host: `docker compose up`. See docs/operate/containers/compose.md.
+# The console is at http://127.0.0.1:2379/.
+
+x-environment: &environment
+  # Variables, not flags: after a rollback, an older release ignores those that it does not know.
+  ETCD_REQUIRE_CHECKED: "true"
+  ETCD_DATA_DIR: /var/lib/paxos
+  ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
+  ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
+  ETCD_INITIAL_CLUSTER: node0=http://node0:2380,node1=http://node1:2380,node2=http://node2:2380
+  ETCD_INITIAL_CLUSTER_TOKEN: compose
+  # Only a node's very first start bootstraps, by ETCD_BOOTSTRAP_ONCE below. So nodes that have
+  # lost their volumes never form a second cluster.
+  ETCD_INITIAL_CLUSTER_STATE: existing
+  ETCD_LOG_FORMAT: console
+  # For `paxos-kv` in the containers. The doctor need not warn, since only this host has access.
+  PAXOS_ENDPOINTS: http://node0:2379,http://node1:2379,http://node2:2379
+  PAXOS_ACCEPT: no_tls,no_users
+  # From your shell or from .env, once you have enabled authentication.
+  PAXOS_USER:
+  PAXOS_PASSWORD:
+
+x-node: &node
+  image: ${PAXOS_IMAGE:-localhost/paxos/etcd:latest}
+  user: "65532:65532"
+  read_only: true
+  # `paxos-kv restore -` keeps its input here.
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  restart: unless-stopped
+  stop_grace_period: 15s
+  # Docker would ask the host's name server for a node that is stopped, and might find a stranger.
+  dns: 127.0.0.1
+  healthcheck:
+    # A linearizable read, so it fails without a quorum. The key need not exist.
+    test: [CMD, paxos-kv, --endpoint, "http://127.0.0.1:2379", get, health]
+    interval: 5s
+    timeout: 10s
+    start_period: 30s
+
+services:
+  node0:
+    <<: *node
+    # All three nodes run this image.
+    build: .
+    environment:
+      <<: *environment
+      ETCD_NAME: node0
+      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://node0:2380
+      ETCD_ADVERTISE_CLIENT_URLS: http://node0:2379
+      ETCD_BOOTSTRAP_ONCE: /var/lib/paxos-started/node0
+    ports: ["127.0.0.1:${PAXOS_PORT0:-2379}:2379"]
+    volumes: ["data0:/var/lib/paxos", "started:/var/lib/paxos-started"]
+
+  node1:
+    <<: *node
+    environment:
+      <<: *environment
+      ETCD_NAME: node1
+      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://node1:2380
+      ETCD_ADVERTISE_CLIENT_URLS: http://node1:2379
+      ETCD_BOOTSTRAP_ONCE: /var/lib/paxos-started/node1
+    ports: ["127.0.0.1:${PAXOS_PORT1:-22379}:2379"]
+    volumes: ["data1:/var/lib/paxos", "started:/var/lib/paxos-started"]
+
+  node2:
+    <<: *node
+    environment:
+      <<: *environment
+      ETCD_NAME: node2
+      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://node2:2380
+      ETCD_ADVERTISE_CLIENT_URLS: http://node2:2379
+      ETCD_BOOTSTRAP_ONCE: /var/lib/paxos-started/node2
+    ports: ["127.0.0.1:${PAXOS_PORT2:-32379}:2379"]
+    volumes: ["data2:/var/lib/paxos", "started:/var/lib/paxos-started"]
+
+volumes:
+  data0:
+  data1:
+  data2:
+  # Records which nodes have started before. Remove it only together with all three above.
+  started:
