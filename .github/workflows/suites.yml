@@ -45,9 +45,10 @@ jobs:
     name: ${{ matrix.suite }}
     runs-on: ubuntu-24.04
     timeout-minutes: 355
-    # The suites install Debian's packages, mount file systems and make namespaces.
+    # The suites install Debian's packages, mount file systems and make namespaces. `containers` runs
+    # on the runner itself, since it connects to the ports that Docker publishes there.
     container:
-      image: rust:1-bookworm
+      image: ${{ matrix.suite != 'containers' && 'rust:1-bookworm' || '' }}
       options: --init --privileged
     steps:
       # The rolling upgrades build the releases from the history.
@@ -56,7 +57,12 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: .ci/run "$SUITE" ${SEED:+--seed "$SEED"}
+      - if: matrix.suite == 'containers'
+        run: |
+          docker pull "$(sed -n 's/^ARG BUILDER=//p' Dockerfile)"
+          sudo --preserve-env env PATH="$PATH" HOME="$HOME" .ci/run containers
+      - if: matrix.suite != 'containers'
+        run: .ci/run "$SUITE" ${SEED:+--seed "$SEED"}
         env:
           SUITE: ${{ matrix.suite }}
           SEED: ${{ inputs.seed }}

@@ -26,7 +26,7 @@ class Manual(unittest.TestCase):
         return page.read_text()
 
     def test_the_blocks_of_each_operators_page_are_well_formed(self) -> None:
-        for page in (ROOT / "docs/operate").glob("*.md"):
+        for page in (ROOT / "docs/operate").rglob("*.md"):
             with self.subTest(page.name):
                 for scenario in scenarios(page.read_text()):
                     list(steps(scenario))

@@ -47,11 +47,11 @@ mod store;
 mod tests;
 mod watch;
 
+#[doc(hidden)]
+pub use admin::root_password::hash_of_file as hash_of_password_file;
 pub(crate) use admin::{
     Changed, ClusterSettings, How, ListedMember, Login, NewMember, Prepared, SetUser, Standing, Token,
 };
-#[doc(hidden)]
-pub use admin::root_password::hash_of_file as hash_of_password_file;
 pub use admin::{first_token, join_command};
 pub use assembly::Service;
 #[doc(hidden)]

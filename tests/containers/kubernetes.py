@@ -5,7 +5,8 @@
 
 The command runs in the node's namespaces, where it reaches pods and services by address and by
 name, and nothing else. KUBECONFIG is set, and `kubectl`, `helm` and `import-image ARCHIVE` are on
-the PATH. The script prints how other shells can run commands there. It needs root and cgroup v1.
+the PATH. The script prints how other shells can run commands there. It needs root, and has
+run only with cgroup v1.
 
 The exit status is the command's, or 124 if the time ran out, or 125 if the cluster did not start
 or a signal stopped it. `tests/launcher.py` lists the variables that keep logs and extend timeouts.

@@ -13,7 +13,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from launcher import Processes, Untried
+from launcher import Processes
 
 NODE_NAME = "node"
 NODE_ADDRESS = "10.0.0.1"
@@ -22,6 +22,7 @@ SERVICE_RANGE = "10.96.0.0/16"
 API_SERVICE_ADDRESS = "10.96.0.1"
 DOMAIN = "cluster.local"
 CGROUPS = Path("/sys/fs/cgroup")
+IS_CGROUP_V2 = (CGROUPS / "cgroup.controllers").exists()
 # The kubelet either sets these for the whole machine, or refuses to start unless it reads these
 # values. It reads them from files that are mounted over the real ones.
 KUBELET_SYSCTLS = {
@@ -52,6 +53,18 @@ class Cgroup:
         if "cpu" in self.controllers.split(","):
             (self.path / "cpu.shares").write_text("4096")
 
+    def move_to_child(self) -> None:
+        """Empties it, so that the kubelet can pass its controllers on to the cgroups of pods."""
+        child = self.path / "daemons"
+        child.mkdir()
+        for pid in (self.path / "cgroup.procs").read_text().split():
+            (child / "cgroup.procs").write_text(pid)
+
+    def procs(self) -> Path:
+        """The file by which a daemon joins it."""
+        child = self.path / "daemons"
+        return (child if child.exists() else self.path) / "cgroup.procs"
+
     def remove(self) -> bool:
         """Raises OSError while a process is left in it."""
         for folder, _, _ in os.walk(self.path, topdown=False):
@@ -60,9 +73,10 @@ class Cgroup:
 
 
 def child_cgroups(name: str) -> list[Cgroup]:
-    """They are below this process's cgroups, so that the caller's limits apply to the cluster."""
-    if (CGROUPS / "cgroup.controllers").exists():
-        raise Untried("this machine has cgroup v2 only, and the fixture supports only cgroup v1")
+    """With cgroup v1 they are below this process's cgroups, so that the caller's limits apply."""
+    if IS_CGROUP_V2:
+        # A cgroup that has processes, as the caller's does, passes no controllers to its children.
+        return [Cgroup("", CGROUPS, CGROUPS / name)]
     cgroups = []
     for line in Path("/proc/self/cgroup").read_text().splitlines():
         _, controllers, own = line.split(":", 2)
@@ -91,6 +105,8 @@ class Host:
         for cgroup in self.cgroups:
             cgroup.create()
         self._create_namespaces(max_seconds)
+        if IS_CGROUP_V2:
+            self.cgroups[0].move_to_child()
         self._mount_private_folders()
         self._mount_kernel_file_systems()
         self._configure_network()
@@ -117,7 +133,7 @@ class Host:
 
     def _join_cgroups(self) -> list[str]:
         """The words before a command that is to run in the cluster's cgroups."""
-        files = shlex.join(str(cgroup.path / "cgroup.procs") for cgroup in self.cgroups)
+        files = shlex.join(str(cgroup.procs()) for cgroup in self.cgroups)
         return ["sh", "-ec", f'for file in {files}; do echo $$ >"$file"; done; exec "$@"', "sh"]
 
     def _remove_cgroups(self) -> None:

@@ -27,8 +27,11 @@ const OPTIONS_OF_OTHERS: &str = "--backup --all-targets --bin --cacert --example
 const OPTIONS_OF_ETCD: &str = "--advertise-client-urls --bump-revision --data-dir --endpoints --etcd-cafile \
     --etcd-certfile --etcd-keyfile --etcd-servers --listen-client-urls --listen-peer-urls --load --mark-compacted \
     --peer-urls --rev";
+/// The same for Docker, Helm and kubectl.
+const OPTIONS_OF_CONTAINERS: &str = "--cluster --detach --for --from --from-file --from-literal --rm --set --tag \
+    --timeout --values --volumes";
 const NAMES_OF_OTHERS: &str = "RangeStream RESOURCE_EXHAUSTED INVALID_ARGUMENT HttpClient HttpURLConnection net/http proxy_next_upstream retryPost \
-    ETCD_DATA_DIR member/fixtures member/paxos member/restore member/snap member/snap/db member/wal member/forced \
+    mem_limit OWNER/REPO ETCD_DATA_DIR member/fixtures member/paxos member/restore member/snap member/snap/db member/wal member/forced \
     member/before-swap member/paxos.new member/abandoned-recovery member.paxos/member/before-swap member/before-recovery";
 /// The first directories of absolute paths. Any other path that begins with `/` is a route.
 const ROOTS: &str = "dev etc opt proc tmp usr var";
@@ -232,6 +235,7 @@ fn every_identifier_that_a_page_names_is_in_the_sources() {
         "tests/node",
         "tests/console",
         "docs/tools/hosts",
+        "compose.yaml",
         ".ci",
         "packaging",
     ];
@@ -300,14 +304,14 @@ fn every_option_that_a_page_names_belongs_to_some_program() {
     }
     let of_etcd = Command::new(program("paxos-etcd")).arg("--help").output().unwrap();
     known.extend(words(&text(&of_etcd.stdout), "-").map(String::from));
+    let of_others = [OPTIONS_OF_OTHERS, OPTIONS_OF_ETCD, OPTIONS_OF_CONTAINERS];
     for page in pages() {
         // A dash or a line of a table is no option.
         let options = words(&page.text, "-")
             .filter(|word| word.strip_prefix("--").is_some_and(|name| name.starts_with(char::is_alphabetic)));
         let unknown: Vec<&str> = options
-            .filter(|word| {
-                !known.contains(*word) && !is_one_of(word, OPTIONS_OF_OTHERS) && !is_one_of(word, OPTIONS_OF_ETCD)
-            })
+            .filter(|word| !known.contains(*word))
+            .filter(|word| !of_others.iter().any(|list| is_one_of(word, list)))
             .collect();
         assert!(unknown.is_empty(), "{}: no program here takes {unknown:?}", page.file);
     }

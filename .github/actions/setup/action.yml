@@ -1,5 +1,5 @@
 name: Set up
-description: Installs what .ci/run expects, in a container of the image `rust`, after the checkout.
+description: Installs what .ci/run expects, in a container of the image `rust` or on a runner, after the checkout.
 
 runs:
   using: composite
@@ -10,7 +10,7 @@ runs:
       run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
     - name: Install Debian's packages
       shell: bash
-      run: apt-get update -q && apt-get install -qy --no-install-recommends iproute2 procps python3-venv
+      run: .ci/install iproute2 procps python3-venv
     # A fixed version, so that new lints of Clippy do not fail unrelated changes.
     - name: Install the Rust version of Cargo.toml
       shell: bash

@@ -1,0 +1,193 @@
+#!/usr/bin/env python3
+"""Runs the Helm chart on a real kubelet: the commands of its page, and faults while clients write.
+
+No case may lose an acknowledged write, or end with a second cluster. kubernetes.py makes the
+Kubernetes cluster, and says what it needs.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+sys.path += [str(Path(__file__).resolve().parents[2] / it) for it in ("tests", "tests/released", "docs/tools")]
+
+import cases
+import images
+from launcher import ROOT, Processes, Wrong, expect, same
+from page import follow_page
+from writers import Writers, status, until_quota_is
+
+CHART = ROOT / "packaging/helm"
+# The script calls itself with this variable, inside the Kubernetes cluster.
+INSIDE = "PAXOS_CHART_TEST_INSIDE"
+PREVIOUS_TAG = "previous"
+
+
+class Release:
+    """A release of the chart in a namespace of its own, which ends with `processes`."""
+
+    def __init__(self, processes: Processes, namespace: str) -> None:
+        self.processes = processes
+        self.namespace = namespace
+        self.addresses = [f"paxos-{pod}.paxos-peers.{namespace}.svc.cluster.local:2379" for pod in range(3)]
+        processes.pause_s = 0.5
+        processes.env |= {name: value for name, value in os.environ.items() if name.startswith(("KUBE", "HELM"))}
+        self.kubectl("create", "namespace", namespace)
+        # The strictest of Kubernetes' standards: no root, no capabilities, a seccomp profile.
+        self.kubectl("label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
+        processes.cleanups.append(partial(self.kubectl, "delete", "namespace", namespace))
+
+    def kubectl(self, *words: object, fails: str | None = None, stdin: str = "") -> str:
+        namespace = f"--namespace={self.namespace}"
+        return self.processes.run("kubectl", namespace, *words, fails=fails, seconds=300, input=stdin).strip()
+
+    def helm(self, *words: object, fails: str | None = None) -> str:
+        return self.processes.run("helm", f"--namespace={self.namespace}", *words, fails=fails, seconds=400)
+
+    def install(self, *words: object, fails: str | None = None) -> None:
+        self.helm("install", "paxos", CHART, *words, fails=fails)
+
+    def kv(self, *words: object) -> str:
+        return self.kubectl("exec", "paxos-0", "--", "paxos-kv", *words)
+
+    def until_logged(self, pod: int, text: str) -> None:
+        self.processes.until(f"paxos-{pod} logs {text!r}", lambda: text in self.kubectl("logs", f"paxos-{pod}"), 180)
+
+    def versions(self) -> set[str]:
+        return {status(address)["version"] for address in self.addresses}
+
+
+def no_bootstrap_by_default(release: Release, writers: Writers) -> None:
+    release.install()
+    release.until_logged(0, "cannot join the cluster yet")
+    release.helm("upgrade", "paxos", CHART, "--set=bootstrap=true")
+    release.kubectl("delete", "pod", "--all", "--grace-period=1")
+    release.until_logged(0, "cannot join the cluster yet")
+    writers.expect_no_writes()
+
+
+def upgrade_and_rollback(release: Release, writers: Writers) -> None:
+    release.install("--set=bootstrap=true", f"--set=image.tag={PREVIOUS_TAG}", "--wait")
+    writers.until_served(release.addresses)
+    started = time.monotonic()
+    previous = release.versions()
+    release.helm("upgrade", "paxos", CHART, "--reuse-values", "--set=image.tag=", "--wait")
+    writers.check(release.addresses)
+    expect(release.versions().isdisjoint(previous), "a member was not upgraded")
+    release.helm("rollback", "paxos", "1", "--wait")
+    writers.check(release.addresses)
+    same(release.versions(), previous, "the versions after the rollback")
+    release.kubectl("get", "configmap/paxos-bootstrap", fails="not found")
+    writers.expect_no_outage(started)
+
+
+def two_lost_volumes(release: Release, writers: Writers) -> None:
+    """The third member is down, so nobody can tell the two that they had data."""
+    # Without --wait, the chart's own job must wait for the cluster.
+    release.install("--set=bootstrap=true")
+    writers.check(release.addresses)
+    release.kubectl("scale", "statefulset/paxos", "--replicas=2")
+    release.kubectl("wait", "pod/paxos-2", "--for=delete", "--timeout=2m")
+    release.kubectl("delete", "pvc/data-paxos-0", "pvc/data-paxos-1", "pod/paxos-0", "pod/paxos-1")
+    release.until_logged(0, "cannot join the cluster yet")
+    release.until_logged(1, "cannot join the cluster yet")
+    writers.expect_no_writes()
+    release.helm("uninstall", "paxos", "--wait")
+    release.kubectl("delete", "pvc/data-paxos-0", "pvc/data-paxos-1")
+    release.install("--set=bootstrap=true", fails="data-paxos-2 is left from an earlier installation")
+
+
+def new_addresses(release: Release, writers: Writers) -> None:
+    release.install("--set=bootstrap=true", "--wait")
+    writers.check(release.addresses)
+    release.helm("upgrade", "paxos", CHART, "--set=tls.secretName=any", fails="cannot turn TLS on or off")
+    release.helm("uninstall", "paxos", "--wait")
+    release.install("--wait")
+    writers.check(release.addresses)
+
+
+def evictions(release: Release, writers: Writers) -> None:
+    def evict(pod: str, fails: str | None = None) -> None:
+        eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}})
+        path = f"/api/v1/namespaces/{release.namespace}/pods/{pod}/eviction"
+        release.kubectl("create", "--raw", path, "--filename=-", stdin=eviction, fails=fails)
+
+    release.install("--set=bootstrap=true", "--wait")
+    release.kubectl("wait", "pdb/paxos", "--for=jsonpath={.status.disruptionsAllowed}=1", "--timeout=2m")
+    evict("paxos-0")
+    evict("paxos-1", fails="disruption budget")
+    writers.check(release.addresses)
+
+
+def resized_pod(release: Release, writers: Writers) -> None:
+    release.install("--set=bootstrap=true", "--wait")
+    resources = {"limits": {"memory": "2Gi"}}
+    patch = json.dumps({"spec": {"containers": [{"name": "paxos", "resources": resources}]}})
+    release.kubectl("patch", "pod/paxos-0", "--subresource=resize", "--patch", patch)
+    until_quota_is(release.processes, release.addresses[0], 1536)
+    restarts = release.kubectl("get", "pod/paxos-0", "--output=jsonpath={.status.containerStatuses[0].restartCount}")
+    same(restarts, "0", "the restarts of the member")
+    writers.check(release.addresses)
+
+
+def all_options(release: Release, _: Writers) -> None:
+    """The API server accepts what cannot run here. It does not know the Prometheus Operator."""
+    values = ["--values", ROOT / "tests/containers/all-options.yaml"]
+    without_operator = "--set=monitoring.serviceMonitor=false,monitoring.alerts=false"
+    manifest = release.helm("template", "paxos", CHART, *values, without_operator)
+    release.kubectl("create", "--dry-run=server", "--validate=strict", "--filename=-", stdin=manifest)
+    release.install("--set=auth.secretname=misspelt", fails="secretname")
+    release.install("--set=env.ETCD_INITIAL_CLUSTER_STATE=new", fails="could form a second cluster")
+
+
+def run_fault(fault: Callable[[Release, Writers], None]) -> None:
+    with Processes() as processes:
+        release = Release(processes, fault.__name__.replace("_", "-"))
+        try:
+            with Writers(processes, release.addresses) as writers:
+                fault(release, writers)
+        except Wrong:
+            print(release.kubectl("get", "pods"))
+            raise
+
+
+def run_page() -> None:
+    with Processes() as processes:
+        (processes.folder / "packaging").symlink_to(ROOT / "packaging")
+        follow_page("kubernetes", processes.folder, {})
+
+
+FAULTS = [
+    no_bootstrap_by_default, upgrade_and_rollback, two_lost_volumes, new_addresses, evictions, resized_pod,
+    all_options,
+]
+
+
+def default_image() -> str:
+    manifest = (ROOT / "packaging/kubernetes.yaml").read_text()
+    return manifest.partition(" image: ")[2].partition("\n")[0]
+
+
+def main() -> int:
+    given = cases.arguments(__doc__, [*(fault.__name__ for fault in FAULTS), "page"])
+    if os.environ.get(INSIDE):
+        known = {fault.__name__: partial(run_fault, fault) for fault in FAULTS}
+        known["page"] = partial(run_page)
+        return cases.run_all({name: known[name] for name in given.cases})
+    with Processes() as processes:
+        image = images.current(given.binaries.resolve(), default_image(), processes.folder)
+        previous = images.previous(f"{image.name.rpartition(':')[0]}:{PREVIOUS_TAG}", processes.folder)
+        fixture = [ROOT / "tests/containers/kubernetes.py", f"--image={image.archive}", f"--image={previous.archive}"]
+        again = [sys.executable, "-B", __file__, *sys.argv[1:]]
+        return subprocess.run([*map(str, fixture), *again], env={**os.environ, INSIDE: "1"}).returncode
+
+
+if __name__ == "__main__":
+    sys.exit(main())
