@@ -31,7 +31,7 @@ NODES = range(3)
 
 def docker_environment(folder: Path) -> dict[str, str]:
     """The variables for a `docker` that has a known version of Compose as its plugin."""
-    tool = [ROOT / ".ci/conda-tool", "docker-compose", "docker-compose=2.40.1"]
+    tool = [str(ROOT / ".ci/conda-tool"), "docker-compose", "docker-compose=2.40.1"]
     plugin = folder / "docker/cli-plugins/docker-compose"
     plugin.parent.mkdir(parents=True)
     plugin.symlink_to(subprocess.run(tool, check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
