@@ -35,7 +35,10 @@ impl Login {
     pub(crate) fn of_environment() -> Result<Option<Login>, String> {
         let user = variable(USER)?.filter(|user| !user.is_empty());
         match (user, variable(PASSWORD)?) {
-            (Some(user), Some(password)) => Ok(Some(Login { user, password })),
+            // A secret that was made from a file ends with a line break, which members ignore, too.
+            (Some(user), Some(password)) => {
+                Ok(Some(Login { user, password: password.trim_end_matches(['\r', '\n']).into() }))
+            }
             (Some(_), None) => Err(format!("{USER} is set, but {PASSWORD} is not")),
             (None, Some(password)) if !password.is_empty() => Err(format!("{PASSWORD} is set, but {USER} is not")),
             (None, _) => Ok(None),
@@ -78,9 +81,7 @@ impl Login {
     }
 
     fn wrong_password(&self) -> String {
-        // A secret that was made from a file often has one.
-        let hint = if self.password.ends_with(['\r', '\n']) { ". The password ends with a line break" } else { "" };
-        format!("cannot log in as {}: {USER} or {PASSWORD} is wrong{hint}", self.user)
+        format!("cannot log in as {}: {USER} or {PASSWORD} is wrong", self.user)
     }
 }
 

@@ -65,8 +65,9 @@ fn kv_logs_in_with_the_user_and_the_password_of_its_environment() {
     assert_eq!(kv_as("shop", PASSWORD, member, &["put", "shop/a", "v"]).0, 0);
     assert_eq!(kv_as("shop", PASSWORD, member, &["get", "secret"]).0, 2);
 
-    let (status, _, err) = kv_as("root", &format!("{PASSWORD}\n"), member, &["get", "secret"]);
-    assert!(status == 2 && err.contains("is wrong") && err.contains("line break"), "{status}: {err}");
+    assert_eq!(kv_as("root", &format!("{PASSWORD}\r\n"), member, &["get", "secret"]).0, 0);
+    let (status, _, err) = kv_as("root", &format!("{PASSWORD}x"), member, &["get", "secret"]);
+    assert!(status == 2 && err.contains("is wrong"), "{status}: {err}");
     assert!(!err.contains(PASSWORD), "{err}");
     let (status, _, err) = kv_in(&[("PAXOS_ENDPOINTS", member), ("PAXOS_USER", "root")], &["get", "secret"]);
     assert!(status == 2 && err.contains("PAXOS_PASSWORD is not"), "{status}: {err}");
