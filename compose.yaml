@@ -12,6 +12,7 @@ x-environment: &environment
   # Only a node's very first start bootstraps, by ETCD_BOOTSTRAP_ONCE below. So nodes that have
   # lost their volumes never form a second cluster.
   ETCD_INITIAL_CLUSTER_STATE: existing
+  ETCD_BOOTSTRAP_WITH_ALL: "true"
   ETCD_LOG_FORMAT: console
   # For `paxos-kv` in the containers. The doctor need not warn, since only this host has access.
   PAXOS_ENDPOINTS: http://node0:2379,http://node1:2379,http://node2:2379
@@ -22,6 +23,8 @@ x-environment: &environment
 
 x-node: &node
   image: ${PAXOS_IMAGE:-localhost/paxos/etcd:latest}
+  # Otherwise Compose would ask a registry for the name under which it builds the image.
+  pull_policy: never
   user: "65532:65532"
   read_only: true
   # `paxos-kv restore -` keeps its input here.

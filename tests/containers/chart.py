@@ -60,6 +60,11 @@ class Release:
     def until_logged(self, pod: int, text: str) -> None:
         self.processes.until(f"paxos-{pod} logs {text!r}", lambda: text in self.kubectl("logs", f"paxos-{pod}"), 180)
 
+    def lose_two_volumes_without_third_member(self) -> None:
+        self.kubectl("scale", "statefulset/paxos", "--replicas=2")
+        self.kubectl("wait", "pod/paxos-2", "--for=delete", "--timeout=2m")
+        self.kubectl("delete", "pvc/data-paxos-0", "pvc/data-paxos-1", "pod/paxos-0", "pod/paxos-1")
+
     def versions(self) -> set[str]:
         return {status(address)["version"] for address in self.addresses}
 
@@ -93,15 +98,27 @@ def two_lost_volumes(release: Release, writers: Writers) -> None:
     # Without --wait, the chart's own job must wait for the cluster.
     release.install("--set=bootstrap=true")
     writers.check(release.addresses)
-    release.kubectl("scale", "statefulset/paxos", "--replicas=2")
-    release.kubectl("wait", "pod/paxos-2", "--for=delete", "--timeout=2m")
-    release.kubectl("delete", "pvc/data-paxos-0", "pvc/data-paxos-1", "pod/paxos-0", "pod/paxos-1")
+    release.lose_two_volumes_without_third_member()
     release.until_logged(0, "cannot join the cluster yet")
     release.until_logged(1, "cannot join the cluster yet")
     writers.expect_no_writes()
     release.helm("uninstall", "paxos", "--wait")
     release.kubectl("delete", "pvc/data-paxos-0", "pvc/data-paxos-1")
     release.install("--set=bootstrap=true", fails="data-paxos-2 is left from an earlier installation")
+
+
+def interrupted_install(release: Release, writers: Writers) -> None:
+    """It leaves the permission to bootstrap behind. Then two volumes are lost, as above."""
+    release.install("--set=bootstrap=true", "--wait", "--timeout=1s", fails="INSTALLATION FAILED")
+    writers.check(release.addresses)
+    release.kubectl("get", "configmap/paxos-bootstrap")
+    release.lose_two_volumes_without_third_member()
+    release.until_logged(0, "the bootstrap waits until every initial member answers")
+    writers.expect_no_writes()
+    release.kubectl("scale", "statefulset/paxos", "--replicas=3")
+    release.until_logged(0, "has already been bootstrapped")
+    release.helm("uninstall", "paxos", "--wait")
+    release.kubectl("get", "configmap/paxos-bootstrap", fails="not found")
 
 
 def new_addresses(release: Release, writers: Writers) -> None:
@@ -165,8 +182,8 @@ def run_page() -> None:
 
 
 FAULTS = [
-    no_bootstrap_by_default, upgrade_and_rollback, two_lost_volumes, new_addresses, evictions, resized_pod,
-    all_options,
+    no_bootstrap_by_default, upgrade_and_rollback, two_lost_volumes, interrupted_install, new_addresses, evictions,
+    resized_pod, all_options,
 ]
 
 

@@ -11,7 +11,7 @@
 {{- end }}
 
 {{- range $name, $_ := .Values.env }}
-{{- if regexMatch "^ETCD_(INITIAL_CLUSTER|BOOTSTRAP_ONCE|FORCE_NEW_CLUSTER|CONFIG_FILE|DATA_DIR|NAME$)" (upper $name) }}
+{{- if regexMatch "^ETCD_(INITIAL_CLUSTER|BOOTSTRAP_|FORCE_NEW_CLUSTER|CONFIG_FILE|DATA_DIR|NAME$)" (upper $name) }}
 {{- fail (printf "env.%s could form a second cluster, so the chart does not allow it" $name) }}
 {{- end }}
 {{- end }}

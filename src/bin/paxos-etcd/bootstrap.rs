@@ -5,8 +5,9 @@ use super::bootstrap_marker;
 use super::flags::Flags;
 use super::urls::{self, Url};
 use paxos::model::identity::lineage;
+use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::options::Options;
-use paxos_runtime::transport::joining::{Place, find_place};
+use paxos_runtime::transport::joining::{Place, find_place, is_new_to_all};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -85,19 +86,27 @@ impl Bootstrap {
             others: members.keys().filter(|other| *other != name).cloned().collect(),
             ..Bootstrap::default()
         };
-        if may_bootstrap(flags)? {
-            return Ok(founder);
-        }
         let others = members.iter().filter(|(other, _)| *other != name).flat_map(|(_, urls)| urls);
         let others = Vec::from_iter(others.map(|url| url.address.clone()));
+        let own = Vec::from_iter(own.into_iter().map(|url| url.address));
+        if may_bootstrap(flags)?
+            && (!flags.is_set("bootstrap-with-all") || founder.is_new_to(&others, &own[0], config).await?)
+        {
+            return Ok(founder);
+        }
         if others.is_empty() {
             return Err("--initial-cluster-state is existing, and --initial-cluster has no other member to ask".into());
         }
-        let own = Vec::from_iter(own.into_iter().map(|url| url.address));
         let place = find_place(&others, &own, (founder.digest_of_founders(), founder.node), config).await?;
         let Place { cluster, cluster_id, node, hosts } = place;
         tracing::info!(cluster, node, "this node joins a cluster");
         Ok(Bootstrap { cluster, node, founders: Vec::new(), cluster_id, hosts, ..founder })
+    }
+
+    /// Whether the cluster is new to all `others`. They may be asking this member the same.
+    async fn is_new_to(&self, others: &[String], own: &str, config: &Options) -> Result<bool, String> {
+        let listeners = NodeSockets::bind_without_warning(config, 0).await?.peers;
+        is_new_to_all(others, (own, &listeners), (self.digest_of_founders(), self.node), config).await
     }
 
     /// A number that only founders with the same list and snapshot have; 0 if it has joined.

@@ -74,6 +74,11 @@ pub(crate) const ROWS: &[Row] = &[
         "bootstrap-once=",
         "not an etcd flag; the state is `new` until the member has created this file, and `existing` afterwards",
     ),
+    row(
+        Honoured,
+        "bootstrap-with-all=false",
+        "not an etcd flag; the member bootstraps only after every other one has answered that it has no cluster",
+    ),
     security(
         Honoured,
         "initial-root-password-file=",

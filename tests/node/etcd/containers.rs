@@ -5,7 +5,17 @@ use paxos_harness::{kv, request, until};
 use serde_json::json;
 use std::fs;
 use std::net::TcpListener;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
+
+/// A member that is killed when this is dropped.
+struct Waiting(Child);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
 
 impl Members {
     /// The command of member `n` as the Compose file has it.
@@ -17,6 +27,14 @@ impl Members {
 
     fn start_with_marker(&mut self, n: usize, list: &str) {
         self.cluster.start_as(n, &mut self.with_marker(n, list));
+    }
+
+    /// Starts a member that may wait before it serves, and returns once it has logged `words`.
+    fn spawn_until_logged(&self, mut command: Command, words: &str) -> Waiting {
+        let log = tempfile::NamedTempFile::new_in(self.cluster.directory.path()).unwrap();
+        let member = Waiting(command.stdout(Stdio::null()).stderr(log.reopen().unwrap()).spawn().unwrap());
+        until(words, || fs::read_to_string(&log).unwrap().find(words));
+        member
     }
 
     fn logs_in(&self, n: usize, password: &str) -> bool {
@@ -54,11 +72,7 @@ fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
     members.put(0, "old");
     (0..3).for_each(|n| members.cluster.kill(n));
     fs::rename(root.join("m0.etcd"), root.join("m0.aside")).unwrap();
-    let log = root.join("empty.log");
-    let mut empty = members.with_marker(0, &list).stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
-    until("the member to ask its peers", || fs::read_to_string(&log).unwrap().find("cannot join the cluster yet"));
-    empty.kill().unwrap();
-    empty.wait().unwrap();
+    drop(members.spawn_until_logged(members.with_marker(0, &list), "cannot join the cluster yet"));
 
     members.start_with_marker(1, &list);
     members.start_with_marker(2, &list);
@@ -74,6 +88,31 @@ fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
     members.until_listed(1, &[1, 2, 0]);
     members.until_ready(0);
     assert!(members.has(0, "old"));
+}
+
+#[test]
+fn a_forgotten_state_new_forms_no_second_cluster_if_all_members_must_answer() {
+    const FLAG: &[&str] = &["--bootstrap-with-all"];
+    const WAITS: &str = "the bootstrap waits until every initial member answers";
+    let mut members = Members::new(3);
+    let list = members.list(0..3);
+    let root = members.cluster.directory.path().to_owned();
+    let early = [0, 1].map(|n| members.spawn_until_logged(members.command(n, &list, FLAG), WAITS));
+    members.start(2, &list, FLAG);
+    members.until_listed(2, &[0, 1, 2]);
+    members.put(2, "old");
+    drop(early);
+    members.cluster.kill(2);
+
+    for n in [0, 1] {
+        fs::rename(root.join(format!("m{n}.etcd")), root.join(format!("m{n}.aside"))).unwrap();
+    }
+    let mut empty = [0, 1].map(|n| members.spawn_until_logged(members.command(n, &list, FLAG), WAITS));
+    members.start(2, &list, FLAG);
+    for member in &mut empty {
+        assert!(!until("the empty member to exit", || member.0.try_wait().unwrap()).success());
+    }
+    assert!(!root.join("m0.etcd/member/paxos/data.mdb").exists());
 }
 
 #[test]

@@ -10,6 +10,7 @@ use crate::tls::{self, Secured, Tls};
 use crate::wire::codec::Seal;
 use crate::wire::tcp_frames::{HELLO_MAX, read, write};
 use futures_util::future::{join_all, select_all};
+use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
 use paxos_certificates::tls_errors::of_io;
 use paxos_model::identity::Vacancy;
@@ -194,8 +195,18 @@ pub async fn find_founder(
         (answer.ok()?.ok()?.cluster == config.cluster).then(|| other.clone())
     };
     let asked_once = async { tokio::join!(join_all(others.iter().map(ask_once)), sleep(FOUNDERS_TIME)).0 };
+    tokio::select! {
+        (found, ..) = select_all(others.iter().map(|other| Box::pin(until_found(other)))) => Ok(Some(found)),
+        why = answer_before_start((own, listeners), config, tls.as_ref()) => Err(why),
+        found = asked_once => Ok(found.into_iter().flatten().next()),
+    }
+}
+
+/// Answers questions for a node that has not started, and so knows nothing. It returns only if it
+/// cannot go on, with the reason.
+async fn answer_before_start((own, listeners): (&str, &Listeners), config: &Options, tls: Option<&Tls>) -> String {
     let answer = async |stream: TcpStream| {
-        let mut stream = match &tls {
+        let mut stream = match tls {
             Some(tls) => tls.accept_peer(stream).await.ok()?,
             None => Secured::plain(stream),
         };
@@ -204,11 +215,53 @@ pub async fn find_founder(
         write(&mut stream, &postcard::to_stdvec(&answer).ok()?).await.ok()
     };
     let callers = stream::unfold((), async |()| Some((listeners.accept().await.ok()?.0, ())));
-    tokio::select! {
-        (found, ..) = select_all(others.iter().map(|other| Box::pin(until_found(other)))) => Ok(Some(found)),
-        () = callers.for_each_concurrent(CALLERS_MAX, async |stream| _ = answer(stream).await) => {
-            Err(format!("cannot accept connections at {own}"))
+    // A caller that stays silent must not keep its place for ever.
+    callers.for_each_concurrent(CALLERS_MAX, async |stream| _ = timeout(ASKING_TIME / 4, answer(stream)).await).await;
+    format!("cannot accept connections at {own}")
+}
+
+/// Waits until each of the other initial `members` has answered, and returns whether the cluster
+/// is new to all of them. It returns false as soon as one shows that it is not.
+///
+/// This node has the address `own`, and the digest and the number in `founder`. It answers the
+/// others on its `listeners` meanwhile. The result only ever withholds a bootstrap that the
+/// operator has allowed: the rules of [`paxos_model::identity`] still apply to one that goes ahead.
+pub async fn is_new_to_all(
+    members: &[String],
+    (own, listeners): (&str, &Listeners),
+    founder: (u64, u64),
+    config: &Options,
+) -> Result<bool, String> {
+    let tls = peer_tls(config, own)?;
+    let is_new_to = async |member: &String| {
+        // Only a member of a cluster knows a node at its own address.
+        let of_itself = ask(member, (member.clone(), (0, 0)), tls.as_ref()).await?.vacancy;
+        Ok(match ask(member, (own.into(), founder), tls.as_ref()).await?.vacancy {
+            // The others were quicker, and are waiting for this node.
+            Vacancy::Unmet { .. } => true,
+            Vacancy::Unknown => of_itself == Vacancy::Unknown,
+            Vacancy::Taken(_) | Vacancy::Open(..) => false,
+        })
+    };
+    let until_answered = async |member: &String| {
+        let mut logged = String::new();
+        loop {
+            let answer: Result<bool, String> =
+                timeout(ASKING_TIME / 4, is_new_to(member)).await.unwrap_or_else(|_| Err("no answer in time".into()));
+            match answer {
+                Ok(is_new) => return is_new,
+                Err(why) if why != logged => {
+                    tracing::warn!(member, why, "the bootstrap waits until every initial member answers");
+                    logged = why;
+                }
+                Err(_) => {}
+            }
+            sleep(PAUSE).await;
         }
-        found = asked_once => Ok(found.into_iter().flatten().next()),
+    };
+    let answers = FuturesUnordered::from_iter(members.iter().map(until_answered));
+    tokio::select! {
+        is_new = answers.all(std::future::ready) => Ok(is_new),
+        why = answer_before_start((own, listeners), config, tls.as_ref()) => Err(why),
     }
 }
