@@ -28,7 +28,7 @@
 {{- $pattern := printf "^data-%s-[0-9]+$" (include "paxos.name" .) }}
 {{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}
 {{- if regexMatch $pattern .metadata.name }}
-{{- fail (printf "the volume claim %s is left from an earlier installation. To start that cluster again, install without bootstrap=true. For a new cluster, choose another release name" .metadata.name) }}
+{{- fail (printf "the volume claim %s is left from an earlier installation. To start that cluster again, install without bootstrap=true. For a new cluster, choose another release name, or release the old claims as the manual shows under Restore" .metadata.name) }}
 {{- end }}
 {{- end }}
 {{- end }}
