@@ -5,8 +5,10 @@ ARG BUILDER=rust:1.95-bookworm
 FROM ${BUILDER} AS build
 WORKDIR /src
 COPY . .
+# Cargo's profile. `dev` is checked too, and builds much sooner, but its nodes are slower.
+ARG PROFILE=release
 # Without target/, the build cache is some GB smaller.
-RUN python3 packaging/image --directory /image && rm -rf target
+RUN python3 packaging/image --profile "$PROFILE" --directory /image && rm -rf target
 
 FROM scratch
 COPY --from=build /image/ /

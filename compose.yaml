@@ -22,7 +22,7 @@ x-environment: &environment
   PAXOS_PASSWORD:
 
 x-node: &node
-  image: ${PAXOS_IMAGE:-localhost/paxos/etcd:latest}
+  image: ${PAXOS_IMAGE:-localhost/paxos/etcd:compose}
   # Otherwise Compose would ask a registry for the name under which it builds the image.
   pull_policy: never
   user: "65532:65532"
@@ -45,8 +45,11 @@ x-node: &node
 services:
   node0:
     <<: *node
-    # All three nodes run this image.
-    build: .
+    # All three nodes run this image. The profile `release` takes several times as long to build.
+    build:
+      context: .
+      args:
+        PROFILE: ${PAXOS_PROFILE:-dev}
     environment:
       <<: *environment
       ETCD_NAME: node0
