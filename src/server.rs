@@ -8,7 +8,6 @@
 //! compiled again in each binary that awaits it.
 
 use crate::api::http;
-use crate::service::permits::ConnectionLimit;
 use crate::service::{About, Link, Phase, Service};
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -19,6 +18,7 @@ use paxos_runtime::cluster::Member;
 use paxos_runtime::config::Config;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
+use paxos_runtime::memory::connections::ConnectionLimit;
 use paxos_runtime::node::{Ended, NodeHandle, Status, Timeouts};
 use paxos_runtime::options::{Audience, NodeConfig, Options, TlsMode};
 use paxos_runtime::running::{NodeIdentity, Running};

@@ -40,7 +40,6 @@ mod level;
 mod lifecycle;
 mod monitor;
 mod node;
-pub(crate) mod permits;
 mod request;
 mod store;
 #[cfg(test)]

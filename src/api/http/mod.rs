@@ -56,8 +56,8 @@ pub(super) use routes::counted;
 pub use routes::{ROUTES, Route};
 
 use super::listener;
-use crate::service::permits::ConnectionLimit;
 use paxos_runtime::addresses::Listeners;
+use paxos_runtime::memory::connections::ConnectionLimit;
 use std::sync::Arc;
 
 /// Serves clients until the node is to stop. Then it accepts no more connections, and returns when

@@ -16,12 +16,12 @@ pub(super) use rewound::Rewound;
 pub(super) use stalls::Lasting;
 
 use crate::api::shares::Pools;
-use crate::service::permits::{ConnectionLimit, ConnectionPermits};
 use client_socket::{ClientSocket, WriteTimeout};
 use eviction::{OpenConnections, Registered};
 use paxos_runtime::addresses::Listeners;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::Pressure;
+use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
 use paxos_runtime::options::Audience;
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::tls::{ClientCertificate, Secured, Tls, Welcomed, of_io};
@@ -84,7 +84,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     mut stop: watch::Receiver<bool>,
     api: impl Fn(Connection) -> F + Clone + Send + 'static,
 ) {
-    let permits = ConnectionPermits::new();
+    let permits = ConnectionPermits::default();
     let free_beyond = Arc::new(Semaphore::new(BEYOND_MAX));
     let open = OpenConnections::new(Pools::of(memory), Instant::now());
     let mut background = JoinSet::new();

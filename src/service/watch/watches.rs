@@ -7,10 +7,10 @@ use super::streams::{Notifier, Streams, Watcher};
 use crate::service::auth::Authorizer;
 use crate::service::level::Gate;
 use crate::service::node::{Node, State};
-use crate::service::permits::{ConnectionLimit, ConnectionPermits};
 use crate::service::request::{AtRevision, Context, Error, Key, Rejection, Unavailable};
 use crate::service::store::{Found, Store};
 use paxos_model::mvcc::{self, KeyRange, Range, Read, Required, Revision};
+use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,14 +47,14 @@ impl Watches {
             keys: Arc::default(),
             expiring: watch::Sender::default(),
             connection_limit: ConnectionLimit::fixed(0),
-            connections: Arc::new(ConnectionPermits::new()),
+            connections: Arc::new(ConnectionPermits::default()),
         }
     }
 
     /// Lets requests keep 3/4 of the `limit`, counted over this value and its later clones.
     pub(crate) fn limit_connections(&mut self, limit: ConnectionLimit) {
         self.connection_limit = limit;
-        self.connections = Arc::new(ConnectionPermits::new());
+        self.connections = Arc::new(ConnectionPermits::default());
     }
 
     /// Starts the tasks that wake the watchers. Each kind has a task of its own, since comparing

@@ -8,6 +8,7 @@
 //! while it has headroom, and then stays out of its cluster. To its peers that is a lost message or
 //! a node that is down, so only progress depends on this module.
 
+pub mod connections;
 mod limits;
 pub mod shares;
 

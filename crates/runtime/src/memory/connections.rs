@@ -3,35 +3,38 @@
 //! A connection may last for days, so it cannot take a fraction of a fixed number of permits, as
 //! [`shares::permits_for`] gives it. Each takes one permit, and the number of permits changes.
 
-use paxos_runtime::memory::{Gauge, shares};
-use paxos_runtime::options::Options;
+use super::{Gauge, shares};
+use crate::options::Options;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 
 /// About what an idle connection takes of memory, in bytes.
 const CONNECTION_BYTES: usize = 32 << 10;
 /// This many connections are accepted whatever the memory.
-pub(crate) const CONNECTIONS_MIN: usize = 1024;
+pub const CONNECTIONS_MIN: usize = 1024;
 
 /// How many connections of clients a node accepts.
 #[derive(Clone, Copy)]
-pub(crate) struct ConnectionLimit {
+pub struct ConnectionLimit {
     most: usize,
     /// The memory, and the number of nodes that divide it.
     shared_memory: Option<(Gauge, usize)>,
 }
 
 impl ConnectionLimit {
-    pub(crate) fn fixed(most: usize) -> ConnectionLimit {
+    /// A limit that does not follow the memory.
+    pub fn fixed(most: usize) -> ConnectionLimit {
         ConnectionLimit { most, shared_memory: None }
     }
 
-    pub(crate) fn of(config: &Options) -> ConnectionLimit {
+    /// The limit of a node with this configuration.
+    pub fn of(config: &Options) -> ConnectionLimit {
         let shared_memory = config.serving.nodes_sharing_connections.map(|nodes| (config.memory, nodes));
         ConnectionLimit { most: config.connections_max, shared_memory }
     }
 
-    pub(crate) fn current(self) -> usize {
+    /// The limit under the present quota.
+    pub fn current(self) -> usize {
         let Some((memory, nodes)) = self.shared_memory else { return self.most };
         let by_memory = memory.share(shares::CONNECTIONS, usize::MAX) / CONNECTION_BYTES / nodes;
         self.most.min(by_memory.max(CONNECTIONS_MIN))
@@ -39,20 +42,22 @@ impl ConnectionLimit {
 }
 
 /// One permit for each connection.
-pub(crate) struct ConnectionPermits {
+pub struct ConnectionPermits {
     free: Arc<Semaphore>,
     /// The permits that are free or in use.
     total: Mutex<usize>,
 }
 
-impl ConnectionPermits {
-    pub(crate) fn new() -> ConnectionPermits {
+impl Default for ConnectionPermits {
+    fn default() -> ConnectionPermits {
         ConnectionPermits { free: Arc::new(Semaphore::new(0)), total: Mutex::new(0) }
     }
+}
 
+impl ConnectionPermits {
     /// The permits that are free under a limit of `most`. Connections above it stay open, and later
     /// calls withdraw their permits.
-    pub(crate) fn free_under(&self, most: usize) -> Arc<Semaphore> {
+    pub fn free_under(&self, most: usize) -> Arc<Semaphore> {
         let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
         if *total < most {
             self.free.add_permits(most - *total);
@@ -64,7 +69,7 @@ impl ConnectionPermits {
     }
 
     /// Resolves when the last connection has ended.
-    pub(crate) async fn until_all_free(self) {
+    pub async fn until_all_free(self) {
         let total = self.total.into_inner().unwrap_or_else(PoisonError::into_inner);
         let _ = self.free.acquire_many(u32::try_from(total).expect("the configuration bounds it")).await;
     }
@@ -77,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_lower_limit_closes_no_connection_and_admits_none_until_enough_have_ended() {
-        let permits = ConnectionPermits::new();
+        let permits = ConnectionPermits::default();
         let connect = |most| permits.free_under(most).try_acquire_owned().ok();
         let mut open = Vec::from_iter(std::iter::from_fn(|| connect(4)));
         assert_eq!(open.len(), 4);
