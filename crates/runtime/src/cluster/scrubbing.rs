@@ -34,7 +34,10 @@ impl Scrubbing {
         let (runs, ends) = bounded(0);
         let scrubbing = Scrubbing { scrub: Arc::new(scrub), vitals: vitals.clone(), _runs: runs };
         let scrub = scrubbing.scrub.clone();
-        group::spawn("scrub", move || run(&scrub, &vitals, (node, remedy), &ends))
+        // The first scrape may come before the thread runs.
+        let passes = metrics::counter!("paxos_scrubs_total", group::labels(&[("node", &node)]));
+        passes.increment(0);
+        group::spawn("scrub", move || run(&scrub, &vitals, (node, remedy), &passes, &ends))
             .map_err(|error| no_thread(&error))?;
         Ok(scrubbing)
     }
@@ -49,13 +52,12 @@ impl Scrubbing {
     }
 }
 
-fn run(scrub: &Scrub, vitals: &Vitals, (node, remedy): (u64, &str), ends: &Receiver<()>) {
+fn run(scrub: &Scrub, vitals: &Vitals, (node, remedy): (u64, &str), passes: &metrics::Counter, ends: &Receiver<()>) {
     let pause = |time| {
         vitals.set_files_aside(scrub.has_files_aside());
         ends.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
     };
-    let (mut wait, passes) = (PAUSE_MIN, metrics::counter!("paxos_scrubs_total", group::labels(&[("node", &node)])));
-    passes.increment(0);
+    let mut wait = PAUSE_MIN;
     while pause(wait) {
         let (begin, in_pins) = (Instant::now(), || pin_files::damage(|name| scrub.read(name)));
         let ended = in_pins().and_then(|_| in_pins()).map_or_else(|| scrub.pass(&pause), |why| Err(Stop::Damaged(why)));
