@@ -204,7 +204,9 @@ fn every_name_in_backquotes_exists() {
     let packages = set(crates.split(' ').map(|name| format!("paxos-{name}")).chain(["mutant-patch".into()]));
     let programs = set(["paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
     let values = set(["abandoned-recovery", "new-number", "no-op", "too-late"]);
-    let known = [scope_names(), mutant_names(), properties(), packages, programs, values, set(replay::names())];
+    let of_chart = set(["paxos-0", "paxos-1", "paxos-backups", "paxos-bootstrap"]);
+    let known =
+        [scope_names(), mutant_names(), properties(), packages, programs, values, of_chart, set(replay::names())];
     let mut known: BTreeSet<String> = known.into_iter().flatten().collect();
     // Only the Explorer has the scopes of the Go original.
     let original = read("spec/src/explorer/original.rs");
