@@ -37,7 +37,7 @@ impl Scrubbing {
         // The first scrape may come before the thread runs.
         let passes = metrics::counter!("paxos_scrubs_total", group::labels(&[("node", &node)]));
         passes.increment(0);
-        group::spawn("scrub", move || run(&scrub, &vitals, (node, remedy), &passes, &ends))
+        group::spawn("scrub", move || run(&scrub, &vitals, remedy, &passes, &ends))
             .map_err(|error| no_thread(&error))?;
         Ok(scrubbing)
     }
@@ -52,7 +52,7 @@ impl Scrubbing {
     }
 }
 
-fn run(scrub: &Scrub, vitals: &Vitals, (node, remedy): (u64, &str), passes: &metrics::Counter, ends: &Receiver<()>) {
+fn run(scrub: &Scrub, vitals: &Vitals, remedy: &str, passes: &metrics::Counter, ends: &Receiver<()>) {
     let pause = |time| {
         vitals.set_files_aside(scrub.has_files_aside());
         ends.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
