@@ -18,7 +18,6 @@ use paxos_runtime::cluster::Member;
 use paxos_runtime::config::Config;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
-use paxos_runtime::memory::connections::ConnectionLimit;
 use paxos_runtime::node::{Ended, NodeHandle, Status, Timeouts};
 use paxos_runtime::options::{Audience, NodeConfig, Options, TlsMode};
 use paxos_runtime::running::{NodeIdentity, Running};
@@ -26,7 +25,7 @@ pub use paxos_runtime::running::{limit_store, open_store};
 use paxos_runtime::storage::Store;
 use paxos_runtime::telemetry::trace::Trace;
 use paxos_runtime::transport::pins::Pins;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -47,8 +46,8 @@ const UNKNOWN_AGAIN: Duration = Duration::from_secs(30);
 pub struct Server {
     /// Where clients reach it.
     pub address: SocketAddr,
-    /// `https` if connections of clients must be encrypted, or else `http`.
-    scheme: &'static str,
+    /// The same as the beginning of a URL, or the URL of its Unix socket if it has no TCP port.
+    url: String,
     running: Box<dyn Runs>,
     /// Tells the HTTP interface to stop.
     stop: watch::Sender<bool>,
@@ -180,29 +179,37 @@ impl Server {
         };
         let is_on_loopback = sockets.are_on_loopback();
         let NodeSockets { peers, datagrams, clients } = sockets;
-        let address = clients.local_addr().map_err(|error| error.to_string())?;
+        let client_ports = || config.serving.ports.iter().filter(|it| it.audience != Audience::Peers);
+        // It is set only if clients have no TCP port.
+        let unix_socket = client_ports().next().filter(|_| client_ports().all(|it| it.is_unix));
+        let address = match unix_socket {
+            Some(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
+            None => clients.local_addr().map_err(|error| error.to_string())?,
+        };
         let mut running = Running::launch((config, index), identity, (store, pins), (peers, datagrams), trace)?;
         if about.members.is_empty() {
             running.spawn(warn_if_unknown(running.pins.clone(), about.node));
         }
         let (stop, stopped) = watch::channel(false);
         let service = Service::start(&mut running, (config, !is_on_loopback), about, metrics, stopped);
-        let is_plain =
-            config.serving.ports.iter().find(|it| it.audience != Audience::Peers).is_some_and(|it| it.is_plain);
+        let is_plain = client_ports().find(|it| !it.is_unix).or(unix_socket).is_some_and(|it| it.is_plain);
         let is_encrypted = !is_plain && config.tls.as_ref().is_some_and(|tls| tls.clients == TlsMode::Required);
-        let scheme = if is_encrypted { "https" } else { "http" };
+        let url = match unix_socket {
+            Some(socket) => format!("{}://{}", if is_encrypted { "unixs" } else { "unix" }, socket.address),
+            None => format!("{}://{address}", if is_encrypted { "https" } else { "http" }),
+        };
         let phase = service.is_like_etcd().then(|| {
             let (sender, phase) = watch::channel(Phase::Starting);
             running.spawn(service.clone().follow_lifecycle(sender));
             phase
         });
-        let http = tokio::spawn(http::serve_within(service, clients, ConnectionLimit::of(config)));
-        Ok(Server { address, scheme, running: Box::new(running), stop, http, phase })
+        let http = tokio::spawn(http::serve_within(service, clients, config.connection_limit()));
+        Ok(Server { address, url, running: Box::new(running), stop, http, phase })
     }
 
     /// Where clients reach it, as the beginning of a URL.
     pub fn url(&self) -> String {
-        format!("{}://{}", self.scheme, self.address)
+        self.url.clone()
     }
 
     /// What the node reports about itself.

@@ -202,7 +202,7 @@ fn every_name_in_backquotes_exists() {
     let crates =
         "agreement client consensus digest embed faults model rules rules-core runtime spec storage store tests";
     let packages = set(crates.split(' ').map(|name| format!("paxos-{name}")).chain(["mutant-patch".into()]));
-    let programs = set(["paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
+    let programs = set(["docker-compose", "paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
     let values = set(["abandoned-recovery", "new-number", "no-op", "too-late"]);
     let of_chart = set(["paxos-0", "paxos-1", "paxos-backups", "paxos-bootstrap"]);
     let known =

@@ -339,7 +339,9 @@ pub(super) async fn until_stopped<T>(
 ) -> Result<Option<T>, Failure> {
     signals.serve();
     for (number, server) in &*servers {
-        let line = format!("node {number} serves {}/kvstore/", server.url());
+        let url = server.url();
+        let path = if url.starts_with("unix") { "" } else { "/kvstore/" };
+        let line = format!("node {number} serves {url}{path}");
         // Every line that etcd prints is JSON.
         let is_etcd = super::output::binary() == "paxos-etcd";
         let line = if is_etcd { serde_json::json!({"level": "info", "msg": line}).to_string() } else { line };

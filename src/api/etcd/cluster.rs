@@ -41,7 +41,11 @@ fn to_member(call: &Call, ListedMember { node, standing, addresses, store, label
     let list = |urls: Arc<str>| Vec::from_iter(urls.split(',').map(str::to_owned));
     let ([name, peer_urls, client_urls], is_learner) = (labels, standing != Standing::Voter);
     // `kv member set-address` changes the address alone.
-    let is_current = |urls: &Vec<String>| address(urls).is_ok_and(|it| it == addresses.rpc || addresses.rpc.is_empty());
+    let is_current = |urls: &Vec<String>| match address(urls) {
+        Ok(address) => address == addresses.rpc || addresses.rpc.is_empty(),
+        // The URL is a Unix socket. Such a member has an address without a port.
+        Err(_) => addresses.rpc.ends_with(":0") || addresses.rpc.is_empty(),
+    };
     let derived = || vec![url(call.service().encrypts_peers().unwrap_or(call.is_encrypted), &addresses.rpc)];
     let peer_urls = peer_urls.map(list).filter(is_current).unwrap_or_else(derived);
     let mut member = Member { id: member_id(node), peer_urls, is_learner, ..Member::default() };

@@ -1,7 +1,9 @@
 //! The socket of a client's connection. It notices when the client is gone, and times out if the
 //! client stops reading its response.
 
+use super::dead_hosts::DeadHostCheck;
 use super::eviction::ConnectionActivity;
+use paxos_runtime::addresses::ClientStream;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::shares;
 use rustix::net::sockopt;
@@ -36,22 +38,46 @@ fn set_options(socket: &TcpStream, memory: Gauge) {
     );
 }
 
+/// Evaluates `$call` with `$socket` bound to the stream, whichever kind it is.
+macro_rules! on_stream {
+    ($stream:expr, $socket:ident => $call:expr) => {
+        match $stream {
+            ClientStream::Tcp($socket) => $call,
+            ClientStream::Unix($socket) => $call,
+        }
+    };
+}
+
 /// A socket that tells its [`ConnectionActivity`] what the connection is doing.
 pub(in crate::api) struct ClientSocket {
-    socket: TcpStream,
+    socket: ClientStream,
+    dead_host: DeadHostCheck,
     activity: Arc<ConnectionActivity>,
     /// Whether a write waits for the client.
     writing: bool,
 }
 
 impl ClientSocket {
-    pub(super) fn new(socket: TcpStream, activity: Arc<ConnectionActivity>) -> ClientSocket {
-        set_options(&socket, activity.stalls.share.pools.memory);
-        ClientSocket { socket, activity, writing: false }
+    pub(super) fn new(socket: ClientStream, activity: Arc<ConnectionActivity>) -> ClientSocket {
+        if let ClientStream::Tcp(socket) = &socket {
+            set_options(socket, activity.stalls.share.pools.memory);
+        }
+        ClientSocket { socket, dead_host: DeadHostCheck::default(), activity, writing: false }
+    }
+
+    fn check_host(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        match &self.socket {
+            ClientStream::Tcp(socket) => self.dead_host.poll(cx, socket),
+            ClientStream::Unix(_) => Ok(()),
+        }
     }
 
     /// Notes whether a write waits for the client, and passes its result on.
-    fn wrote(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn wrote(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let ClientStream::Tcp(_) = self.socket {
+            self.dead_host.note_write();
+        }
+        self.check_host(cx)?;
         if let Poll::Ready(Ok(bytes)) = written {
             self.activity.load.count_sent(bytes);
         }
@@ -67,10 +93,11 @@ impl ClientSocket {
     /// wake the connection's task when data arrives or the client closes. If the client has closed
     /// only its sending side, that is recorded in `activity` and is not an error.
     fn check_client(&self, cx: &mut Context<'_>) -> io::Result<()> {
-        if !self.activity.is_answering() || self.socket.poll_read_ready(cx).is_pending() {
+        if !self.activity.is_answering() || on_stream!(&self.socket, it => it.poll_read_ready(cx)).is_pending() {
             return Ok(());
         }
-        let ready = pin!(self.socket.ready(Interest::READABLE | Interest::WRITABLE));
+        let ready =
+            pin!(async { on_stream!(&self.socket, it => it.ready(Interest::READABLE | Interest::WRITABLE).await) });
         if let Poll::Ready(ready) = ready.poll(&mut Context::from_waker(Waker::noop())) {
             let ready = ready?;
             if ready.is_write_closed() {
@@ -87,8 +114,9 @@ impl ClientSocket {
 
 impl AsyncRead for ClientSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.check_host(cx)?;
         let before = buffer.filled().len();
-        let read = Pin::new(&mut self.socket).poll_read(cx, buffer);
+        let read = on_stream!(&mut self.socket, it => Pin::new(it).poll_read(cx, buffer));
         if read.is_ready() {
             self.activity.load.count_received(buffer.filled().len() - before);
             self.activity.heard();
@@ -101,18 +129,19 @@ impl AsyncRead for ClientSocket {
 
 impl AsyncWrite for ClientSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.socket).poll_write(cx, bytes);
-        self.wrote(written)
+        let written = on_stream!(&mut self.socket, it => Pin::new(it).poll_write(cx, bytes));
+        self.wrote(cx, written)
     }
 
     /// hyper calls this each time that it has looked after the connection.
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // A TCP stream has nothing to flush.
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // A socket has nothing to flush.
+        self.check_host(cx)?;
         Poll::Ready(self.check_client(cx))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(cx)
+        on_stream!(&mut self.socket, it => Pin::new(it).poll_shutdown(cx))
     }
 
     fn poll_write_vectored(
@@ -120,12 +149,12 @@ impl AsyncWrite for ClientSocket {
         cx: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.socket).poll_write_vectored(cx, bytes);
-        self.wrote(written)
+        let written = on_stream!(&mut self.socket, it => Pin::new(it).poll_write_vectored(cx, bytes));
+        self.wrote(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.socket.is_write_vectored()
+        on_stream!(&self.socket, it => it.is_write_vectored())
     }
 }
 

@@ -5,6 +5,7 @@
 //! connection is left to the API.
 
 mod client_socket;
+mod dead_hosts;
 mod eviction;
 mod load;
 mod rewound;
@@ -18,7 +19,7 @@ pub(super) use stalls::Lasting;
 use crate::api::shares::Pools;
 use client_socket::{ClientSocket, WriteTimeout};
 use eviction::{OpenConnections, Registered};
-use paxos_runtime::addresses::Listeners;
+use paxos_runtime::addresses::{ClientStream, Listeners};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::Pressure;
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
@@ -30,7 +31,6 @@ use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -92,7 +92,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     let mut beyond_tasks = VecDeque::<(Arc<ConnectionActivity>, JoinHandle<()>)>::new();
     loop {
         let stream = tokio::select! {
-            stream = listeners.accept_at_port() => stream,
+            stream = listeners.accept_client() => stream,
             () = stopped(&mut stop) => break,
         };
         let (stream, address, port) = match stream {
@@ -181,7 +181,7 @@ pub(super) async fn stopped(stop: &mut watch::Receiver<bool>) {
 
 /// A connection before its handshake.
 struct Accepted {
-    stream: TcpStream,
+    stream: ClientStream,
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
     prefers_http1: bool,

@@ -1,7 +1,7 @@
 //! Reads the flags as etcd does: from the command line and the environment, or from a file alone.
 
 use super::table::{self, Fate, Flag};
-use super::yaml;
+use super::{feature_gates, yaml};
 use paxos::typed::{Unit, duration};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -54,7 +54,11 @@ pub(crate) fn parse(
         };
         let value =
             value.map(str::to_owned).or_else(|| if flag.is_switch() { Some("true".into()) } else { words.next() });
-        values.insert(flag.name, value.ok_or_else(|| format!("flag needs an argument: -{name}"))?);
+        let value = value.ok_or_else(|| format!("flag needs an argument: -{name}"))?;
+        // Of any other flag, the last value counts.
+        let earlier_gates = values.get(flag.name).filter(|_| flag.name == "feature-gates");
+        let value = earlier_gates.map_or(value.clone(), |earlier| format!("{earlier},{value}"));
+        values.insert(flag.name, value);
     }
     for (variable, value) in environment {
         let variable = variable.to_string_lossy();
@@ -92,6 +96,7 @@ pub(crate) fn parse(
         }
         notes.extend((flag.row.fate == Fate::Ignored).then(|| format!("--{} is ignored: {}", flag.name, flag.row.why)));
     }
+    notes.extend(values.get("feature-gates").into_iter().flat_map(|gates| feature_gates::notes(gates)));
     Ok(Parsed::Flags(Flags { values, notes }))
 }
 

@@ -11,6 +11,7 @@
 mod bootstrap;
 mod bootstrap_marker;
 mod directory;
+mod feature_gates;
 mod flags;
 mod founder;
 mod options;

@@ -196,7 +196,7 @@ impl<'a> Translation<'a> {
         let (options, tls) =
             security::of_clients(flags, &serving.ports, (&folder.join("fixtures/client"), hosts(client_urls)))?.unzip();
         (config.tls, serving.tls) = (options, tls.unwrap_or_default());
-        serving.tls.asks_in_plain = !client_urls[0].is_https;
+        serving.tls.asks_in_plain = !urls::first_tcp(client_urls).is_https;
         if serving.has_gateway_certificate_login() {
             tracing::warn!("unlike in etcd, certificates log in at the gateway: --enable-grpc-gateway=false closes it");
         }
@@ -241,6 +241,7 @@ impl<'a> Translation<'a> {
         let is_listed = |url: &Url| flags.list("initial-cluster").iter().any(|it| it.ends_with(&url.address));
         // After `member update`, the flags have the address at which the node is now.
         let has_moved = flags.given("initial-advertise-peer-urls").is_some()
+            && peer_urls[0].socket.is_none()
             && !bootstrap.peer_urls.split(',').any(|url| url.ends_with(&format!("//{}", peer_urls[0].address)))
             && (is_listed(&peer_urls[0]) || !flags.text("initial-cluster").contains(&bootstrap.peer_urls));
         // If this is a copy, the founders that the flags leave out are its originals.
@@ -248,7 +249,10 @@ impl<'a> Translation<'a> {
         serving.outdated_peers =
             (0..).zip(&bootstrap.founders).filter(|(_, (name, _))| is_outdated(name)).map(|(node, _)| node).collect();
         let rpc = if has_moved { peer_urls[0].address.clone() } else { first_address(&bootstrap.peer_urls)? };
-        let own = NodeConfig { data, rpc, store: client_urls[0].address.clone(), transport: None };
+        if !serving.listens_for_peers() && (bootstrap.founders.len() > 1 || bootstrap.cluster_id != 0) {
+            return Err("--listen-peer-urls has only Unix sockets, but this member has peers, which need TCP".into());
+        }
+        let own = NodeConfig { data, rpc, store: urls::first_tcp(client_urls).address.clone(), transport: None };
         let (config, seat) = if bootstrap.founders.is_empty() {
             let config = config.of_joining(bootstrap.cluster.clone(), own, Listen::default());
             let config = config.and_then(|config| config.with_peer_hosts(bootstrap.hosts.clone()));

@@ -140,10 +140,12 @@ pub(crate) fn of_clients(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) ->
         return Err(flags.wrong("cipher-suites", "a list of names that begin with TLS_"));
     }
     let tls12_suites = if least == "TLS1.3" { Some(Vec::new()) } else { Some(suites).filter(|it| !it.is_empty()) };
-    Ok(side(flags, &CLIENTS, &[], has_https, made)?.map(|(options, rules)| {
+    Ok(side(flags, &CLIENTS, &["client-cert-allowed-cn"], has_https, made)?.map(|(options, rules)| {
         let client_ca = flags.given(CLIENTS.ca).map(paxos::typed::path);
         let login = certificate_login(flags);
-        let rules = TlsRules { demands_certificate: client_ca.is_some(), login, tls12_suites, lacks_tls13, ..rules };
+        let allowed_names = allowed(flags, "client-cert-allowed-cn", CLIENTS.ca);
+        let demands_certificate = client_ca.is_some();
+        let rules = TlsRules { demands_certificate, login, allowed_names, tls12_suites, lacks_tls13, ..rules };
         (TlsOptions { client_ca, clients: TlsMode::Required, ..options }, rules)
     }))
 }

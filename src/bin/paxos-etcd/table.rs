@@ -1,4 +1,4 @@
-//! What becomes of each flag of etcd 3.5 and 3.6. `--help` prints this table, and a test compares
+//! What becomes of each flag of etcd 3.5 to 3.7. `--help` prints this table, and a test compares
 //! it with `docs/reference/etcd-flags.md`.
 
 /// What becomes of a flag that is given.
@@ -43,7 +43,7 @@ pub(crate) const ROWS: &[Row] = &[
         Honoured,
         "listen-peer-urls=http://localhost:2380 listen-client-urls=http://localhost:2379 listen-client-http-urls= \
          listen-metrics-urls= advertise-client-urls=",
-        "any number of http or https URLs, but no Unix sockets. Peers connect to a member's first URL",
+        "any number of http, https, unix or unixs URLs. Peers connect to a member's first URL, over TCP",
     ),
     row(Honoured, "force-new-cluster=false", "takes effect only if it was not set at the previous start"),
     row(Honoured, "wal-dir=", "only used to find etcd's WAL when migrating a member"),
@@ -97,6 +97,7 @@ pub(crate) const ROWS: &[Row] = &[
          peer-skip-client-san-verification=false experimental-peer-skip-client-san-verification=false",
         "a peer's certificate needs a CA, and both usages: server and client",
     ),
+    security(Honoured, "client-cert-allowed-cn=", "etcd has it only in its file, as the clients' `allowed-cn`"),
     security(Honoured, "cipher-suites= tls-min-version=TLS1.2 tls-max-version=", "for clients; peers use TLS 1.3"),
     security(
         Refused,
@@ -154,14 +155,15 @@ pub(crate) const ROWS: &[Row] = &[
         Ignored,
         "experimental-initial-corrupt-check=false corrupt-check-time= experimental-corrupt-check-time= \
          experimental-compact-hash-check-enabled=false compact-hash-check-time= experimental-compact-hash-check-time= \
-         experimental-enable-lease-checkpoint=false experimental-enable-lease-checkpoint-persist=false feature-gates=",
+         experimental-enable-lease-checkpoint=false experimental-enable-lease-checkpoint-persist=false",
         "nodes always check their files, compare their states, and checkpoint leases",
     ),
+    row(Ignored, "feature-gates=", "the log gives the reason for each gate"),
     row(
         Ignored,
         "max-concurrent-streams= grpc-keepalive-min-time= grpc-keepalive-interval= grpc-keepalive-timeout= \
          socket-reuse-port=false socket-reuse-address=false",
-        "each connection is limited by a memory budget, and pings are not limited",
+        "each connection is limited by a memory budget, pings are not limited, and a dead host is dropped after a minute",
     ),
     row(
         Ignored,

@@ -5,11 +5,17 @@ use paxos::model::mvcc::LABEL_BYTES_MAX;
 use paxos_runtime::options::{Audience, Port, check_address, split};
 use std::collections::BTreeMap;
 
-/// `http://host:port` or `https://host:port`.
+/// Stands in for the address of a member that has only a Unix socket. Nobody connects to it.
+const NO_TCP_ADDRESS: &str = "localhost:0";
+
+/// `http://host:port` or `unix://path`, or the same with TLS: `https` and `unixs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Url {
     pub(crate) is_https: bool,
+    /// `host:port`.
     pub(crate) address: String,
+    /// The path, if it is a Unix socket.
+    pub(crate) socket: Option<String>,
 }
 
 impl Url {
@@ -18,12 +24,15 @@ impl Url {
         let (is_https, address) = match text.trim().trim_end_matches('/').split_once("://") {
             Some(("http", address)) => (false, address),
             Some(("https", address)) => (true, address),
-            Some(("unix" | "unixs", _)) => return Err(wrong("is a Unix socket, and only TCP is served")),
-            _ => return Err(wrong("must begin with http:// or https://")),
+            Some((scheme @ ("unix" | "unixs"), path)) => {
+                let socket = Some(path.to_owned());
+                return Ok(Url { is_https: scheme == "unixs", address: NO_TCP_ADDRESS.into(), socket });
+            }
+            _ => return Err(wrong("must begin with http://, https://, unix:// or unixs://")),
         };
         let address = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.into() };
         check_address(&address).map_err(|_| wrong("must end with host:port"))?;
-        Ok(Url { is_https, address })
+        Ok(Url { is_https, address, socket: None })
     }
 
     pub(crate) fn host(&self) -> &str {
@@ -31,9 +40,17 @@ impl Url {
     }
 }
 
+/// The URL at which other members can ask for the status, or else the first one.
+pub(crate) fn first_tcp(urls: &[Url]) -> &Url {
+    urls.iter().find(|url| url.socket.is_none()).unwrap_or(&urls[0])
+}
+
 /// The URLs as one text.
 pub(crate) fn joined(urls: &[Url]) -> String {
-    let text = |url: &Url| format!("{}://{}", if url.is_https { "https" } else { "http" }, url.address);
+    let text = |url: &Url| match &url.socket {
+        Some(path) => format!("{}://{path}", if url.is_https { "unixs" } else { "unix" }),
+        None => format!("{}://{}", if url.is_https { "https" } else { "http" }, url.address),
+    };
     urls.iter().map(text).collect::<Vec<_>>().join(",")
 }
 
@@ -70,7 +87,8 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
                 }
                 audience => audience,
             };
-            ports.push(Port { address, audience, is_plain: !url.is_https });
+            let is_unix = url.socket.is_some();
+            ports.push(Port { address: url.socket.unwrap_or(address), is_unix, audience, is_plain: !url.is_https });
         }
     }
     Ok(ports)
@@ -88,6 +106,9 @@ pub(crate) fn initial_cluster(flags: &Flags) -> Result<BTreeMap<String, Vec<Url>
     }
     if members.iter().any(|(name, urls)| name.len().max(joined(urls).len()) > LABEL_BYTES_MAX) {
         return Err(format!("--{FLAG}: a name, and the URLs of a member, may have {LABEL_BYTES_MAX} bytes"));
+    }
+    if members.len() > 1 && members.values().any(|urls| urls[0].socket.is_some()) {
+        return Err(format!("--{FLAG}: only a single member may have a Unix socket as its peer URL. Peers need TCP"));
     }
     if members.is_empty() {
         members.insert(flags.text("name").into(), of(flags, "initial-advertise-peer-urls")?);

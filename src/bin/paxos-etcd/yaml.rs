@@ -8,7 +8,7 @@ use yaml_rust2::{Yaml, YamlLoader};
 /// The flag that `key` stands for in the section for clients or for peers.
 fn flag_in(section: &str, key: &str) -> String {
     match (section, key) {
-        ("client-transport-security", "allowed-hostname") => "client-cert-allowed-hostname".into(),
+        ("client-transport-security", "allowed-cn" | "allowed-hostname") => format!("client-cert-{key}"),
         ("client-transport-security", _) => key.into(),
         (_, "allowed-cn" | "allowed-hostname") => format!("peer-cert-{key}"),
         _ => format!("peer-{key}"),
@@ -77,6 +77,9 @@ pub(crate) fn read(file: &str, notes: &mut Vec<String>) -> Result<Values, String
                 match table::find(&flag_in(key, &inner)).filter(|flag| flag.row.protects) {
                     _ if !is_given(&inner, value, &text) => {}
                     Some(flag) => drop(values.insert(flag.name, text)),
+                    None if inner == "skip-client-san-verification" => {
+                        notes.push(format!("{inner} in {key} has no effect: a client's address is never checked"));
+                    }
                     None => return Err(format!("{key} has the unknown key {inner:?}")),
                 }
             }

@@ -120,6 +120,12 @@ impl Cluster {
         how: How,
     ) -> Result<Prepared, Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        if !self.node.deployment.serving.listens_for_peers() {
+            return Err(Error::invalid(
+                "this member's peer URL is a Unix socket, which no other member can reach. Restart it with TCP URLs in \
+                 --listen-peer-urls and --initial-advertise-peer-urls",
+            ));
+        }
         port_of("rpc", &new.rpc)?;
         let is_told = new.http.is_some();
         let http = new.http.clone().unwrap_or_else(|| self.usual_http(&new));

@@ -148,6 +148,19 @@ fn the_last_common_name_logs_in_unless_the_flag_is_false() {
 }
 
 #[test]
+fn the_file_of_etcd_3_7_restricts_the_common_names_of_clients() {
+    let mut member = Member::new("https", "http");
+    member.certify(&member.ca, "other", "127.0.0.1");
+    let section = "cert-file: own.pem, key-file: own.pem, trusted-ca-file: ca.pem, skip-client-san-verification: true";
+    let gates = "feature-gates: LeaseCheckpoint=true, Misspelt=true";
+    member.serve_file(&format!("client-transport-security: {{{section}, allowed-cn: [own]}}\n{gates}"));
+    assert_eq!(["own", "other"].map(|who| member.ways(who, &member.url)), [[true; 3], [false; 3]]);
+    member.until_logged("skip-client-san-verification in client-transport-security has no effect");
+    member.until_logged("leases always keep their remaining time");
+    member.until_logged("it is no gate of etcd 3.7");
+}
+
+#[test]
 fn a_port_serves_keys_only_by_the_protocols_that_etcd_has_there() {
     const GRPC: [bool; 3] = [true, false, false];
     let mut member = Member::new("http", "http");

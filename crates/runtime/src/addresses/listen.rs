@@ -4,6 +4,7 @@ use super::listeners::Listeners;
 use super::names::{all_addresses, is_ip_address};
 use super::own_host::{self, Peers};
 use super::sockets::Sockets;
+use super::unix::UnixSocket;
 use crate::options::{Audience, Options, Port, split};
 use futures_util::future::BoxFuture;
 use rustix::io::Errno;
@@ -158,7 +159,14 @@ impl ListenAddress {
 async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, Fault> {
     let mut sockets = NodeSockets { peers: Vec::new().into(), datagrams: Vec::new(), clients: Vec::new().into() };
     let mut taken = Vec::new();
-    for port in ports {
+    // A node whose peer URL is a Unix socket has no peers, so nobody would connect to it.
+    for port in ports.iter().filter(|port| port.is_unix && port.audience != Audience::Peers) {
+        let path = &port.address;
+        let cannot_listen =
+            |error| Fault::Final(format!("cannot listen for clients on the Unix socket {path}: {error}"));
+        sockets.clients.add_unix(UnixSocket::bind(path.as_ref()).map_err(cannot_listen)?, port);
+    }
+    for port in ports.iter().filter(|port| !port.is_unix) {
         let mut listen = ListenAddress::of(port.address.clone(), port.address.clone(), false).await?;
         // `localhost` and `127.0.0.1` may both be listed.
         listen.addresses.retain(|address| !taken.contains(&(*address, port.audience, port.is_plain)));

@@ -1,12 +1,22 @@
 //! Accepts connections on several addresses as if they were one.
 
+use super::unix::UnixSocket;
 use crate::options::Port;
 use std::future::poll_fn;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::Poll;
-use tokio::net::{TcpListener, TcpStream};
+use std::task::{Context, Poll};
+use tokio::net::{TcpListener, TcpStream, UnixStream};
+
+/// The connection of a client.
+#[derive(Debug)]
+pub enum ClientStream {
+    /// Over TCP.
+    Tcp(TcpStream),
+    /// Over a Unix socket.
+    Unix(UnixStream),
+}
 
 /// Listening sockets: one for each address of a name.
 #[derive(Debug)]
@@ -14,6 +24,8 @@ pub struct Listeners {
     sockets: Vec<TcpListener>,
     /// The port of each socket. It is empty if the node has only one.
     ports: Vec<Port>,
+    /// Only clients connect to these.
+    unix_sockets: Vec<(UnixSocket, Port)>,
     /// The socket to poll first. It rotates, so that a busy address cannot starve the others.
     first: AtomicUsize,
 }
@@ -37,28 +49,46 @@ impl Listeners {
         self.ports.resize(self.sockets.len(), port.clone());
     }
 
-    /// Waits for the next connection. Only one task may wait at a time.
-    pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        self.accept_at_port().await.map(|(stream, from, _)| (stream, from))
+    pub(super) fn add_unix(&mut self, socket: UnixSocket, port: &Port) {
+        self.unix_sockets.push((socket, port.clone()));
     }
 
-    /// The same, with the port at which the connection has arrived.
-    #[doc(hidden)]
-    pub async fn accept_at_port(&self) -> io::Result<(TcpStream, SocketAddr, Option<&Port>)> {
-        let first = self.first.fetch_add(1, Ordering::Relaxed) % self.sockets.len().max(1);
-        poll_fn(|cx| {
-            let mut all = (first..self.sockets.len())
-                .chain(0..first)
-                .map(|at| self.sockets[at].poll_accept(cx).map_ok(|(stream, from)| (stream, from, self.ports.get(at))));
-            all.find(Poll::is_ready).unwrap_or(Poll::Pending)
-        })
-        .await
+    /// Waits for the next connection over TCP. Only one task may wait at a time.
+    pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        let turn = self.first.fetch_add(1, Ordering::Relaxed);
+        poll_fn(|cx| poll_in_turn(turn, self.sockets.len(), |at| self.sockets[at].poll_accept(cx))).await
     }
+
+    /// Waits for the next connection of any kind, and also returns the port at which it has arrived.
+    ///
+    /// A client on a Unix socket has no address. It gets 0.0.0.0, which no other client has, with a
+    /// running number as its port, so that limits and logs can tell such connections apart.
+    #[doc(hidden)]
+    pub async fn accept_client(&self) -> io::Result<(ClientStream, SocketAddr, Option<&Port>)> {
+        let turn = self.first.fetch_add(1, Ordering::Relaxed);
+        let poll = |at: usize, cx: &mut Context<'_>| match self.sockets.get(at) {
+            Some(socket) => {
+                socket.poll_accept(cx).map_ok(|(stream, from)| (ClientStream::Tcp(stream), from, self.ports.get(at)))
+            }
+            None => {
+                let (socket, port) = &self.unix_sockets[at - self.sockets.len()];
+                let from = SocketAddr::from((Ipv4Addr::UNSPECIFIED, turn as u16));
+                socket.listener.poll_accept(cx).map_ok(|(stream, _)| (ClientStream::Unix(stream), from, Some(port)))
+            }
+        };
+        poll_fn(|cx| poll_in_turn(turn, self.sockets.len() + self.unix_sockets.len(), |at| poll(at, cx))).await
+    }
+}
+
+/// Polls `count` sockets until one is ready. `turn` decides which comes first.
+fn poll_in_turn<T>(turn: usize, count: usize, poll: impl FnMut(usize) -> Poll<T>) -> Poll<T> {
+    let first = turn % count.max(1);
+    (first..count).chain(0..first).map(poll).find(Poll::is_ready).unwrap_or(Poll::Pending)
 }
 
 impl From<Vec<TcpListener>> for Listeners {
     fn from(sockets: Vec<TcpListener>) -> Self {
-        Listeners { sockets, ports: Vec::new(), first: AtomicUsize::new(0) }
+        Listeners { sockets, ports: Vec::new(), unix_sockets: Vec::new(), first: AtomicUsize::new(0) }
     }
 }
 

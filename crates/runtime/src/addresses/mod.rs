@@ -9,7 +9,10 @@ mod names;
 mod own_host;
 #[doc(hidden)]
 pub mod sockets;
+mod unix;
 
 pub use listen::NodeSockets;
+#[doc(hidden)]
+pub use listeners::ClientStream;
 pub use listeners::Listeners;
 pub(crate) use names::Name;

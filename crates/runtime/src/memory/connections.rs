@@ -4,7 +4,6 @@
 //! [`shares::permits_for`] gives it. Each takes one permit, and the number of permits changes.
 
 use super::{Gauge, shares};
-use crate::options::Options;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 
@@ -27,10 +26,9 @@ impl ConnectionLimit {
         ConnectionLimit { most, shared_memory: None }
     }
 
-    /// The limit of a node with this configuration.
-    pub fn of(config: &Options) -> ConnectionLimit {
-        let shared_memory = config.serving.nodes_sharing_connections.map(|nodes| (config.memory, nodes));
-        ConnectionLimit { most: config.connections_max, shared_memory }
+    /// A limit that also yields to the share of `memory` that each of these `nodes` has.
+    pub(crate) fn within(most: usize, memory: Gauge, nodes: usize) -> ConnectionLimit {
+        ConnectionLimit { most, shared_memory: Some((memory, nodes)) }
     }
 
     /// The limit under the present quota.

@@ -1,6 +1,7 @@
 //! What flags can say of a node, and no configuration file.
 
 use super::{Options, TlsMode, TlsOptions};
+use crate::memory::connections::ConnectionLimit;
 use paxos_model::mvcc::{Kept, Label, LoginLifetime, PasswordHash, RequestLimits, RevisionJump};
 use std::path::PathBuf;
 
@@ -50,6 +51,11 @@ pub struct Serving {
 }
 
 impl Serving {
+    /// Whether other nodes can connect to this one. They don't use Unix sockets.
+    pub fn listens_for_peers(&self) -> bool {
+        self.ports.is_empty() || self.ports.iter().any(|port| port.audience == Audience::Peers && !port.is_unix)
+    }
+
     /// Whether `--client-cert-auth` lets certificates log in at the gateway, which etcd refuses.
     pub fn has_gateway_certificate_login(&self) -> bool {
         self.tls.demands_certificate
@@ -94,8 +100,10 @@ pub struct Seed {
 /// An address at which a node listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Port {
-    /// `host:port`.
+    /// `host:port`, or the path of a Unix socket.
     pub address: String,
+    /// Whether it is a Unix socket.
+    pub is_unix: bool,
     /// Whom it serves there.
     pub audience: Audience,
     /// Whether clients connect without TLS there, whatever [`Options::tls`] says.
@@ -190,6 +198,14 @@ impl OwnLimits {
 }
 
 impl Options {
+    /// How many connections of clients the node accepts.
+    pub fn connection_limit(&self) -> ConnectionLimit {
+        match self.serving.nodes_sharing_connections {
+            Some(nodes) => ConnectionLimit::within(self.connections_max, self.memory, nodes),
+            None => ConnectionLimit::fixed(self.connections_max),
+        }
+    }
+
     /// Whether neither peers nor clients can connect without TLS.
     pub fn requires_tls(&self) -> bool {
         let Serving { ports, peer_tls, .. } = &self.serving;

@@ -3,7 +3,7 @@
 use socket2::SockRef;
 use std::ffi::OsStr;
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
 use std::time::Duration;
@@ -25,4 +25,22 @@ pub fn unix_address(name: &OsStr) -> io::Result<SocketAddr> {
         Some(name) => SocketAddr::from_abstract_name(name),
         None => SocketAddr::from_pathname(name),
     }
+}
+
+/// For how long the other host has not answered repeated attempts to send to it. It is zero while
+/// a first attempt is under way or the host's window is full, and `None` if nothing is to be sent.
+pub fn unanswered_time(socket: &impl AsFd) -> Option<Duration> {
+    // SAFETY: the struct consists of integers.
+    let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+    let mut bytes = size_of_val(&info) as libc::socklen_t;
+    let socket = socket.as_fd().as_raw_fd();
+    // SAFETY: the call writes at most `bytes` bytes to `info`.
+    let status =
+        unsafe { libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, (&raw mut info).cast(), &mut bytes) };
+    if status != 0 || info.tcpi_unacked == 0 && info.tcpi_backoff == 0 && info.tcpi_probes == 0 {
+        return None;
+    }
+    // Probes of a full window are up to two minutes apart, so one that is under way proves nothing.
+    let is_repeated = info.tcpi_retransmits >= 2 || info.tcpi_probes >= 2;
+    Some(Duration::from_millis(if is_repeated { info.tcpi_last_ack_recv.into() } else { 0 }))
 }

@@ -37,3 +37,8 @@ pub fn limit_unsent_bytes(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
 pub fn unix_address(name: &OsStr) -> io::Result<SocketAddr> {
     SocketAddr::from_pathname(name)
 }
+
+/// macOS does not report this, so TCP's own limit on retransmissions applies.
+pub fn unanswered_time(_: &impl AsFd) -> Option<Duration> {
+    None
+}

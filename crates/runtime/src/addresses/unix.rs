@@ -1,0 +1,45 @@
+//! A Unix socket on which a node listens for clients, and its file.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use socket2::{Domain, SockAddr, Socket, Type};
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
+use tokio::net::UnixListener;
+
+/// Removes its file when it is dropped.
+#[derive(Debug)]
+pub(super) struct UnixSocket {
+    pub(super) listener: UnixListener,
+    path: PathBuf,
+}
+
+impl UnixSocket {
+    /// Replaces the socket of a process that was killed, but no other file and no socket in use.
+    pub(super) fn bind(path: &Path) -> io::Result<UnixSocket> {
+        if is_abandoned(path) {
+            fs::remove_file(path)?;
+        }
+        Ok(UnixSocket { listener: UnixListener::bind(path)?, path: path.to_owned() })
+    }
+}
+
+impl Drop for UnixSocket {
+    fn drop(&mut self) {
+        // If the file stays, the next start replaces it.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+fn is_abandoned(path: &Path) -> bool {
+    let connect = || {
+        let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+        // A listener with a full backlog would block the call.
+        socket.set_nonblocking(true)?;
+        socket.connect(&SockAddr::unix(path)?)
+    };
+    fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket())
+        && connect().is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+}

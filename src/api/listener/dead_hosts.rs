@@ -1,0 +1,47 @@
+//! Notices that the host of a client has stopped answering, while data is on its way there.
+//!
+//! TCP sends keepalive probes only on a connection without such data, and otherwise retransmits for
+//! about a quarter of an hour. `TCP_USER_TIMEOUT` would shorten that, but also ends the connection
+//! of a live client that reads slowly.
+
+use paxos_runtime::platform::unanswered_time;
+use std::io;
+use std::pin::Pin;
+use std::task::Context;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, Sleep, sleep};
+
+/// A connection ends when its client's host has acknowledged nothing for this long.
+const UNANSWERED_MAX: Duration = Duration::from_secs(60);
+/// The time between two checks. They run only from a write until it is acknowledged.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct DeadHostCheck {
+    next: Option<Pin<Box<Sleep>>>,
+}
+
+impl DeadHostCheck {
+    pub(super) fn note_write(&mut self) {
+        self.next.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
+    }
+
+    /// Fails if the host is dead. Otherwise the task is woken for the next check.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>, socket: &TcpStream) -> io::Result<()> {
+        while let Some(next) = &mut self.next
+            && next.as_mut().poll(cx).is_ready()
+        {
+            match unanswered_time(socket) {
+                Some(time) if time >= UNANSWERED_MAX => {
+                    // Otherwise the system would go on retransmitting after the socket is closed.
+                    let _ = rustix::net::sockopt::set_socket_linger(socket, Some(Duration::ZERO));
+                    return Err(io::ErrorKind::TimedOut.into());
+                }
+                Some(_) => next.as_mut().reset(Instant::now() + CHECK_INTERVAL),
+                None => self.next = None,
+            }
+        }
+        Ok(())
+    }
+}
