@@ -33,7 +33,8 @@ ETCD_SUITES = {"3.4.23": "bookworm", "3.5.16": "trixie", "3.5.30": "sid"}
 # sid keeps only the newest version of a package. Debian's archive keeps sid as it was on this day,
 # when it had the versions that the scripts name.
 SID_SNAPSHOT = "https://snapshot.debian.org/archive/debian/20261030T120000Z"
-# The version that nodes claim to be.
+# The version that nodes claim to be, and the newest that Debian has.
+CLAIMED = "3.7.1"
 REFERENCE = "3.5.30"
 ETCDCTL_VERSION = os.environ.get("ETCD_USERS_ETCDCTL", "3.5.16")
 
@@ -136,7 +137,9 @@ def unpack_from(
 
 
 def etcd_programs(version=ETCDCTL_VERSION):
-    """The folder with Debian's etcd, etcdctl and, from 3.5 on, etcdutl."""
+    """The folder with Debian's etcd, etcdctl and, from 3.5 on, etcdutl, unless ETCD_USERS_ETCD names one."""
+    if other := os.environ.get("ETCD_USERS_ETCD"):
+        return Path(other).resolve()
     packages = [f"etcd-server={version}-*", f"etcd-client={version}-*"]
     return cached(
         f"etcd-{version}", lambda folder: debian_unpack(folder, ETCD_SUITES[version], packages)

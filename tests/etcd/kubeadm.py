@@ -156,7 +156,7 @@ def travel(j):
     j.run(ROOT / "packaging/image", "--binaries", PROGRAMS, "--output", "image.tar",
           "--etcdctl", tools / "etcdctl", "--etcdutl", tools / "etcdutl", seconds=300)
     first, second, third = machines = [Machine(j, number, programs) for number in (1, 2, 3)]
-    expect(j.run(*first.contained("etcd", "--version")).startswith(f"etcd Version: {common.REFERENCE}\n"), "--version")
+    expect(j.run(*first.contained("etcd", "--version")).startswith(f"etcd Version: {common.CLAIMED}\n"), "--version")
     j.run(*first.contained("etcdutl", "version"))
 
     j.step("kubeadm init: the manifest runs, and its probes pass")

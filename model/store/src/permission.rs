@@ -153,9 +153,9 @@ impl Users {
         self.holder_of(caller).and(self.user_of(caller)).is_some_and(|user| user.permissions.is_empty())
     }
 
-    /// Refuses a caller who may not ask for a node's status in etcd's API.
+    /// Refuses a caller who may not ask `paxos-etcd` for a hash, whichever keys it may read.
     #[doc(hidden)]
-    pub fn authorize_status(&self, caller: &Caller) -> Result<(), Error> {
+    pub fn authorize_hash(&self, caller: &Caller) -> Result<(), Error> {
         self.authorize(caller, if self.lacks_permissions(caller) { &Required::Admin } else { &Required::User })
     }
 

@@ -5,6 +5,7 @@
 
 use super::encoding::{Answer, Form, Message};
 use super::messages::{Header, LeaseTimeToLiveResponse, WatchResponse};
+use super::range_stream::Ending;
 use crate::api::body::{self, Body, Encoded};
 use crate::service::{Listed, Paged, Records, Stored};
 use bytes::Bytes;
@@ -330,6 +331,29 @@ impl Answer for Done {
         }
         of_operation(form, (Some(self.header), &self.response), &mut lists.into_iter()).1
     }
+}
+
+/// The size of `record` in a list, in protobuf.
+pub(super) fn record_field_len(record: &Record) -> usize {
+    field_len(record_len(record))
+}
+
+/// One message of `RangeStream`, which only gRPC has.
+pub(super) fn range_part(records: &[Record], ending: Option<&Ending>) -> Body {
+    let form = Form::Protobuf;
+    let mut range = Body::default();
+    let mut fields = Fields::of(form, &mut range);
+    if let Some(ending) = ending {
+        fields.message((1, "header"), form.encode(&ending.header));
+    }
+    fields.records((2, "kvs"), records, &mut std::iter::empty());
+    if let Some(ending) = ending {
+        fields.flag((3, "more"), ending.more);
+        fields.number((4, "count"), ending.count);
+    }
+    let mut part = Body::default();
+    Fields::of(form, &mut part).message((1, "range_response"), range);
+    part
 }
 
 /// A [`LeaseTimeToLiveResponse`] with its keys.

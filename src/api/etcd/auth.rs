@@ -27,9 +27,12 @@ pub(super) async fn authenticate(call: &Call, request: AuthenticateRequest) -> R
 }
 
 pub(super) async fn status(call: &Call, _: Empty) -> Result<AuthStatusResponse, Status> {
-    let summary = call.service().monitor.summary(&call.context()).await?;
-    let (enabled, auth_revision) = (summary.users.are_enforced(), summary.users.version().max(1));
-    Ok(AuthStatusResponse { header: call.header(summary.revision), enabled, auth_revision })
+    let status = call.service().monitor.auth_status(&call.context()).await?;
+    Ok(AuthStatusResponse {
+        header: call.header(status.revision.unwrap_or(0)),
+        enabled: status.is_enabled,
+        auth_revision: status.users_version.max(1),
+    })
 }
 
 async fn change(call: &Call, change: RoleChange) -> Changed {

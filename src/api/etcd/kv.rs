@@ -33,7 +33,7 @@ fn numbered<T: Clone>(all: &[T], number: i32, wrong: &'static str) -> Result<T, 
     usize::try_from(number).ok().and_then(|at| all.get(at)).cloned().ok_or(Code::InvalidArgument.of(wrong))
 }
 
-fn to_range(request: &RangeRequest) -> Result<Range, Status> {
+pub(super) fn to_range(request: &RangeRequest) -> Result<Range, Status> {
     use SortTarget::{Create, Key, Mod, Value, Version};
     let wrong = "etcdserver: invalid sort option";
     Ok(Range {

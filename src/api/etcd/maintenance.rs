@@ -1,6 +1,5 @@
 //! The service Maintenance.
 
-use super::VERSION;
 use super::call::{Call, member_id};
 use super::cluster::members;
 use super::inbox::{Inbox, within};
@@ -11,6 +10,7 @@ use super::messages::{
 use super::outbox::Outbox;
 use super::slow_reader::{UNREAD_MAX, until_outdated};
 use super::status::{Code, STOPPED, Status};
+use super::{MINOR_VERSION, VERSION};
 use crate::service::{BackupFormat, Consistency, Standing};
 use paxos_model::mvcc::{Alarm, AlarmKind, Revision};
 use sha2::{Digest, Sha256};
@@ -45,6 +45,9 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
         raft_term: service.leader.term(),
         errors: no_leader.into_iter().chain(alarm).collect(),
         is_learner: members.iter().any(|member| member.node == own && member.standing != Standing::Voter),
+        storage_version: MINOR_VERSION.into(),
+        db_size_quota: summary.quota_bytes as i64,
+        downgrade_info: Some(Empty {}),
     })
 }
 
@@ -88,18 +91,18 @@ pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmRes
 }
 
 pub(super) async fn hash(call: &Call, _: Empty) -> Result<HashResponse, Status> {
-    Ok(HashResponse { compact_revision: 0, ..hash_kv(call, RevisionRequest::default()).await? })
+    Ok(HashResponse { compact_revision: 0, hash_revision: 0, ..hash_kv(call, RevisionRequest::default()).await? })
 }
 
 pub(super) async fn hash_kv(call: &Call, request: RevisionRequest) -> Result<HashResponse, Status> {
     if call.service().is_like_etcd() {
-        // Of etcd's roles only `root` may ask, as for the status.
-        call.service().monitor.summary(&call.context()).await?;
+        call.service().monitor.authorize_hash(&call.context()).await?;
     }
     let consistency = call.service().consistency_of_local_call(&call.context()).await;
     let found = call.service().store.checksum(&call.context(), request.revision, consistency).await?;
     let (hash, compact_revision) = found.value;
-    Ok(HashResponse { header: call.header(found.revision), hash, compact_revision })
+    let hash_revision = if request.revision > 0 { request.revision } else { found.revision };
+    Ok(HashResponse { header: call.header(found.revision), hash, compact_revision, hash_revision })
 }
 
 pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Result<Empty, Status> {
@@ -121,6 +124,10 @@ pub(super) async fn defragment(call: &Call, _: Empty) -> Result<Empty, Status> {
     Ok(Empty {})
 }
 
+fn snapshot_part(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotResponse {
+    SnapshotResponse { remaining_bytes, blob: blob.into(), version: MINOR_VERSION.into() }
+}
+
 /// A snapshot pins a whole state, and only few are sent at a time. So one that is not read for
 /// long is given up, if the store has compacted meanwhile or if it keeps another one out.
 async fn send_blob(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
@@ -129,7 +136,7 @@ async fn send_blob(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes:
         let _pending = call.share.pending(call.share.pools.held_max());
         tokio::join!(sleep(UNREAD_MAX), until_outdated(call.service(), || call.service().backups.are_at_limit()));
     };
-    let sent = within(in_the_way, outbox.send(SnapshotResponse { remaining_bytes, blob: blob.into() })).await;
+    let sent = within(in_the_way, outbox.send(snapshot_part(blob, remaining_bytes))).await;
     sent.unwrap_or_else(|| Err(outbox.break_off()))
 }
 
@@ -144,7 +151,7 @@ async fn etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> {
             send_blob(call, outbox, blob.to_vec(), remaining_bytes).await?;
         }
     }
-    outbox.send(SnapshotResponse { remaining_bytes, blob: sum.finalize().to_vec().into() }).await
+    outbox.send(snapshot_part(sum.finalize().to_vec(), remaining_bytes)).await
 }
 
 /// Unless it is to be etcd's format: a backup, then empty lines up to a whole block, then the

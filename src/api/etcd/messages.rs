@@ -82,15 +82,17 @@ messages! {
         5 raft_index "raftIndex": uint64, 6 raft_term "raftTerm": uint64,
         7 raft_applied_index "raftAppliedIndex": uint64, 8 errors: list(string),
         9 db_size_in_use "dbSizeInUse": int64, 10 is_learner "isLearner": bool,
+        11 storage_version "storageVersion": string, 12 db_size_quota "dbSizeQuota": int64,
+        13 downgrade_info "downgradeInfo": Empty,
     }
     AlarmRequest { 1 action: one_of(GET ACTIVATE DEACTIVATE), 2 member_id "memberID": uint64, 3 alarm: one_of(NONE NOSPACE CORRUPT) }
     AlarmMember { 1 member_id "memberID": uint64, 2 alarm: one_of(NONE NOSPACE CORRUPT) }
     AlarmResponse { 1 header: Header, 2 alarms: list(AlarmMember) }
-    HashResponse { 1 header: Header, 2 hash: uint32, 3 compact_revision: int64 }
+    HashResponse { 1 header: Header, 2 hash: uint32, 3 compact_revision: int64, 4 hash_revision: int64 }
     MoveLeaderRequest { 1 target_id "targetID": uint64 }
     HealthRequest { 1 service: string }
     HealthResponse { 1 status: one_of(UNKNOWN SERVING) }
-    SnapshotResponse { 2 remaining_bytes: uint64, 3 blob: bytes }
+    SnapshotResponse { 2 remaining_bytes: uint64, 3 blob: bytes, 4 version: string }
 
     AuthenticateRequest { 1 name: string, 2 password: string }
     AuthenticateResponse { 1 header: Header, 2 token: string }

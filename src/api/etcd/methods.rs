@@ -4,7 +4,7 @@ use super::call::Call;
 use super::inbox::Inbox;
 use super::outbox::Outbox;
 use super::status::{Code, Status};
-use super::{auth, cluster, concurrency, kv, lease, maintenance, watch};
+use super::{auth, cluster, concurrency, kv, lease, maintenance, range_stream, watch};
 use futures_util::future::BoxFuture;
 
 pub(super) struct Method {
@@ -75,6 +75,7 @@ pub(super) static METHODS: &[Method] = methods! {
     "/etcdserverpb.KV/Txn" ["kv/txn"] Unary kv::txn;
     "/etcdserverpb.KV/DeleteRange" ["kv/deleterange"] Unary kv::delete_range;
     "/etcdserverpb.KV/Compact" ["kv/compaction"] Unary kv::compact;
+    "/etcdserverpb.KV/RangeStream" [] Stream range_stream::range_stream;
     "/etcdserverpb.Watch/Watch" ["watch"] Endless watch::watch;
     "/etcdserverpb.Lease/LeaseGrant" ["lease/grant"] Unary lease::grant;
     "/etcdserverpb.Lease/LeaseRevoke" ["lease/revoke", "kv/lease/revoke"] Unary lease::revoke;

@@ -118,7 +118,7 @@ impl Calls {
         let (service, name) = method.path[1..].split_once('/').expect("a path has a service and a method");
         let kind = match name {
             "Watch" | "LeaseKeepAlive" => "bidi_stream",
-            "Snapshot" | "Observe" => "server_stream",
+            "Snapshot" | "Observe" | "RangeStream" => "server_stream",
             _ => "unary",
         };
         let labels = vec![("grpc_method", name), ("grpc_service", service), ("grpc_type", kind)];

@@ -26,6 +26,7 @@ mod methods;
 pub(super) mod metrics;
 mod outbox;
 mod paced_socket;
+mod range_stream;
 mod request_body;
 mod response_stream;
 mod slow_reader;
@@ -39,7 +40,10 @@ mod windows;
 pub(super) use inbox::AnyBody;
 
 /// The version of etcd whose behaviour this is. Clients choose features by it: Kubernetes relies
-/// on the progress of watches from 3.5.13 on.
-pub const VERSION: &str = "3.5.30";
+/// on the progress of watches from 3.5.13 on, and etcd's Go client can refuse an older cluster.
+pub const VERSION: &str = "3.7.1";
+/// What that etcd reports as the version of its cluster and of its storage. Snapshots must not
+/// contain it, or older releases of etcd would refuse them.
+pub(super) const MINOR_VERSION: &str = "3.7.0";
 /// The label `kind` of the metrics.
 pub(super) const KIND: &str = "etcd";

@@ -52,6 +52,13 @@ fn trailers(result: &Result<(), Status>) -> HeaderMap {
     trailers
 }
 
+/// Appends `message` with gRPC's prefix: that it is not compressed, and its length.
+pub(super) fn append_framed(message: Body, to: &mut Body) {
+    to.end.push(0);
+    to.end.extend((message.len() as u32).to_be_bytes());
+    to.append(message);
+}
+
 impl Outbox {
     pub(super) fn form(&self) -> Form {
         if let Sink::Grpc(_) = &self.sink { Form::Protobuf } else { Form::Json }
@@ -71,20 +78,17 @@ impl Outbox {
         let mut messages = messages.into_iter().peekable();
         let mut all = Body::default();
         while let Some(message) = messages.next() {
-            let stream = match &self.sink {
-                Sink::Grpc(stream) => stream,
-                Sink::Gateway { lines, is_stream } => {
-                    let mut line = Body::default();
-                    line.text(if *is_stream { "{\"result\":" } else { "" });
-                    line.append(message);
-                    line.text(if *is_stream { "}\n" } else { "" });
-                    // Base64 adds a third. The gateway measures a single answer itself.
-                    let bytes = line.len() / 3 * 4;
-                    let line = if *is_stream { for_any_reader(line, bytes, &self.service, &self.share) } else { line };
-                    lines.send(Ok(line)).await.map_err(|_| CLIENT_GONE)?;
-                    continue;
-                }
-            };
+            if let Sink::Gateway { lines, is_stream } = &self.sink {
+                let mut line = Body::default();
+                line.text(if *is_stream { "{\"result\":" } else { "" });
+                line.append(message);
+                line.text(if *is_stream { "}\n" } else { "" });
+                // Base64 adds a third. The gateway measures a single answer itself.
+                let bytes = line.len() / 3 * 4;
+                let line = if *is_stream { for_any_reader(line, bytes, &self.service, &self.share) } else { line };
+                lines.send(Ok(line)).await.map_err(|_| CLIENT_GONE)?;
+                continue;
+            }
             let length = message.len();
             if length > MESSAGE_MAX {
                 let why = format!("grpc: trying to send message larger than max ({length} vs. {MESSAGE_MAX})");
@@ -93,17 +97,23 @@ impl Outbox {
             // Those that follow are about as long.
             let (each, count) = (PREFIX + message.end.len(), 1 + messages.size_hint().0);
             all.end.reserve(if all.is_empty() { each.saturating_mul(count).min(CHUNK_BYTES + each) } else { each });
-            all.end.push(0);
-            all.end.extend((length as u32).to_be_bytes());
-            all.append(message);
+            append_framed(message, &mut all);
             if all.len() >= CHUNK_BYTES || messages.peek().is_none() {
-                SENT_BYTES.increment(all.len() as u64);
-                self.open()?;
-                let bytes = all.len();
-                stream.send(for_any_reader(std::mem::take(&mut all), bytes, &self.service, &self.share)).await?;
+                self.send_framed(std::mem::take(&mut all)).await?;
             }
         }
         Ok(())
+    }
+
+    /// Sends messages of gRPC that have their prefixes already: see [`append_framed`].
+    pub(super) async fn send_framed(&self, messages: Body) -> Result<(), Status> {
+        let Sink::Grpc(stream) = &self.sink else {
+            return Err(Code::Unimplemented.of("only gRPC has this call"));
+        };
+        let bytes = messages.len();
+        SENT_BYTES.increment(bytes as u64);
+        self.open()?;
+        stream.send(for_any_reader(messages, bytes, &self.service, &self.share)).await
     }
 
     /// The result of a call that is given up, perhaps in the middle of a message.

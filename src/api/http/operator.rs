@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 /// `GET /version`: the version of etcd whose API this is.
 pub(super) async fn version(_: &Service, _: &HttpRequest, _: &str) -> Handled {
-    let (minor, _) = etcd::VERSION.rsplit_once('.').expect("a version has three parts");
-    Ok(json_of(200, &json!({"etcdserver": etcd::VERSION, "etcdcluster": format!("{minor}.0")})))
+    let minor = etcd::MINOR_VERSION;
+    Ok(json_of(200, &json!({"etcdserver": etcd::VERSION, "etcdcluster": minor, "storage": minor})))
 }
 
 /// `GET /metrics`: the metrics of this process, for Prometheus.

@@ -252,7 +252,7 @@ impl Monitor {
     }
 
     /// The numbers of the store, or `None` if it has no revisions.
-    async fn revisions(&self) -> Result<Option<Revisions>, Error> {
+    pub(super) async fn revisions(&self) -> Result<Option<Revisions>, Error> {
         let state = self.gate.state_with_revisions(Instant::now() + LOOP_TIMEOUT).await?;
         let record_bytes = match &state {
             Some(state) => self.record_bytes.of(&self.node, &state.machine).await,
@@ -340,23 +340,33 @@ impl Monitor {
         spawn_blocking(count).await.ok()
     }
 
-    fn figures(&self, status: &NodeStatus, keys: Option<u64>) -> Figures {
-        let usage = self.node.vitals().space().0;
-        let size = DatabaseSize::of(&self.node, status.revisions.and_then(|it| it.record_bytes), usage.used.max(1));
-        let (used, most) = (size.total, usage.limit - usage.limit / 10);
-        let named = self.node.deployment.serving.quota_bytes.filter(|bytes| *bytes <= usage.limit);
+    fn database_size(&self, revisions: Option<Revisions>) -> DatabaseSize {
+        let used = self.node.vitals().space().0.used;
+        DatabaseSize::of(&self.node, revisions.and_then(|it| it.record_bytes), used.max(1))
+    }
+
+    /// The size of the database from which values are refused.
+    pub(super) fn quota_bytes(&self, revisions: Option<Revisions>) -> u64 {
+        let limit = self.node.vitals().space().0.limit;
+        let named = self.node.deployment.serving.quota_bytes.filter(|bytes| *bytes <= limit);
+        let of_store = named.unwrap_or(limit - limit / 10);
         // Memory or the file system may run out first. Near that, it is the limit that counts.
-        let Memory { data_bytes, data_limit_bytes, .. } = status.memory;
-        let share = data_bytes.zip(data_limit_bytes).map_or(0.0, |(data, most)| data as f64 / most.max(1) as f64);
-        let share = if self.is_full() { 1.0 } else { share };
-        let nearer = if share >= 0.9 { (used as f64 / share) as u64 } else { u64::MAX };
+        let memory_share = revisions.and_then(|it| Some(it.data_bytes as f64 / it.data_limit_bytes?.max(1) as f64));
+        let share = if self.is_full() { 1.0 } else { memory_share.unwrap_or(0.0) };
+        if share < 0.9 {
+            return of_store;
+        }
+        of_store.min((self.database_size(revisions).total as f64 / share) as u64)
+    }
+
+    fn figures(&self, status: &NodeStatus, keys: Option<u64>) -> Figures {
         Figures {
             node: status.about.node,
             members: status.members.keys().copied().collect(),
             has_leader: status.replica.leader.is_some() && !self.is_excluded(),
             is_learner: self.is_learner(),
-            size,
-            quota_bytes: named.unwrap_or(most).min(nearer),
+            size: self.database_size(status.revisions),
+            quota_bytes: self.quota_bytes(status.revisions),
             keys,
             operations: self.node.vitals().operations.get(),
         }

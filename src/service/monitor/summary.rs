@@ -4,17 +4,25 @@ use super::database_size::{DatabaseSize, PAGE_BYTES};
 use super::status::{Monitor, bytes_on_disk};
 use crate::service::node::State;
 use crate::service::request::{Context, Error};
-use paxos_model::mvcc::{Required, Revision, Users};
+use paxos_model::mvcc::{Required, Revision};
 use paxos_runtime::cluster::Member;
 use paxos_runtime::node::{Consistency, Status};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 pub(crate) struct Summary {
     pub(crate) replica: Status,
     pub(crate) revision: Revision,
     pub(crate) size: DatabaseSize,
-    pub(crate) users: Arc<Users>,
+    /// The size from which values are refused.
+    pub(crate) quota_bytes: u64,
+}
+
+/// Whether clients must authenticate. Anybody may know it.
+pub(crate) struct AuthStatus {
+    pub(crate) is_enabled: bool,
+    pub(crate) users_version: u64,
+    /// The store's revision. It is not shown to a stranger.
+    pub(crate) revision: Option<Revision>,
 }
 
 impl Monitor {
@@ -48,10 +56,29 @@ impl Monitor {
         self.gate.authorize(context, &Required::User, Consistency::Local).await?;
         let store_bytes = bytes_on_disk(&self.node.about.data).await.filter(|bytes| *bytes > 0);
         let store_bytes = store_bytes.unwrap_or_else(|| self.node.vitals().space().0.used.max(PAGE_BYTES));
+        let quota_bytes = self.quota_bytes(self.revisions().await.ok().flatten());
         let store = &self.state_for_users(context, Consistency::Local).await?.machine;
-        let (replica, users) = (self.node.status().borrow().clone(), self.auth.users_of(&store.permissions()));
-        users.authorize_status(&context.caller.for_store())?;
+        let replica = self.node.status().borrow().clone();
         let size = DatabaseSize::of(&self.node, self.record_bytes.of(&self.node, store).await, store_bytes);
-        Ok(Summary { replica, revision: store.revision(), size, users })
+        Ok(Summary { replica, revision: store.revision(), size, quota_bytes })
+    }
+
+    /// Refuses a user with only etcd's roles, unless one of them is `root`.
+    pub(crate) async fn authorize_hash(&self, context: &Context<'_>) -> Result<(), Error> {
+        let store = &self.state_for_users(context, Consistency::Local).await?.machine;
+        Ok(self.auth.users_of(&store.permissions()).authorize_hash(&context.caller.for_store())?)
+    }
+
+    /// Needs no credentials. But a token that is invalid is refused, so that its client logs in again.
+    pub(crate) async fn auth_status(&self, context: &Context<'_>) -> Result<AuthStatus, Error> {
+        let (permissions, revision) = match self.state_for_users(context, Consistency::Local).await {
+            Ok(state) => (state.machine.permissions(), Some(state.machine.revision())),
+            Err(Error::Rejected(..)) if !context.caller.has_token() => {
+                (self.auth.published_permissions(context).await?, None)
+            }
+            Err(error) => return Err(error),
+        };
+        let users = self.auth.users_of(&permissions);
+        Ok(AuthStatus { is_enabled: users.are_enforced(), users_version: users.version(), revision })
     }
 }

@@ -35,6 +35,10 @@ def attempt(step: Callable[[], object], error: str, with_setting: Callable[[], o
     return NEEDS if with_setting else FAILS
 
 
+def version_of(net: Network) -> str:
+    return common.REFERENCE if net.server.name == "etcd" else common.CLAIMED
+
+
 def kubeadm(net: Network) -> Steps:
     env = dict(ETCD_USERS_PROGRAMS=str(net.server.parent), ETCD_USERS_PATIENCE=str(PATIENCE),
                XDG_CACHE_HOME=str(common.CACHE.parent))
@@ -89,7 +93,7 @@ def kubespray(net: Network) -> Steps:
         for host in hosts:
             host.until_notified()
 
-    expect(common.REFERENCE in a.run("etcd", "--version"), "the version")
+    expect(version_of(net) in a.run("etcd", "--version"), "the version")
     start(cluster(a, b, c), a, b, c)
     a.ctl("put k v")
     a.retry("endpoint status --cluster")
@@ -421,7 +425,8 @@ def kops(net: Network) -> Steps:
     start(a, 8002, **cluster(a), force_new_cluster=True, listen_peer_urls=a.peer, listen_client_urls=client,
           advertise_client_urls=client)
     a.local = f"unixs://{a.home}/127.0.0.1:8002"
-    yield "restore", attempt(lambda: serving(a), "Unix socket")
+    serving(a)
+    yield "restore", WORKS
 
 
 def debian(net: Network) -> Steps:
@@ -540,7 +545,8 @@ def apisix(net: Network) -> Steps:
         return max(watch_and_compare(), watch_and_compare())
 
     start()
-    same(json.loads(host.curl(f"{host.url}/version"))["etcdcluster"], "3.5.0", "the version")
+    version = version_of(net).rpartition(".")[0] + ".0"
+    same(json.loads(host.curl(f"{host.url}/version"))["etcdcluster"], version, "the version")
     yield "start, watch and compare", WORKS
 
     host.wipe()

@@ -41,7 +41,7 @@ fn both_apis_have_one_keyspace_and_errors_have_the_texts_of_etcd() {
         assert_eq!(client.call(path, request), Err((code, format!("etcdserver: {text}"))));
     }
     for (path, advice) in
-        [("/etcdserverpb.Maintenance/Downgrade", "kv upgrade"), ("/etcdserverpb.KV/RangeStream", "unknown")]
+        [("/etcdserverpb.Maintenance/Downgrade", "kv upgrade"), ("/etcdserverpb.KV/NoSuchCall", "unknown")]
     {
         assert!(matches!(client.call(path, a()), Err((12, why)) if why.contains(advice)), "{path}");
     }

@@ -34,7 +34,7 @@ fn answers_have_the_form_of_etcd_and_foreign_pages_get_none() {
         assert!(status == 400 && answer["message"].as_str().unwrap().contains(why), "{answer}");
     }
     let get = |path| cluster.ask(0, "GET", path, None).unwrap();
-    assert_eq!(get("/version").body, json!({"etcdserver": "3.5.30", "etcdcluster": "3.5.0"}));
+    assert_eq!(get("/version").body, json!({"etcdserver": "3.7.1", "etcdcluster": "3.7.0", "storage": "3.7.0"}));
     assert_eq!((get("/health").body["health"].clone(), get("/livez?verbose").status), (json!("true"), 200));
 }
 

@@ -14,10 +14,12 @@ mod maintenance;
 mod memory;
 mod odd_member;
 mod proxies;
+mod range_stream;
 mod resize;
 mod roles;
 mod streams;
 pub(crate) mod swap;
+mod unix_sockets;
 mod users;
 mod watches;
 

@@ -421,7 +421,7 @@ fn a_flag_that_would_not_protect_ends_the_start() {
     }
     assert!(!members.cluster.directory.path().join("m0.etcd").exists());
     let version = text(&members.etcd().arg("--version").output().unwrap().stdout);
-    assert!(version.starts_with("etcd Version: 3.5.30\nThis is paxos-etcd"), "{version}");
+    assert!(version.starts_with("etcd Version: 3.7.1\nThis is paxos-etcd"), "{version}");
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn a_token_is_the_password_and_every_call_needs_one() {
         ("/etcdserverpb.Maintenance/MoveLeader", url(), false),
         ("/etcdserverpb.Maintenance/Defragment", nothing(), false),
         ("/etcdserverpb.Maintenance/Snapshot", nothing(), false),
-        ("/etcdserverpb.Auth/AuthStatus", nothing(), true),
+        ("/etcdserverpb.KV/RangeStream", secret(), false),
         ("/etcdserverpb.Lease/LeaseRevoke", message().with_number(1, 1), true),
     ] {
         let code = |client: &Client| client.call(path, request.clone()).err().map(|(code, _)| code);
@@ -63,6 +63,14 @@ fn a_token_is_the_password_and_every_call_needs_one() {
         let expected = (Some(16), (!is_for_any_user).then_some(7));
         assert_eq!((code(&anonymous.with("token", "wrong")), code(&shop)), expected, "{path}");
     }
+
+    // A stranger learns that it must log in, but not the revision.
+    let auth_status = |client: &Client| {
+        let answer = client.call("/etcdserverpb.Auth/AuthStatus", nothing());
+        answer.map(|it| (it.number(2), it.revision() > 0)).map_err(|(code, _)| code)
+    };
+    let clients = [&shop, &anonymous, &anonymous.with("token", "wrong")];
+    assert_eq!(clients.map(auth_status), [Ok((1, true)), Ok((1, false)), Err(16)]);
 
     let mut stream = shop.open(WATCH);
     let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";

@@ -44,8 +44,8 @@ impl Reference {
         for required in [Required::Health, Required::WriteAny, Required::Admin] {
             same!(users.authorize(caller, &required).is_ok(), may(required.clone()), "{required:?} for {caller:?}");
         }
-        let sees_status = if table.has_only_roles(caller) { administers } else { may(Required::User) };
-        same!(users.authorize_status(caller).is_ok(), sees_status, "whether {caller:?} sees a node's status");
+        let may_hash = if table.has_only_roles(caller) { administers } else { may(Required::User) };
+        same!(users.authorize_hash(caller).is_ok(), may_hash, "whether {caller:?} may ask for a hash");
         for is_open in [false, true] {
             let wanted = table.is_empty() || is_open && !table.enforced || self.demand_administrator(caller).is_ok();
             same!(users.may_show_hashes(caller, is_open).is_ok(), wanted, "whether {caller:?} sees the hashes");
