@@ -69,7 +69,7 @@ impl Monitor {
         Ok(self.auth.users_of(&store.permissions()).authorize_hash(&context.caller.for_store())?)
     }
 
-    /// Needs no credentials. But a token that is invalid is refused, so that its client logs in again.
+    /// Needs no credentials. But an invalid token is refused, so that its client logs in again.
     pub(crate) async fn auth_status(&self, context: &Context<'_>) -> Result<AuthStatus, Error> {
         let (permissions, revision) = match self.state_for_users(context, Consistency::Local).await {
             Ok(state) => (state.machine.permissions(), Some(state.machine.revision())),

@@ -1,4 +1,4 @@
-//! The flags of `paxos-etcd` that the Compose file and the chart use. `tests/containers/` runs those.
+//! The flags of `paxos-etcd` that the Compose file and the chart use.
 
 use super::swap::{Members, assert_refused};
 use paxos_harness::{kv, request, until};

@@ -59,7 +59,7 @@ impl Listeners {
         poll_fn(|cx| poll_in_turn(turn, self.sockets.len(), |at| self.sockets[at].poll_accept(cx))).await
     }
 
-    /// Waits for the next connection of any kind, and also returns the port at which it has arrived.
+    /// Waits for the next connection of any kind, and also returns the port that it came to.
     ///
     /// A client on a Unix socket has no address. It gets 0.0.0.0, which no other client has, with a
     /// running number as its port, so that limits and logs can tell such connections apart.
