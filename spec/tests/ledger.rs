@@ -203,7 +203,7 @@ fn every_name_in_backquotes_exists() {
         "agreement client consensus digest embed faults model rules rules-core runtime spec storage store tests";
     let packages = set(crates.split(' ').map(|name| format!("paxos-{name}")).chain(["mutant-patch".into()]));
     let programs = set(["docker-compose", "paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
-    let values = set(["abandoned-recovery", "new-number", "no-op", "too-late"]);
+    let values = set(["abandoned-recovery", "allowed-cn", "github-pages", "new-number", "no-op", "too-late"]);
     let of_chart = set(["paxos-0", "paxos-1", "paxos-backups", "paxos-bootstrap"]);
     let known =
         [scope_names(), mutant_names(), properties(), packages, programs, values, of_chart, set(replay::names())];
