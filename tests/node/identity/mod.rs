@@ -547,6 +547,9 @@ fn a_power_failure_right_after_an_admission_loses_no_write() {
         cluster.start(1);
         until_fenced(&cluster, 1);
         succeed(&cluster, "replace", &["2", "1"]);
+        // If node 0 stepped down just after its first heartbeat to node 2, the long timeout below
+        // would make node 2 refuse to elect it again.
+        until("node 0 to step down", || cluster.status(0).filter(|status| status["role"] != "leader"));
         // Node 2 fetches the write, and no election of its own makes it save that by chance.
         edit(&cluster, |config| config["election_timeout_ms"] = json!([600_000, 700_000]));
         cluster.start(2);
