@@ -200,6 +200,11 @@ impl Service {
         self.node.deployment.serving.is_like_etcd
     }
 
+    /// The hosts that an HTTP request without TLS may name. If there are none, it may name any.
+    pub(crate) fn allowed_http_hosts(&self) -> &[String] {
+        &self.node.deployment.serving.allowed_http_hosts
+    }
+
     /// The consistency of a call that etcd answers from the member's own state.
     pub(crate) async fn consistency_of_local_call(&self, context: &Context<'_>) -> Consistency {
         if self.is_like_etcd() { self.node.best_consistency(context).await } else { Consistency::Linearizable }

@@ -8,13 +8,9 @@ use std::path::Path;
 
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
-/// Where systems keep the authorities that everybody believes.
-const SYSTEM: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
-
 /// The authorities that this system believes, if it has a list of them.
 fn of_system() -> Result<Vec<CertificateDer<'static>>, String> {
-    let file = SYSTEM.iter().map(Path::new).find(|file| file.exists());
+    let file = paxos_certificates::system_ca_file();
     let file = file.ok_or("this system has no trusted CAs: name the cluster's CA with --ca")?;
     // The system's list is not the user's to fix, so parts of other kinds are skipped.
     let parts = pem::parts(pem::read_pem(file)?.as_bytes())?;

@@ -21,6 +21,13 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
+/// The file in which this system lists the CAs that it trusts, if it has one.
+#[doc(hidden)]
+pub fn system_ca_file() -> Option<&'static Path> {
+    let usual = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+    usual.into_iter().map(Path::new).find(|file| file.exists())
+}
+
 /// A store that trusts all of `roots`. Fails if one of them cannot be used.
 #[doc(hidden)]
 pub fn root_store(roots: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, String> {

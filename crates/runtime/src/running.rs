@@ -156,6 +156,7 @@ impl<M: Hosted> Running<M> {
         let tls = config.tls.as_ref().map(|options| open((options, serving.tls.clone()))).transpose()?;
         let peer_tls = serving.peer_tls.as_ref().map(|(options, rules)| open((options, rules.clone()))).transpose()?;
         pins.is_restored = serving.seed.is_some();
+        pins.source = serving.peer_source;
         pins.tls = peer_tls.clone().or(tls.clone());
         let hello = Hello {
             protocol: PROTOCOL,

@@ -15,7 +15,7 @@ use super::request::header;
 use paxos_runtime::cluster::Member;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
-use warp::http::HeaderMap;
+use warp::http::{HeaderMap, Request};
 
 /// Refuses a write that a web page of another site sends.
 pub(in crate::api) fn refuse_foreign_page(
@@ -33,6 +33,20 @@ pub(in crate::api) fn refuse_foreign_page(
     }
     let message = "a web page of another site sent this write; the request was not carried out";
     Err(HttpError::new(ErrorCode::ForeignPage, message))
+}
+
+/// Applies `--host-whitelist`, which also keeps a page from reading after DNS rebinding.
+pub(super) fn refuse_unlisted_host<B>(request: &Request<B>, allowed: &[String]) -> Result<(), HttpError> {
+    if allowed.is_empty() {
+        return Ok(());
+    }
+    // HTTP/2 has the host in the request's target, and no header.
+    let host = request.uri().host().or(header(request.headers(), "host")?).unwrap_or_default();
+    let name = name_of(host).trim_matches(['[', ']']);
+    if allowed.iter().any(|allowed| allowed.trim_matches(['[', ']']).eq_ignore_ascii_case(name)) {
+        return Ok(());
+    }
+    Err(HttpError::new(ErrorCode::Forbidden, "the host that the request names is not in --host-whitelist"))
 }
 
 /// Whether `origin` is that of the node itself, which the client reached as `host`.

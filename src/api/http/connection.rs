@@ -4,6 +4,7 @@
 //! A connection beyond `connections_max` gets one response. That is an error, except on the
 //! operator's routes.
 
+use super::browsers::refuse_unlisted_host;
 use super::errors::{ErrorCode, HttpError};
 use super::malformed::{self, HEAD_MAX, Muted};
 use super::response::{HttpResponse, is_endless};
@@ -75,6 +76,12 @@ pub(super) async fn serve(
         let path = request.uri().path();
         if !is_served_to(audience, request.method(), path) {
             return std::future::ready(not_served(audience).into_response()).boxed();
+        }
+        if !client.is_encrypted
+            && audience != Audience::Probes
+            && let Err(error) = refuse_unlisted_host(&request, etcd.allowed_http_hosts())
+        {
+            return std::future::ready(error.into_response()).boxed();
         }
         if !lacks_tls && gateway::below_prefix(path).is_some() {
             return gateway::answer(etcd.clone(), client.clone(), activity, request).boxed();

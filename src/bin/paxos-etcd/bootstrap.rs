@@ -1,8 +1,9 @@
 //! Which node a data directory belongs to. etcd's `--initial-*` flags say that once, and a file
 //! beside the store remembers it.
 
-use super::bootstrap_marker;
+use super::discovery;
 use super::flags::Flags;
+use super::initial_cluster::InitialCluster;
 use super::urls::{self, Url};
 use paxos::model::identity::lineage;
 use paxos_runtime::addresses::NodeSockets;
@@ -11,7 +12,6 @@ use paxos_runtime::transport::joining::{Place, find_place, is_new_to_all};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 /// What the first start has decided.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -20,6 +20,10 @@ pub(crate) struct Bootstrap {
     pub(crate) node: u64,
     /// Its first URLs for peers, separated by commas.
     pub(crate) peer_urls: String,
+    /// The first advertised address, if `peer_urls` is from an SRV record. The two may differ in
+    /// their text although the member has not moved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) advertised_at_discovery: Option<String>,
     /// The names and the URLs of the founders, in the order of their numbers. None if it has
     /// joined.
     pub(crate) founders: Vec<(String, String)>,
@@ -34,69 +38,54 @@ pub(crate) struct Bootstrap {
 
 /// This member's URLs for peers, as the flags have them.
 pub(crate) fn own_urls(flags: &Flags) -> Result<Vec<Url>, String> {
-    let (name, advertised) = (flags.text("name"), urls::of(flags, "initial-advertise-peer-urls")?);
-    let listed = urls::initial_cluster(flags)?.remove(name);
-    let listed = listed.ok_or_else(|| format!("--initial-cluster has no member with the --name {name:?}"))?;
-    // etcd resolves names to compare them.
-    let is_name = |url: &Url| url.host().trim_matches(['[', ']']).parse::<IpAddr>().is_err();
-    let may_be = |one: &Url, other: &Url| {
-        let has_same_port = one.address.rsplit(':').next() == other.address.rsplit(':').next();
-        one == other || (is_name(one) || is_name(other)) && has_same_port && one.is_https == other.is_https
-    };
-    let is_listed = advertised.iter().all(|url| listed.iter().any(|other| may_be(url, other)));
-    if flags.given("initial-advertise-peer-urls").is_some() && !is_listed {
-        let [advertised, listed] = [advertised, listed].map(|urls| urls::joined(&urls));
-        return Err(format!(
-            "--initial-advertise-peer-urls has {advertised}, but --initial-cluster has {name}={listed}"
-        ));
-    }
-    Ok(listed)
+    Ok(InitialCluster::of_flags(flags)?.own_urls().to_vec())
 }
 
-/// The name of the cluster that the flags found.
-pub(crate) fn name_of_token(flags: &Flags) -> String {
-    let token = flags.text("initial-cluster-token");
+/// The name of the cluster that is bootstrapped with this `token`.
+pub(crate) fn name_of_token(token: &str) -> String {
     if lineage::is_unambiguous(token) { token.into() } else { format!("{:x}", digest(token)) }
 }
 
 /// Whether an empty data directory means a new cluster.
-fn may_bootstrap(flags: &Flags) -> Result<bool, String> {
+fn may_bootstrap(flags: &Flags, lacks_marker: bool) -> Result<bool, String> {
     let state = flags.one_of("initial-cluster-state", &["new", "existing"])?;
-    if flags.given("bootstrap-once").is_some() {
-        return Ok(bootstrap_marker::missing(flags)?.is_some());
-    }
-    Ok(state == "new")
+    Ok(if flags.given("bootstrap-once").is_some() { lacks_marker } else { state == "new" })
 }
 
 impl Bootstrap {
-    /// Decides by the flags. `config` has the certificates for peers.
-    pub(crate) async fn of_flags(flags: &Flags, config: &Options) -> Result<Bootstrap, String> {
-        let (own, members) = (own_urls(flags)?, urls::initial_cluster(flags)?);
-        let (peer_urls, name) = (urls::joined(&own), flags.text("name"));
+    /// Decides by the flags. `config` has the certificates for peers. `lacks_marker` says that the
+    /// file of `--bootstrap-once` does not exist.
+    pub(crate) async fn of_flags(flags: &Flags, config: &Options, lacks_marker: bool) -> Result<Bootstrap, String> {
+        let may_bootstrap = may_bootstrap(flags, lacks_marker)?;
+        let initial = discovery::initial_cluster(flags).await?;
+        let members = &initial.members;
         if members.values().flatten().any(|url| url.is_https != config.serving.peer_tls.is_some()) {
             return Err(
                 "--initial-cluster and --listen-peer-urls must have all URLs with http, or all with https".into()
             );
         }
+        let advertised = urls::of(flags, "initial-advertise-peer-urls")?;
+        let is_from_dns = flags.given("discovery-srv").is_some();
         let founder = Bootstrap {
-            cluster: name_of_token(flags),
-            node: members.keys().take_while(|other| *other != name).count() as u64,
-            peer_urls,
+            cluster: name_of_token(&initial.token),
+            node: members.keys().take_while(|other| **other != initial.own_name).count() as u64,
+            peer_urls: urls::joined(initial.own_urls()),
+            advertised_at_discovery: is_from_dns.then(|| advertised[0].address.clone()),
             founders: members.iter().map(|(name, urls)| (name.clone(), urls::joined(urls))).collect(),
-            others: members.keys().filter(|other| *other != name).cloned().collect(),
+            others: initial.others().map(|(name, _)| name.clone()).collect(),
             ..Bootstrap::default()
         };
-        let others = members.iter().filter(|(other, _)| *other != name).flat_map(|(_, urls)| urls);
-        let others = Vec::from_iter(others.map(|url| url.address.clone()));
-        let own = Vec::from_iter(own.into_iter().map(|url| url.address));
-        if may_bootstrap(flags)?
-            && (!flags.is_set("bootstrap-with-all") || founder.is_new_to(&others, &own[0], config).await?)
+        let others = Vec::from_iter(initial.others().flat_map(|(_, urls)| urls).map(|url| url.address.clone()));
+        let mut own = Vec::from_iter(initial.own_urls().iter().map(|url| url.address.clone()));
+        if may_bootstrap && (!flags.is_set("bootstrap-with-all") || founder.is_new_to(&others, &own[0], config).await?)
         {
             return Ok(founder);
         }
         if others.is_empty() {
             return Err("--initial-cluster-state is existing, and --initial-cluster has no other member to ask".into());
         }
+        // `member add` may have named the member by its SRV record, or by its advertised URL.
+        own.extend(founder.advertised_at_discovery.clone().filter(|advertised| *advertised != own[0]));
         let place = find_place(&others, &own, (founder.digest_of_founders(), founder.node), config).await?;
         let Place { cluster, cluster_id, node, hosts } = place;
         tracing::info!(cluster, node, "this node joins a cluster");
@@ -120,6 +109,6 @@ impl Bootstrap {
     }
 }
 
-fn digest(text: &str) -> u64 {
+pub(crate) fn digest(text: &str) -> u64 {
     u64::from_be_bytes(*Sha256::digest(text).first_chunk().expect("the hash is longer"))
 }

@@ -1,7 +1,16 @@
-//! What each of etcd's `--feature-gates` means here. None changes anything, and the log says why.
+//! What each of etcd's `--feature-gates` means here. One has an effect; for the others the log says
+//! why they have none.
 
-/// The gates of etcd 3.7.
-const GATES: [(&str, &str); 10] = [
+use super::flags::{Flags, truth};
+use super::urls::Url;
+use std::net::IpAddr;
+
+const LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
+/// Sets every alpha gate that the list does not name, among them [`LOCAL_ADDRESS`].
+const ALL_ALPHA: &str = "AllAlpha";
+
+/// The other gates of etcd 3.7.
+const WITHOUT_EFFECT: [(&str, &str); 9] = [
     ("InitialCorruptCheck", "nodes always check their files, and compare their states"),
     ("CompactHashCheck", "nodes always compare their states"),
     ("LeaseCheckpoint", "leases always keep their remaining time"),
@@ -10,16 +19,47 @@ const GATES: [(&str, &str); 10] = [
     ("StopGRPCServiceOnDefrag", "defragmentation blocks no client"),
     ("TxnModeWriteWithSharedBuffer", "the store has no bbolt"),
     ("PriorityRequest", "calls for health, members and the operator always go first"),
-    ("SetMemberLocalAddr", "the routing table chooses the address from which a member connects to its peers"),
-    ("AllAlpha", "none of etcd's alpha gates has one"),
+    ("AllBeta", "none of etcd's beta gates has one"),
 ];
 
-/// One line for the log for each `NAME=VALUE` in `list`.
+/// The name and the value of each gate in `list`.
+fn gates(list: &str) -> impl DoubleEndedIterator<Item = (&str, &str)> {
+    let pairs = list.split(',').map(|gate| gate.split_once('=').unwrap_or((gate, "")));
+    pairs.map(|(name, value)| (name.trim(), value.trim())).filter(|(name, _)| !name.is_empty())
+}
+
+/// One line for the log for each gate in `list` that has no effect.
 pub(crate) fn notes(list: &str) -> impl Iterator<Item = String> {
-    let names = list.split(',').filter_map(|gate| gate.split('=').next()).map(str::trim);
-    names.filter(|name| !name.is_empty()).map(|name| {
-        let known = GATES.iter().find(|(gate, _)| *gate == name);
-        let why = known.map_or("it is no gate of etcd 3.7", |(_, why)| why);
-        format!("the feature gate {name:?} has no effect: {why}")
+    gates(list).filter_map(|(name, value)| {
+        let why = match name {
+            LOCAL_ADDRESS | ALL_ALPHA if truth(value).is_none() => "its value must be true or false",
+            LOCAL_ADDRESS => return None,
+            ALL_ALPHA => {
+                return Some(format!("the feature gate {name:?} has no effect on any gate but {LOCAL_ADDRESS}"));
+            }
+            _ => WITHOUT_EFFECT.iter().find(|(gate, _)| *gate == name).map_or("it is no gate of etcd 3.7", |it| it.1),
+        };
+        Some(format!("the feature gate {name:?} has no effect: {why}"))
     })
+}
+
+/// The address from which the member connects to its peers, if [`LOCAL_ADDRESS`] is on: the first
+/// IP address in its `peer_urls` that other hosts can reach.
+pub(crate) fn peer_source(flags: &Flags, peer_urls: &[Url]) -> Option<IpAddr> {
+    let last_value = |gate: &str| {
+        gates(flags.text("feature-gates")).rev().find_map(|(name, value)| truth(value).filter(|_| name == gate))
+    };
+    if last_value(LOCAL_ADDRESS).or(last_value(ALL_ALPHA)) != Some(true) {
+        return None;
+    }
+    let mut addresses = peer_urls.iter().filter_map(|url| url.bare_host().parse::<IpAddr>().ok());
+    let source = addresses.find(|address| !address.is_loopback() && !address.is_unspecified());
+    match source {
+        Some(address) => tracing::info!(%address, "connections to peers come from this address"),
+        None => tracing::warn!(
+            "the feature gate {LOCAL_ADDRESS:?} has no effect: --initial-advertise-peer-urls has no IP address other \
+             than a loopback address"
+        ),
+    }
+    source.map(|address| address.to_canonical())
 }

@@ -17,12 +17,13 @@ pub(crate) enum Parsed {
 /// The flags that were given.
 pub(crate) struct Flags {
     values: Values,
+    is_from_file: bool,
     /// Lines for the log.
     pub(crate) notes: Vec<String>,
 }
 
 /// Go's `strconv.ParseBool`.
-fn truth(text: &str) -> Option<bool> {
+pub(crate) fn truth(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
@@ -72,8 +73,9 @@ pub(crate) fn parse(
         }
     }
     values.values_mut().for_each(|value| *value = value.trim().to_owned());
-    if let Some(file) = values.remove("config-file").filter(|file| !file.is_empty()) {
-        let of_file = yaml::read(&file, &mut notes).map_err(|why| format!("{file}: {why}"))?;
+    let file = values.remove("config-file").filter(|file| !file.is_empty());
+    if let Some(file) = &file {
+        let of_file = yaml::read(file, &mut notes).map_err(|why| format!("{file}: {why}"))?;
         for flag in table::all() {
             let in_force = of_file.get(flag.name).map_or(flag.default, String::as_str);
             match values.get(flag.name).filter(|value| !is_same(flag, value, in_force)) {
@@ -91,13 +93,13 @@ pub(crate) fn parse(
     // The default of a switch for access is the open one, so an unset variable must not select it.
     let guards = |flag: &Flag| flag.is_switch() && (flag.row.protects || flag.name == "enable-grpc-gateway");
     for flag in table::all().filter(|flag| values.get(flag.name).is_some_and(|it| !it.is_empty() || guards(flag))) {
-        if flag.is_switch() && truth(&values[flag.name]).is_none() {
+        if flag.is_switch() && flag.row.fate != Fate::Ignored && truth(&values[flag.name]).is_none() {
             return Err(format!("--{} is {:?}, and must be true or false", flag.name, values[flag.name]));
         }
         notes.extend((flag.row.fate == Fate::Ignored).then(|| format!("--{} is ignored: {}", flag.name, flag.row.why)));
     }
     notes.extend(values.get("feature-gates").into_iter().flat_map(|gates| feature_gates::notes(gates)));
-    Ok(Parsed::Flags(Flags { values, notes }))
+    Ok(Parsed::Flags(Flags { values, is_from_file: file.is_some(), notes }))
 }
 
 impl Flags {
@@ -151,7 +153,20 @@ impl Flags {
     }
 
     pub(crate) fn refuse_unsupported(&self) -> Result<(), String> {
-        let refused = table::all().find(|flag| flag.row.fate == Fate::Refused && self.is_changed(flag.name));
-        refused.map_or(Ok(()), |flag| Err(format!("--{} is refused: {}", flag.name, flag.row.why)))
+        for flag in table::all().filter(|flag| flag.row.fate == Fate::Refused && self.is_changed(flag.name)) {
+            let verdict = if self.is_from_file { "has no effect" } else { "is refused" };
+            self.refuse_unless_from_file(format!("--{} {verdict}: {}", flag.name, flag.row.why))?;
+        }
+        Ok(())
+    }
+
+    /// Reports a setting that does not do what it seems to. That is an error on the command line
+    /// and in the environment. A configuration file only gets a warning, since it starts etcd, too.
+    pub(crate) fn refuse_unless_from_file(&self, problem: String) -> Result<(), String> {
+        if !self.is_from_file {
+            return Err(problem);
+        }
+        tracing::warn!("{problem}");
+        Ok(())
     }
 }

@@ -61,7 +61,7 @@ pub(crate) fn of(
     tracing::info!(members = members.len(), "this node founds a cluster from a snapshot of etcd");
     let bootstrap = Bootstrap {
         // Members that join later know the snapshot only by this name.
-        cluster: lineage::restored(&name_of_token(flags), data.cluster.id ^ digest),
+        cluster: lineage::restored(&name_of_token(flags.text("initial-cluster-token")), data.cluster.id ^ digest),
         node: node as u64,
         peer_urls: founders[node].1.clone(),
         others: members.iter().filter(|it| it.id != data.cluster.own).map(|it| it.name.clone()).collect(),

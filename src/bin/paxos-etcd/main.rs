@@ -3,17 +3,20 @@
 //! `table.rs` says what becomes of each flag, and `flags.rs` reads them from the command line, the
 //! environment or a YAML file. `urls.rs`, `security.rs` and `options.rs` make a configuration of
 //! them. `directory.rs` knows the data directory, and `bootstrap.rs` decides which node an empty
-//! one belongs to. `founder.rs` does so for etcd's files. `bootstrap_marker.rs` tells a first start
-//! from a lost disk. `start.rs` puts these together.
+//! one belongs to, by the list of `initial_cluster.rs` or `discovery/`. `founder.rs` does so for
+//! etcd's files. `bootstrap_marker.rs` tells a first start from a lost disk. `start.rs` puts these
+//! together.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 mod bootstrap;
 mod bootstrap_marker;
 mod directory;
+mod discovery;
 mod feature_gates;
 mod flags;
 mod founder;
+mod initial_cluster;
 mod options;
 mod security;
 mod start;
@@ -97,6 +100,7 @@ fn run(flags: &Flags) -> Result<(), String> {
     tracing::info!("{}", checked_build::TOLD);
     flags.notes.iter().for_each(|note| tracing::warn!("{note}"));
     flags.refuse_unsupported()?;
+    discovery::check_flags(flags)?;
     let memory = memory::Gauge::new(match flags.number("memory-max-mib")? {
         0 => None,
         mib @ 64..=0x4000_0000 => Some(mib << 20),

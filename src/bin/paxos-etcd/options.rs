@@ -2,8 +2,8 @@
 
 use super::bootstrap::Bootstrap;
 use super::flags::Flags;
-use super::security;
 use super::urls::{self, Url};
+use super::{feature_gates, security};
 use paxos::daemon::directory::EtcdDirectory;
 use paxos::daemon::serve::Seat;
 use paxos::model::mvcc::{
@@ -24,6 +24,8 @@ fn limit(flags: &Flags, name: &str, most: usize) -> Result<Option<usize>, String
     let wanted = flags.number(name)?;
     if wanted > most as u64 {
         tracing::warn!("--{name} is lowered to {most}, the most that this store takes");
+    } else if wanted == 0 {
+        tracing::warn!("--{name}=0 has no effect: the cluster's own limit applies");
     }
     Ok(Some(wanted.min(most as u64) as usize).filter(|limit| *limit > 0 && flags.given(name).is_some()))
 }
@@ -97,6 +99,9 @@ fn revision_jump(flags: &Flags) -> Result<RevisionJump, String> {
 fn password_login(flags: &Flags) -> PasswordLogin {
     let options = flags.list("auth-token");
     let has = |key| options.iter().any(|option| option.strip_prefix(key).is_some_and(|file| !file.is_empty()));
+    if has("pub-key=") || has("priv-key=") || has("sign-method=") {
+        tracing::warn!("the keys and the sign-method of --auth-token have no effect: the cluster signs its own tokens");
+    }
     if flags.is_blank("auth-token") {
         tracing::warn!("--auth-token is empty, so this member accepts no login with a password");
         PasswordLogin::Off
@@ -182,6 +187,11 @@ impl<'a> Translation<'a> {
         serving.root_password = root_password(flags, serving.bcrypt_cost)?;
         serving.password_login = password_login(flags);
         serving.revision_jump = revision_jump(flags)?;
+        serving.peer_source = feature_gates::peer_source(flags, &peer_urls);
+        serving.allowed_http_hosts = urls::allowed_http_hosts(flags);
+        if flags.given("wal-dir").is_some() {
+            tracing::warn!("--wal-dir has no effect on this store's own files, which are all in --data-dir");
+        }
         Ok(Translation { flags, config: Options { serving, ..config }, client_urls, peer_urls })
     }
 
@@ -189,8 +199,7 @@ impl<'a> Translation<'a> {
     pub(crate) fn secure(&mut self, folder: &Path) -> Result<(), String> {
         let Translation { flags, config, client_urls, peer_urls } = self;
         let serving = &mut config.serving;
-        let hosts =
-            |urls: &[Url]| Vec::from_iter(urls.iter().map(|url| url.host().trim_matches(['[', ']']).to_owned()));
+        let hosts = |urls: &[Url]| Vec::from_iter(urls.iter().map(|url| url.bare_host().to_owned()));
         serving.peer_tls =
             security::of_peers(flags, &serving.ports, (&folder.join("fixtures/peer"), hosts(peer_urls)))?;
         let (options, tls) =
@@ -242,6 +251,7 @@ impl<'a> Translation<'a> {
         // After `member update`, the flags have the address at which the node is now.
         let has_moved = flags.given("initial-advertise-peer-urls").is_some()
             && peer_urls[0].socket.is_none()
+            && bootstrap.advertised_at_discovery.as_ref() != Some(&peer_urls[0].address)
             && !bootstrap.peer_urls.split(',').any(|url| url.ends_with(&format!("//{}", peer_urls[0].address)))
             && (is_listed(&peer_urls[0]) || !flags.text("initial-cluster").contains(&bootstrap.peer_urls));
         // If this is a copy, the founders that the flags leave out are its originals.

@@ -1,10 +1,11 @@
-//! Makes the options for TLS of etcd's flags. A flag that would have no effect is refused.
+//! Makes the options for TLS of etcd's flags. A flag that would have no effect is refused, or
+//! logged if it is in a configuration file.
 
 use super::flags::Flags;
 use paxos::daemon::directory::EtcdDirectory;
 use paxos::daemon::files;
 use paxos::tls::authority::{Authority, Wanted};
-use paxos_runtime::options::{Audience, CertificateLogin, Port, TlsMode, TlsOptions, TlsRules};
+use paxos_runtime::options::{Audience, CertificateFiles, CertificateLogin, Port, TlsMode, TlsOptions, TlsRules};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -21,36 +22,48 @@ const SELF_SIGNED: [&str; 3] = ["node0.pem", "node0.key", "ca.pem"];
 struct Names {
     certificate: &'static str,
     key: &'static str,
+    outgoing_certificate: &'static str,
+    outgoing_key: &'static str,
     ca: &'static str,
     demands: &'static str,
     revoked: &'static str,
     hosts: &'static str,
+    common_names: &'static str,
     is_automatic: &'static str,
 }
 
 const CLIENTS: Names = Names {
     certificate: "cert-file",
     key: "key-file",
+    outgoing_certificate: "client-cert-file",
+    outgoing_key: "client-key-file",
     ca: "trusted-ca-file",
     demands: "client-cert-auth",
     revoked: "client-crl-file",
     hosts: "client-cert-allowed-hostname",
+    common_names: "client-cert-allowed-cn",
     is_automatic: "auto-tls",
 };
 
 const PEERS: Names = Names {
     certificate: "peer-cert-file",
     key: "peer-key-file",
+    outgoing_certificate: "peer-client-cert-file",
+    outgoing_key: "peer-client-key-file",
     ca: "peer-trusted-ca-file",
     demands: "peer-client-cert-auth",
     revoked: "peer-crl-file",
     hosts: "peer-cert-allowed-hostname",
+    common_names: "peer-cert-allowed-cn",
     is_automatic: "peer-auto-tls",
 };
 
 fn self_signed(flags: &Flags, (directory, hosts): SelfSigned<'_>) -> Result<[PathBuf; 3], String> {
-    let years = flags.number("self-signed-cert-validity").ok().filter(|years| (1..=100).contains(years));
-    let years = years.ok_or_else(|| flags.wrong("self-signed-cert-validity", "1 to 100 years"))?;
+    let wanted_years = flags.number("self-signed-cert-validity")?;
+    let years = wanted_years.clamp(1, 100);
+    if years != wanted_years {
+        tracing::warn!(years, "--self-signed-cert-validity is outside 1 to 100 years, and the nearest applies");
+    }
     // Each start renews the certificate. A usable CA stays, since clients may trust it.
     let _ = fs::remove_file(directory.join("node0.pem"));
     let wanted = Wanted::Node(0, hosts);
@@ -79,20 +92,20 @@ pub(crate) fn publish_self_signed(directory: &EtcdDirectory) {
 }
 
 /// The names that `flag` allows. etcd reads an empty value as a list that has the empty name.
-fn allowed(flags: &Flags, flag: &str, ca: &str) -> Vec<String> {
+fn allowed(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
     let mut names = flags.list(flag);
-    if names.is_empty() && (flags.is_blank(flag) || flags.is_changed(flag)) && flags.given(ca).is_some() {
+    if names.is_empty() && (flags.is_blank(flag) || flags.is_changed(flag)) && has_ca {
         tracing::warn!("--{flag} is empty, and allows no name: leave the flag out to allow all");
         names.push(String::new());
     }
     names
 }
 
-fn certificate_login(flags: &Flags) -> CertificateLogin {
+fn certificate_login(flags: &Flags, has_ca: bool) -> CertificateLogin {
     let Names { demands, ca, .. } = CLIENTS;
-    if flags.is_set(demands) {
+    if flags.is_set(demands) && has_ca {
         CertificateLogin::On
-    } else if flags.given(demands).is_some() || flags.given(ca).is_none() {
+    } else if flags.given(demands).is_some() || flags.given(ca).is_none() || !has_ca {
         CertificateLogin::Off
     } else {
         tracing::warn!(
@@ -103,32 +116,70 @@ fn certificate_login(flags: &Flags) -> CertificateLogin {
     }
 }
 
-/// `needing_ca` has the further flags that mean nothing without a CA.
-fn side(flags: &Flags, names: &Names, needing_ca: &[&str], https: bool, made: SelfSigned<'_>) -> Result<Side, String> {
-    let Names { certificate, key, ca, demands, revoked, hosts, is_automatic } = *names;
-    let changed = |names: &[&'_ str]| names.iter().find(|name| flags.is_changed(name)).map(|name| name.to_string());
-    let needs_ca = changed(&[demands, revoked, hosts]).or(changed(needing_ca));
-    if !https {
-        let unused = needs_ca.or(changed(&[certificate, key, ca, is_automatic]));
-        return unused
-            .map_or(Ok(None), |name| Err(format!("--{name} has no effect, since no URL for it has https://")));
+/// The file with the CAs that the system trusts, which stand in for the missing `flag`.
+pub(crate) fn system_cas(flag: &str) -> Result<PathBuf, String> {
+    // Go reads this variable, so etcd's operators may rely on it.
+    let chosen = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()).map(PathBuf::from);
+    let file = chosen.or_else(|| paxos_certificates::system_ca_file().map(Path::to_owned));
+    file.ok_or_else(|| format!("--{flag} is missing, and this system has no list of trusted CAs"))
+}
+
+/// Those of the flags `names` that do not have their default value.
+fn changed(flags: &Flags, names: &[&'static str]) -> Vec<&'static str> {
+    names.iter().copied().filter(|name| flags.is_changed(name)).collect()
+}
+
+/// The certificate for connections that the member opens, if it has a separate one.
+fn outgoing(flags: &Flags, names: &Names) -> Result<Option<CertificateFiles>, String> {
+    let path = |name| flags.given(name).map(paxos::typed::path);
+    match (path(names.outgoing_certificate), path(names.outgoing_key)) {
+        (Some(certificate), Some(key)) => Ok(Some(CertificateFiles { certificate, key })),
+        (None, None) => Ok(None),
+        _ => Err(format!("--{} and --{} must be given together", names.outgoing_certificate, names.outgoing_key)),
     }
-    if let Some(name) = needs_ca.filter(|_| flags.given(ca).is_none()) {
-        return Err(format!("--{name} needs --{ca}"));
+}
+
+/// Reads the flags in `names`. `has_https` says whether any URL needs them.
+fn side(flags: &Flags, names: &Names, has_https: bool, made: SelfSigned<'_>) -> Result<Side, String> {
+    let Names { certificate, key, ca, demands, revoked, hosts, common_names, is_automatic, .. } = *names;
+    let restrictions = changed(flags, &[demands, revoked, hosts, common_names]);
+    let other_files = changed(flags, &[ca, names.outgoing_certificate, names.outgoing_key]);
+    let have_no_effect = |unused: &[Vec<&str>], why: &str| {
+        let mut problems = unused.iter().flatten().map(|name| format!("--{name} has no effect, since {why}"));
+        problems.try_for_each(|problem| flags.refuse_unless_from_file(problem))
+    };
+    if !has_https {
+        let unused = [restrictions, changed(flags, &[certificate, key, is_automatic]), other_files];
+        return have_no_effect(&unused, "no URL for it has https://").map(|()| None);
     }
     let path = |name| flags.given(name).map(paxos::typed::path);
-    let mut rules = TlsRules { allowed_hosts: allowed(flags, hosts, ca), is_like_etcd: true, ..TlsRules::default() };
-    let (certificate, key, ca) = match (path(certificate), path(key), path(ca)) {
-        (Some(certificate), Some(key), ca) => (certificate, key, ca),
-        (None, None, None) if flags.is_set(is_automatic) => {
+    let mut rules = TlsRules { is_like_etcd: true, ..TlsRules::default() };
+    let options_of = |certificate, key, ca| {
+        let off = TlsMode::Off;
+        TlsOptions { certificate, key, ca, client_ca: None, revoked: None, peers: off, clients: off }
+    };
+    let options = match (path(certificate), path(key)) {
+        (Some(certificate), Some(key)) => options_of(certificate, key, path(ca)),
+        (None, None) if flags.is_set(is_automatic) => {
+            let why = format!("--{is_automatic} checks no certificates: give --{certificate} and --{key}");
+            have_no_effect(&[restrictions, other_files], &why)?;
             rules.verifies_nobody = true;
             let [certificate, key, ca] = self_signed(flags, made)?;
-            (certificate, key, Some(ca))
+            return Ok(Some((options_of(certificate, key, Some(ca)), rules)));
         }
         _ => return Err(format!("a URL with https:// needs --{certificate} and --{key}, or --{is_automatic} alone")),
     };
-    let (peers, clients) = (TlsMode::Off, TlsMode::Off);
-    Ok(Some((TlsOptions { certificate, key, ca, client_ca: None, revoked: path(revoked), peers, clients }, rules)))
+    let mut options = TlsOptions { revoked: path(revoked), ..options };
+    if let Some(name) = restrictions.first().filter(|_| options.ca.is_none()) {
+        flags.refuse_unless_from_file(format!("--{name} needs --{ca}, or it trusts every CA of this system"))?;
+        options.ca = Some(system_cas(ca)?);
+        rules.has_system_cas = true;
+    }
+    let has_ca = options.ca.is_some();
+    rules.allowed_hosts = allowed(flags, hosts, has_ca);
+    rules.allowed_names = allowed(flags, common_names, has_ca);
+    rules.outgoing = outgoing(flags, names)?;
+    Ok(Some((options, rules)))
 }
 
 pub(crate) fn of_clients(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) -> Result<Side, String> {
@@ -140,29 +191,28 @@ pub(crate) fn of_clients(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) ->
         return Err(flags.wrong("cipher-suites", "a list of names that begin with TLS_"));
     }
     let tls12_suites = if least == "TLS1.3" { Some(Vec::new()) } else { Some(suites).filter(|it| !it.is_empty()) };
-    Ok(side(flags, &CLIENTS, &["client-cert-allowed-cn"], has_https, made)?.map(|(options, rules)| {
-        let client_ca = flags.given(CLIENTS.ca).map(paxos::typed::path);
-        let login = certificate_login(flags);
-        let allowed_names = allowed(flags, "client-cert-allowed-cn", CLIENTS.ca);
+    Ok(side(flags, &CLIENTS, has_https, made)?.map(|(options, rules)| {
+        // The CA of a self-signed certificate vouches for no client.
+        let client_ca = options.ca.clone().filter(|_| !rules.verifies_nobody);
         let demands_certificate = client_ca.is_some();
-        let rules = TlsRules { demands_certificate, login, allowed_names, tls12_suites, lacks_tls13, ..rules };
+        let login = certificate_login(flags, demands_certificate);
+        let rules = TlsRules { demands_certificate, login, tls12_suites, lacks_tls13, ..rules };
         (TlsOptions { client_ca, clients: TlsMode::Required, ..options }, rules)
     }))
 }
 
 pub(crate) fn of_peers(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) -> Result<Side, String> {
-    let has = |is_plain| ports.iter().any(|port| (port.audience, port.is_plain) == (Audience::Peers, is_plain));
-    if has(true) && has(false) {
-        return Err(flags.wrong("listen-peer-urls", "all with http or all with https"));
-    }
-    let Some((options, rules)) = side(flags, &PEERS, &["peer-cert-allowed-cn"], has(false), made)? else {
-        return Ok(None);
-    };
+    let has_https = ports.iter().any(|port| port.audience == Audience::Peers && !port.is_plain);
+    let Some((mut options, mut rules)) = side(flags, &PEERS, has_https, made)? else { return Ok(None) };
     if options.ca.is_none() {
-        return Err("peers with https:// need --peer-trusted-ca-file, or --peer-auto-tls alone".into());
+        tracing::warn!("--{} is absent, so peers may have a certificate from any CA of this system", PEERS.ca);
+        options.ca = Some(system_cas(PEERS.ca)?);
+        rules.has_system_cas = true;
     }
-    let takes_any_host = flags.is_set("peer-skip-client-san-verification")
+    if flags.given("cipher-suites").is_some() || flags.text("tls-max-version").eq_ignore_ascii_case("TLS1.2") {
+        tracing::warn!("--cipher-suites and --tls-max-version have no effect on peers, which always use TLS 1.3");
+    }
+    rules.takes_any_host = flags.is_set("peer-skip-client-san-verification")
         || flags.is_set("experimental-peer-skip-client-san-verification");
-    let rules = TlsRules { allowed_names: allowed(flags, "peer-cert-allowed-cn", PEERS.ca), takes_any_host, ..rules };
     Ok(Some((TlsOptions { peers: TlsMode::Required, ..options }, rules)))
 }

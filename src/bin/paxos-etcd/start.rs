@@ -50,7 +50,7 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
             known
         }
         (Outcome::Unchanged, None) => {
-            let bootstrap = Bootstrap::of_flags(flags, &options.config()).await?;
+            let bootstrap = Bootstrap::of_flags(flags, &options.config(), missing_marker.is_some()).await?;
             if !bootstrap.founders.is_empty() {
                 directory::refuse_placeholders_alone(&directory)?;
             }

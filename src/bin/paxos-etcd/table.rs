@@ -5,9 +5,9 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     Honoured,
-    /// With a line in the log. No flag about security is.
+    /// With a line in the log. No flag that restricts access is.
     Ignored,
-    /// Unless it has its default value.
+    /// Unless it has its default value. In a configuration file it is ignored, as by etcd 3.7.
     Refused,
 }
 
@@ -95,43 +95,59 @@ pub(crate) const ROWS: &[Row] = &[
         "peer-cert-file= peer-key-file= peer-trusted-ca-file= peer-client-cert-auth=false peer-crl-file= \
          peer-cert-allowed-cn= peer-cert-allowed-hostname= peer-auto-tls=false \
          peer-skip-client-san-verification=false experimental-peer-skip-client-san-verification=false",
-        "a peer's certificate needs a CA, and both usages: server and client",
+        "a peer's certificate needs both usages, server and client, unless there is a separate one",
     ),
     security(Honoured, "client-cert-allowed-cn=", "etcd has it only in its file, as the clients' `allowed-cn`"),
     security(Honoured, "cipher-suites= tls-min-version=TLS1.2 tls-max-version=", "for clients; peers use TLS 1.3"),
     security(
-        Refused,
+        Honoured,
         "client-cert-file= client-key-file= peer-client-cert-file= peer-client-key-file=",
-        "a node also uses its server certificate as a client: give it both usages, server and client",
+        "a separate certificate for connections to the client and peer URLs of other members",
     ),
     security(
         Honoured,
         "auth-token=simple auth-token-ttl=300 bcrypt-cost=10",
         "tokens are not JWTs: the `ttl` of `jwt` applies, but its key files are not read",
     ),
-    security(
-        Refused,
-        "cors=* host-whitelist=*",
-        "allowlists are not supported. Cross-origin pages can neither write nor read responses",
+    security(Honoured, "host-whitelist=*", "an HTTP request without TLS that names another host gets status 403"),
+    row(Honoured, "socket-reuse-port=false socket-reuse-address=false", "addresses are always reused"),
+    row(
+        Honoured,
+        "discovery-srv= discovery-srv-name= discovery-token= discovery-endpoints= discovery-dial-timeout=2s \
+         discovery-request-timeout=5s",
+        "they replace --initial-cluster if the data directory is empty",
     ),
     security(
-        Refused,
+        Honoured,
         "discovery-insecure-transport=true discovery-insecure-skip-tls-verify=false discovery-cert= discovery-key= \
-         discovery-cacert= discovery-user= discovery-password=",
-        "there is no discovery: name the members with --initial-cluster",
+         discovery-cacert= discovery-server-name= discovery-user= discovery-password=",
+        "for the connection to --discovery-endpoints. etcd has the server name only in its file",
     ),
     row(
-        Refused,
-        "discovery= discovery-srv= discovery-token= discovery-endpoints=",
-        "there is no discovery: name the members with --initial-cluster",
+        Honoured,
+        "feature-gates=",
+        "only `SetMemberLocalAddr` has an effect. The log gives the reason for each other gate",
     ),
+    row(Refused, "discovery=", "v2 discovery is not supported: use --discovery-token"),
     row(Refused, "proxy=off", "there is no proxy: give clients the URLs of the members"),
+    row(Ignored, "cors=*", "pages of other origins can neither write nor read responses, whatever the list"),
     row(
         Ignored,
-        "discovery-fallback= discovery-proxy= discovery-srv-name= discovery-dial-timeout= discovery-request-timeout= \
-         discovery-keepalive-time= discovery-keepalive-timeout= proxy-failure-wait= proxy-refresh-interval= \
-         proxy-dial-timeout= proxy-write-timeout= proxy-read-timeout=",
-        "there is no discovery and no proxy",
+        "discovery-keepalive-time= discovery-keepalive-timeout=",
+        "a member that waits for the others repeats its request every 10 s",
+    ),
+    row(
+        Ignored,
+        "discovery-fallback= discovery-proxy= proxy-failure-wait= proxy-refresh-interval= proxy-dial-timeout= \
+         proxy-write-timeout= proxy-read-timeout=",
+        "there is no v2 discovery and no proxy",
+    ),
+    row(
+        Ignored,
+        "cluster-active-size=false cluster-remove-delay=false cluster-sync-interval=false config=false force=false \
+         max-result-buffer=false max-retry-attempts=false peer-heartbeat-interval=false peer-election-timeout=false \
+         retry-interval=false snapshot=false v=false vv=false",
+        "etcd ignores them, too",
     ),
     row(Ignored, "enable-v2=false v2-deprecation= experimental-enable-v2v3=", "the v2 API is not served"),
     row(
@@ -158,11 +174,9 @@ pub(crate) const ROWS: &[Row] = &[
          experimental-enable-lease-checkpoint=false experimental-enable-lease-checkpoint-persist=false",
         "nodes always check their files, compare their states, and checkpoint leases",
     ),
-    row(Ignored, "feature-gates=", "the log gives the reason for each gate"),
     row(
         Ignored,
-        "max-concurrent-streams= grpc-keepalive-min-time= grpc-keepalive-interval= grpc-keepalive-timeout= \
-         socket-reuse-port=false socket-reuse-address=false",
+        "max-concurrent-streams= grpc-keepalive-min-time= grpc-keepalive-interval= grpc-keepalive-timeout=",
         "each connection is limited by a memory budget, pings are not limited, and a dead host is dropped after a minute",
     ),
     row(
@@ -216,7 +230,7 @@ pub(crate) fn help() -> String {
     let mut text = "Usage: paxos-etcd [FLAGS]\n\n\
         Runs a node of a replicated key-value store that serves etcd's API. It takes etcd's flags, its\n\
         variables ETCD_*, or the YAML file of --config-file. Each ignored flag is noted in the log. A\n\
-        refused one prevents startup, unless it has etcd's default value.\n"
+        refused one prevents startup, unless it has etcd's default value or is in that file.\n"
         .to_owned();
     for row in ROWS {
         text += &format!("\n{}: {}\n", format!("{:?}", row.fate).to_lowercase(), row.why);

@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 /// Stands in for the address of a member that has only a Unix socket. Nobody connects to it.
 const NO_TCP_ADDRESS: &str = "localhost:0";
 
+/// etcd's default for `--initial-cluster`.
+pub(crate) const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
+
 /// `http://host:port` or `unix://path`, or the same with TLS: `https` and `unixs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Url {
@@ -21,13 +24,17 @@ pub(crate) struct Url {
 impl Url {
     pub(crate) fn parse(flag: &str, text: &str) -> Result<Url, String> {
         let wrong = |why: &str| format!("--{flag}: {text:?} {why}");
+        if let Some((scheme @ ("unix" | "unixs"), path)) = text.trim().split_once(':') {
+            // etcd also takes `unix:/path`.
+            let path = path.strip_prefix("//").unwrap_or(path).trim_end_matches('/');
+            if path.is_empty() {
+                return Err(wrong("must end with the path of a socket"));
+            }
+            return Ok(Url { is_https: scheme == "unixs", address: NO_TCP_ADDRESS.into(), socket: Some(path.into()) });
+        }
         let (is_https, address) = match text.trim().trim_end_matches('/').split_once("://") {
             Some(("http", address)) => (false, address),
             Some(("https", address)) => (true, address),
-            Some((scheme @ ("unix" | "unixs"), path)) => {
-                let socket = Some(path.to_owned());
-                return Ok(Url { is_https: scheme == "unixs", address: NO_TCP_ADDRESS.into(), socket });
-            }
             _ => return Err(wrong("must begin with http://, https://, unix:// or unixs://")),
         };
         let address = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.into() };
@@ -35,8 +42,9 @@ impl Url {
         Ok(Url { is_https, address, socket: None })
     }
 
-    pub(crate) fn host(&self) -> &str {
-        split(&self.address).map_or("", |(host, _)| host)
+    /// The host, without the brackets of an IPv6 address.
+    pub(crate) fn bare_host(&self) -> &str {
+        split(&self.address).map_or("", |(host, _)| host).trim_matches(['[', ']'])
     }
 }
 
@@ -77,7 +85,8 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
         ("listen-client-http-urls", Audience::Clients { grpc: false, gateway, metrics: true }),
         ("listen-metrics-urls", Audience::Probes),
     ] {
-        for url in of(flags, name)? {
+        let urls = if audience == Audience::Peers { of_peer_listeners(flags)? } else { of(flags, name)? };
+        for url in urls {
             // In Go, this address stands for those of IPv6, too.
             let address =
                 url.address.strip_prefix("0.0.0.0:").map_or(url.address.clone(), |port| format!("[::]:{port}"));
@@ -88,30 +97,65 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
                 audience => audience,
             };
             let is_unix = url.socket.is_some();
-            ports.push(Port { address: url.socket.unwrap_or(address), is_unix, audience, is_plain: !url.is_https });
+            ports.push(Port {
+                address: url.socket.unwrap_or(address),
+                is_unix,
+                audience,
+                is_plain: !url.is_https,
+                is_shared: flags.is_set("socket-reuse-port"),
+            });
         }
     }
     Ok(ports)
 }
 
+/// The URLs of `--listen-peer-urls`. All peers use TLS or none does, so of a mixed list only those
+/// with the scheme of the first advertised URL remain.
+fn of_peer_listeners(flags: &Flags) -> Result<Vec<Url>, String> {
+    let mut urls = of(flags, "listen-peer-urls")?;
+    if urls.iter().any(|url| url.is_https != urls[0].is_https) {
+        let is_https = of(flags, "initial-advertise-peer-urls")?[0].is_https;
+        let unused = Vec::from_iter(urls.extract_if(.., |url| url.is_https != is_https));
+        tracing::warn!(
+            "{} in --listen-peer-urls has no effect: peers connect only with the scheme of the first advertised URL",
+            joined(&unused)
+        );
+    }
+    Ok(urls)
+}
+
+/// The hosts of `--host-whitelist`, or none if it allows all.
+pub(crate) fn allowed_http_hosts(flags: &Flags) -> Vec<String> {
+    let hosts = flags.list("host-whitelist");
+    if hosts.iter().any(|host| host == "*") { Vec::new() } else { hosts }
+}
+
 /// The members of `--initial-cluster` with their URLs, by their names.
 pub(crate) fn initial_cluster(flags: &Flags) -> Result<BTreeMap<String, Vec<Url>>, String> {
     const FLAG: &str = "initial-cluster";
-    let mut members = BTreeMap::<String, Vec<Url>>::new();
     // Sample files spell out etcd's default, which stands for this member under any name.
-    let is_default = flags.text(FLAG) == "default=http://localhost:2380" && flags.text("name") != "default";
-    for member in flags.list(FLAG).into_iter().filter(|_| !is_default) {
-        let (name, url) = member.split_once('=').ok_or_else(|| flags.wrong(FLAG, "a list of name=URL"))?;
-        members.entry(name.trim().into()).or_default().push(Url::parse(FLAG, url)?);
-    }
-    if members.iter().any(|(name, urls)| name.len().max(joined(urls).len()) > LABEL_BYTES_MAX) {
-        return Err(format!("--{FLAG}: a name, and the URLs of a member, may have {LABEL_BYTES_MAX} bytes"));
-    }
-    if members.len() > 1 && members.values().any(|urls| urls[0].socket.is_some()) {
-        return Err(format!("--{FLAG}: only a single member may have a Unix socket as its peer URL. Peers need TCP"));
-    }
+    let has_discovery = flags.given("discovery-srv").or(flags.given("discovery-token")).is_some();
+    let is_default = flags.text(FLAG) == DEFAULT_CLUSTER && (flags.text("name") != "default" || has_discovery);
+    let mut members = members_in(FLAG, if is_default { "" } else { flags.text(FLAG) })?;
     if members.is_empty() {
         members.insert(flags.text("name").into(), of(flags, "initial-advertise-peer-urls")?);
+    }
+    Ok(members)
+}
+
+/// The members in `list`, which has `name=URL` pairs between commas. Errors name `flag`.
+pub(crate) fn members_in(flag: &str, list: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
+    let mut members = BTreeMap::<String, Vec<Url>>::new();
+    for member in list.split(',').map(str::trim).filter(|member| !member.is_empty()) {
+        let (name, url) =
+            member.split_once('=').ok_or_else(|| format!("--{flag} is {list:?}, and must be a list of name=URL"))?;
+        members.entry(name.trim().into()).or_default().push(Url::parse(flag, url)?);
+    }
+    if members.iter().any(|(name, urls)| name.len().max(joined(urls).len()) > LABEL_BYTES_MAX) {
+        return Err(format!("--{flag}: a name, and the URLs of a member, may have {LABEL_BYTES_MAX} bytes"));
+    }
+    if members.len() > 1 && members.values().any(|urls| urls[0].socket.is_some()) {
+        return Err(format!("--{flag}: only a single member may have a Unix socket as its peer URL. Peers need TCP"));
     }
     Ok(members)
 }

@@ -1,18 +1,45 @@
-//! Reads etcd's configuration file. Its keys are the flags, except in two sections about TLS.
+//! Reads etcd's configuration file. Its keys are the flags, except in a few sections.
 
 use super::flags::Values;
-use super::table;
+use super::table::{self, Flag};
 use std::collections::BTreeMap;
 use yaml_rust2::{Yaml, YamlLoader};
 
-/// The flag that `key` stands for in the section for clients or for peers.
-fn flag_in(section: &str, key: &str) -> String {
-    match (section, key) {
+/// The keys whose values are maps of further keys, by their paths.
+const SECTIONS: [&str; 9] = [
+    "client-transport-security",
+    "peer-transport-security",
+    "socket-options",
+    "discovery-config",
+    "discovery-config.client",
+    "discovery-config.client.secure",
+    "discovery-config.client.auth",
+    // etcd also takes the names of its Go fields. A file has no other way to name a revocation list.
+    "clienttlsinfo",
+    "peertlsinfo",
+];
+
+/// The flag that `key` stands for in `section`, which is empty at the top of the file.
+fn flag_in(section: &str, key: &str) -> Option<Flag> {
+    let name = match (section, key) {
+        ("", _) => key.into(),
         ("client-transport-security", "allowed-cn" | "allowed-hostname") => format!("client-cert-{key}"),
         ("client-transport-security", _) => key.into(),
-        (_, "allowed-cn" | "allowed-hostname") => format!("peer-cert-{key}"),
-        _ => format!("peer-{key}"),
-    }
+        ("peer-transport-security", "allowed-cn" | "allowed-hostname") => format!("peer-cert-{key}"),
+        ("peer-transport-security", _) => format!("peer-{key}"),
+        ("socket-options", _) => format!("socket-{key}"),
+        ("clienttlsinfo", "crlfile") => "client-crl-file".into(),
+        ("peertlsinfo", "crlfile") => "peer-crl-file".into(),
+        ("discovery-config.client.auth", "username") => "discovery-user".into(),
+        ("discovery-config.client.auth", "token") => return None,
+        _ if section.starts_with("discovery-config") => format!("discovery-{key}"),
+        _ => return None,
+    };
+    table::find(&name).filter(|flag| flag.row.protects || !section.ends_with("-security"))
+}
+
+fn is_duration(flag: &str) -> bool {
+    flag.ends_with("notify-interval") || matches!(flag, "discovery-dial-timeout" | "discovery-request-timeout")
 }
 
 /// `value` as it would stand on the command line.
@@ -20,11 +47,11 @@ fn text_of(name: &str, value: &Yaml) -> Result<String, String> {
     Ok(match value {
         Yaml::Null => String::new(),
         // Go reads a number as nanoseconds.
-        Yaml::Integer(number) if name.ends_with("notify-interval") => format!("{number}ns"),
+        Yaml::Integer(number) if is_duration(name) => format!("{number}ns"),
         Yaml::Integer(number) => number.to_string(),
         Yaml::Boolean(is_true) => is_true.to_string(),
         // These are truth values in the YAML of etcd's library.
-        Yaml::String(text) if table::find(name).is_some_and(table::Flag::is_switch) => match &*text.to_lowercase() {
+        Yaml::String(text) if table::find(name).is_some_and(Flag::is_switch) => match &*text.to_lowercase() {
             "y" | "yes" | "on" => "true".into(),
             "n" | "no" | "off" => "false".into(),
             other => other.into(),
@@ -33,7 +60,7 @@ fn text_of(name: &str, value: &Yaml) -> Result<String, String> {
         Yaml::Real(text) if text.contains(['e', 'E']) => value.as_f64().map_or(text.clone(), |it| it.to_string()),
         Yaml::String(text) | Yaml::Real(text) => text.trim().into(),
         Yaml::Array(parts)
-            if name == "allowed-cn" && parts.iter().filter_map(Yaml::as_str).any(|it| it.contains(',')) =>
+            if name.ends_with("allowed-cn") && parts.iter().filter_map(Yaml::as_str).any(|it| it.contains(',')) =>
         {
             return Err("a name in allowed-cn cannot have a comma: give each name its own element".into());
         }
@@ -69,32 +96,29 @@ pub(crate) fn read(file: &str, notes: &mut Vec<String>) -> Result<Values, String
     let text = text_file::read(&paxos::typed::path(file)).map_err(|why| format!("it cannot be read: {why}"))?;
     let documents = YamlLoader::load_from_str(&text).map_err(|error| format!("it is no YAML: {error}"))?;
     let mut values = Values::new();
-    for (key, value) in entries(documents.first().unwrap_or(&Yaml::Null))? {
-        let key = key.as_str();
-        if let "client-transport-security" | "peer-transport-security" = key {
-            for (inner, value) in entries(value).map_err(|why| format!("{key}: {why}"))? {
-                let text = text_of(&inner, value)?;
-                match table::find(&flag_in(key, &inner)).filter(|flag| flag.row.protects) {
-                    _ if !is_given(&inner, value, &text) => {}
-                    Some(flag) => drop(values.insert(flag.name, text)),
-                    None if inner == "skip-client-san-verification" => {
-                        notes.push(format!("{inner} in {key} has no effect: a client's address is never checked"));
-                    }
-                    None => return Err(format!("{key} has the unknown key {inner:?}")),
-                }
+    read_section("", documents.first().unwrap_or(&Yaml::Null), &mut values, notes)?;
+    Ok(values)
+}
+
+/// Adds the flags of `map`, which is at the path `section`, to `values`.
+fn read_section(section: &str, map: &Yaml, values: &mut Values, notes: &mut Vec<String>) -> Result<(), String> {
+    let in_section = |why| if section.is_empty() { why } else { format!("{section}: {why}") };
+    for (key, value) in entries(map).map_err(in_section)? {
+        let path = if section.is_empty() { key.clone() } else { format!("{section}.{key}") };
+        if SECTIONS.contains(&&*path) {
+            read_section(&path, value, values, notes)?;
+        } else if let Some(flag) = flag_in(section, &key) {
+            let text = text_of(flag.name, value)?;
+            // etcd reads the options of a section only there, so they win over keys at the top.
+            let is_overridden = section.is_empty() && values.contains_key(flag.name);
+            if is_given(&key, value, &text) && !is_overridden {
+                values.insert(flag.name, text);
             }
-        } else if let Some(flag) = table::find(key) {
-            let text = text_of(key, value)?;
-            if is_given(key, value, &text) {
-                // etcd reads the options for TLS only in their sections, so those win.
-                values.entry(flag.name).or_insert(text);
-            }
-        } else if ["discovery-config", "security", "tlsinfo", "hostwhitelist"].iter().any(|it| key.contains(it)) {
-            // etcd also takes the names of its Go fields, such as `ClientTLSInfo`, as keys.
-            return Err(format!("the key {key:?} is not supported"));
+        } else if path == "client-transport-security.skip-client-san-verification" {
+            notes.push(format!("{key} in {section} has no effect: a client's address is never checked"));
         } else {
-            notes.push(format!("the key {key:?} of {file} is none of etcd's flags, and is ignored"));
+            notes.push(format!("the key {path:?} of the configuration file is unknown, and has no effect"));
         }
     }
-    Ok(values)
+    Ok(())
 }

@@ -133,6 +133,11 @@ impl Cluster {
         assert!(line.contains("serves"), "node {node} says {line:?}");
     }
 
+    /// Like [`Cluster::start_as`], but does not wait until the node serves.
+    pub fn spawn_as(&mut self, node: usize, command: &mut Command) {
+        self.launcher.start(node, command, Stdio::null()).expect("the node is built");
+    }
+
     /// The command that starts a node.
     pub fn command(&self, node: usize) -> Command {
         let mut command = Command::new(program("node"));

@@ -7,20 +7,20 @@ use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
 
-const TLS: &str = "--cert-file=own.pem --key-file=own.pem --trusted-ca-file=ca.pem";
+pub(super) const TLS: &str = "--cert-file=own.pem --key-file=own.pem --trusted-ca-file=ca.pem";
 const ROOT: &str = r#"{"name": "root", "password": "secret", "user": "root", "role": "root"}"#;
 
 /// A member with a CA, whose directory has each certificate with its key as `NAME.pem`.
-struct Member {
-    cluster: Cluster,
+pub(super) struct Member {
+    pub(super) cluster: Cluster,
     ca: Issuer<'static, KeyPair>,
-    url: String,
+    pub(super) url: String,
     peer: String,
     runs: bool,
 }
 
 /// A self-signed certificate, as a signer and as text.
-fn authority(name: &str, change: impl Fn(&mut CertificateParams)) -> (Issuer<'static, KeyPair>, String) {
+pub(super) fn authority(name: &str, change: impl Fn(&mut CertificateParams)) -> (Issuer<'static, KeyPair>, String) {
     let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -30,7 +30,7 @@ fn authority(name: &str, change: impl Fn(&mut CertificateParams)) -> (Issuer<'st
 }
 
 impl Member {
-    fn new(clients: &str, peers: &str) -> Member {
+    pub(super) fn new(clients: &str, peers: &str) -> Member {
         let (mut cluster, (ca, pem)) = (Cluster::new(1, &[]), authority("ca", |_| ()));
         let (url, peer) = (format!("{clients}://{}", cluster.stores[0]), format!("{peers}://{}", cluster.address()));
         let member = Member { cluster, ca, url, peer, runs: false };
@@ -74,7 +74,7 @@ impl Member {
         ]
     }
 
-    fn serve(&mut self, flags: &str) {
+    pub(super) fn serve(&mut self, flags: &str) {
         self.restart(flags);
         until("the member to be ready", || (self.get("own", "/readyz") == "ok\n").then_some(()));
     }
@@ -94,11 +94,11 @@ impl Member {
         self.curl(who, &format!("{}{path}", self.url), &[])
     }
 
-    fn post(&self, who: &str, path: &str, body: &str) -> String {
+    pub(super) fn post(&self, who: &str, path: &str, body: &str) -> String {
         self.curl(who, &format!("{}/v3/{path}", self.url), &["-d", body])
     }
 
-    fn enable_auth(&self) {
+    pub(super) fn enable_auth(&self) {
         for path in ["auth/user/add", "auth/user/grant", "auth/enable"] {
             assert!(self.post("own", path, ROOT).contains("header"));
         }
@@ -181,6 +181,59 @@ fn a_port_serves_keys_only_by_the_protocols_that_etcd_has_there() {
     assert_eq!(member.ways("own", &member.url), GRPC);
     member.serve_file("host-whitelist: ''\nenable-grpc-gateway:");
     assert_eq!(member.ways("own", &member.url), [true; 3]);
+}
+
+#[test]
+fn a_request_without_tls_must_name_a_host_of_the_whitelist() {
+    let mut member = Member::new("http", "http");
+    member.serve("--host-whitelist=127.0.0.1,Shop.test,::1");
+    let url = format!("{}/v3/kv/range", member.url);
+    let answer = |host: &str| member.curl("own", &url, &[&format!("-Hhost: {host}"), "-d", r#"{"key": "aw=="}"#]);
+    for host in ["shop.test", "shop.test:2379", "[::1]:2379"] {
+        assert!(answer(host).contains("revision"), "{host}");
+    }
+    for host in ["other.test", "shop.test.other.test:2379"] {
+        assert!(answer(host).contains("--host-whitelist"), "{host}");
+    }
+    member.serve("--host-whitelist=localhost,*");
+    assert_eq!(member.ways("own", &member.url), [true; 3]);
+}
+
+#[test]
+fn a_file_that_starts_etcd_starts_and_the_log_names_what_has_no_effect() {
+    let mut member = Member::new("http", "http");
+    member.serve_file(
+        "client-transport-security: {client-cert-auth: true, colour: blue}\n\
+         peer-transport-security: {trusted-ca-file: ca.pem}\n\
+         cors: http://shop.test\nproxy: 'on'\nwal-dir: wal\nmax-txn-ops: 0\n\
+         feature-gates: SetMemberLocalAddr=true",
+    );
+    for words in [
+        "--client-cert-auth has no effect",
+        "client-transport-security.colour",
+        "--peer-trusted-ca-file has no effect",
+        "--cors is ignored",
+        "--proxy has no effect",
+        "--wal-dir has no effect",
+        "--max-txn-ops=0 has no effect",
+        "has no IP address other than a loopback address",
+    ] {
+        member.until_logged(words);
+    }
+}
+
+#[test]
+fn a_port_is_shared_only_with_the_socket_option() {
+    let mut member = Member::new("http", "http");
+    let can_share = |member: &Member| {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.set_reuseport(true).unwrap();
+        socket.bind(member.cluster.stores[0].parse().unwrap()).is_ok()
+    };
+    member.serve("");
+    assert!(!can_share(&member));
+    member.serve_file("socket-options: {reuse-port: true}");
+    assert!(can_share(&member));
 }
 
 #[test]

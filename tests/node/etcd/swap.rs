@@ -38,7 +38,7 @@ impl Members {
         ]
     }
 
-    fn etcd(&self) -> Command {
+    pub(super) fn etcd(&self) -> Command {
         let mut command = Command::new(program("paxos-etcd"));
         command.current_dir(self.cluster.directory.path()).stdin(Stdio::null());
         command
@@ -408,7 +408,7 @@ fn a_flag_that_would_not_protect_ends_the_start() {
     for (flags, why) in [
         ("--client-cert-auth", "has no effect"),
         ("--peer-trusted-ca-file=ca.pem", "has no effect"),
-        ("--cors=http://localhost", "is refused"),
+        ("--proxy=on", "is refused"),
         ("--client-cert-auth=", "must be true or false"),
         ("--enable-grpc-gateway=", "must be true or false"),
         ("--config-file=empty.yaml --client-cert-auth", "would be ignored"),

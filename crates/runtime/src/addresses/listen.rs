@@ -110,6 +110,8 @@ struct ListenAddress {
     /// Whether it is also the address that others are told.
     is_told: bool,
     addresses: Vec<SocketAddr>,
+    /// See [`Port::is_shared`].
+    is_shared: bool,
 }
 
 impl ListenAddress {
@@ -125,7 +127,7 @@ impl ListenAddress {
 
     async fn of(field: String, text: String, is_told: bool) -> Result<ListenAddress, Fault> {
         match all_addresses(text.clone()).await {
-            Ok(addresses) => Ok(ListenAddress { field, text, is_told, addresses }),
+            Ok(addresses) => Ok(ListenAddress { field, text, is_told, addresses, is_shared: false }),
             Err(error) if is_ip_address(&text) => {
                 Err(Fault::Final(format!("{field}: cannot listen on {text}: {error}")))
             }
@@ -168,6 +170,7 @@ async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, Fault> {
     }
     for port in ports.iter().filter(|port| !port.is_unix) {
         let mut listen = ListenAddress::of(port.address.clone(), port.address.clone(), false).await?;
+        listen.is_shared = port.is_shared;
         // `localhost` and `127.0.0.1` may both be listed.
         listen.addresses.retain(|address| !taken.contains(&(*address, port.audience, port.is_plain)));
         taken.extend(listen.addresses.iter().map(|address| (*address, port.audience, port.is_plain)));
@@ -244,7 +247,7 @@ fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Li
     let mut port = addresses.first().map_or(0, SocketAddr::port);
     for mut at in addresses {
         at.set_port(port);
-        match bind(at, datagrams) {
+        match bind(at, datagrams, listen.is_shared) {
             Ok((listener, datagrams)) => {
                 port = listener.local_addr().map_err(|error| Fault::Final(why(at, error)))?.port();
                 listeners.push(listener);
@@ -267,7 +270,7 @@ fn is_missing(error: &io::Error) -> bool {
 }
 
 /// Listens for connections at one address, and also for `datagrams` if they are wanted.
-fn bind(at: SocketAddr, datagrams: bool) -> io::Result<(TcpListener, Option<UdpSocket>)> {
+fn bind(at: SocketAddr, datagrams: bool, is_shared: bool) -> io::Result<(TcpListener, Option<UdpSocket>)> {
     let socket = |at: SocketAddr, kind| {
         let socket = Socket::new(Domain::for_address(at), kind, None)?;
         if at.is_ipv6() {
@@ -276,6 +279,9 @@ fn bind(at: SocketAddr, datagrams: bool) -> io::Result<(TcpListener, Option<UdpS
         }
         // A node that starts again gets its port although old connections still linger there.
         socket.set_reuse_address(kind == Type::STREAM)?;
+        if is_shared {
+            socket.set_reuse_port(true)?;
+        }
         socket.set_nonblocking(true)?;
         socket.bind(&at.into())?;
         Ok::<_, io::Error>(socket)

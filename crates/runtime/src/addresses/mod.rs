@@ -1,8 +1,9 @@
-//! Name resolution and listening. A name may resolve to several addresses or none, and its
-//! addresses may change.
+//! Name resolution, listening and connecting. A name may resolve to several addresses or none, and
+//! its addresses may change.
 //!
 //! [`crate::transport`] chooses which of a peer's addresses to connect to.
 
+mod connect;
 mod listen;
 mod listeners;
 mod names;
@@ -11,6 +12,7 @@ mod own_host;
 pub mod sockets;
 mod unix;
 
+pub(crate) use connect::{connect, connect_by_name};
 pub use listen::NodeSockets;
 #[doc(hidden)]
 pub use listeners::ClientStream;

@@ -24,6 +24,7 @@ use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -130,6 +131,8 @@ pub struct Pins {
     pub roster: Roster,
     /// How connections are encrypted, if they are.
     pub(crate) tls: Option<Arc<Tls>>,
+    /// See [`Serving::peer_source`](crate::options::Serving::peer_source).
+    pub(crate) source: Option<IpAddr>,
     /// See [`View::is_restored`].
     pub(crate) is_restored: bool,
     /// Read-locked by each handshake that must end before this node stops listening.
@@ -199,6 +202,7 @@ impl Pins {
             arrivals: Arrivals::default(),
             roster: Roster::default(),
             tls: None,
+            source: None,
             is_restored: false,
             first_calls: Default::default(),
         })

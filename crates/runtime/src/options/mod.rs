@@ -16,7 +16,9 @@ mod transport;
 
 pub use address::{check as check_address, check_advertised, split};
 pub use node::{Listen, NodeConfig};
-pub use serving::{Audience, CertificateLogin, OwnLimits, PasswordLogin, Port, Seed, Serving, TlsRules};
+pub use serving::{
+    Audience, CertificateFiles, CertificateLogin, OwnLimits, PasswordLogin, Port, Seed, Serving, TlsRules,
+};
 pub use tls::{TlsMode, TlsOptions};
 pub use transport::Kind;
 

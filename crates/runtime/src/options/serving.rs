@@ -3,6 +3,7 @@
 use super::{Options, TlsMode, TlsOptions};
 use crate::memory::connections::ConnectionLimit;
 use paxos_model::mvcc::{Kept, Label, LoginLifetime, PasswordHash, RequestLimits, RevisionJump};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 /// How a node serves, beyond its configuration file.
@@ -29,6 +30,10 @@ pub struct Serving {
     pub seed: Option<Seed>,
     /// Where it listens. If there are none, its own options say so.
     pub ports: Vec<Port>,
+    /// The address of this host from which it connects to peers, if not the routing table's choice.
+    pub peer_source: Option<IpAddr>,
+    /// The hosts that an HTTP request without TLS may name in its `Host` header. Empty allows all.
+    pub allowed_http_hosts: Vec<String>,
     /// The rules for the certificates of [`Options::tls`].
     pub tls: TlsRules,
     /// The certificates for peers, if they are not those of [`Options::tls`].
@@ -108,6 +113,8 @@ pub struct Port {
     pub audience: Audience,
     /// Whether clients connect without TLS there, whatever [`Options::tls`] says.
     pub is_plain: bool,
+    /// Whether other sockets may listen at the same address (`SO_REUSEPORT`).
+    pub is_shared: bool,
 }
 
 /// Whom a port serves.
@@ -175,6 +182,19 @@ pub struct TlsRules {
     pub lacks_tls13: bool,
     /// Whether other nodes are asked without TLS at their addresses for clients.
     pub asks_in_plain: bool,
+    /// The certificate that the node presents when it connects to others, if it has a separate one.
+    pub outgoing: Option<CertificateFiles>,
+    /// Whether the trusted CAs are the system's. The node does not warn when one of those expires.
+    pub has_system_cas: bool,
+}
+
+/// The files of a certificate and of its private key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateFiles {
+    /// The certificate, followed by its intermediate CAs.
+    pub certificate: PathBuf,
+    /// Its private key.
+    pub key: PathBuf,
 }
 
 /// The limits that a node has in place of the cluster's settings.

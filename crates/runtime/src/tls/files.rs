@@ -1,7 +1,8 @@
 //! Reads certificates, keys and revocation lists, and says in words what is wrong with them.
 
 use super::revocation::List;
-use crate::options::TlsOptions;
+use crate::options::{TlsOptions, TlsRules};
+use paxos_certificates::check_pair;
 use paxos_certificates::pem::{self, Part, certificates, key, read_pem};
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;
@@ -9,6 +10,24 @@ use std::path::{Path, PathBuf};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 const LIST_BYTES_MAX: u64 = 4 << 20;
+
+/// The options that name a certificate and its private key.
+#[derive(Clone, Copy)]
+pub(super) struct PairOptions {
+    pub(super) certificate: &'static str,
+    pub(super) key: &'static str,
+}
+
+/// The certificate that the node presents when others connect to it.
+pub(super) const INCOMING: PairOptions = PairOptions { certificate: "certificate", key: "key" };
+/// See [`TlsRules::outgoing`].
+pub(super) const OUTGOING: PairOptions = PairOptions { certificate: "client_certificate", key: "client_key" };
+
+/// A certificate chain, and the private key of its first certificate.
+pub(super) struct Pair {
+    pub(super) chain: Vec<CertificateDer<'static>>,
+    pub(super) key: PrivateKeyDer<'static>,
+}
 
 #[derive(Clone, PartialEq, Eq)]
 struct File {
@@ -36,9 +55,11 @@ pub(super) fn lists_now(path: &Path) -> Vec<List> {
 
 impl Texts {
     /// Reads each file once. A pipe has its text only once, so that stays as it was `before`.
-    pub(super) fn read(options: &TlsOptions, before: Option<&Texts>) -> Result<Texts, String> {
+    pub(super) fn read(options: &TlsOptions, rules: &TlsRules, before: Option<&Texts>) -> Result<Texts, String> {
         let mut texts = Texts::default();
-        for (option, path) in options.files() {
+        let outgoing =
+            rules.outgoing.iter().flat_map(|it| [(OUTGOING.certificate, &*it.certificate), (OUTGOING.key, &*it.key)]);
+        for (option, path) in options.files().chain(outgoing) {
             let pipe = before.and_then(|before| before.0.get(option)).filter(|file| file.is_pipe);
             let file = match pipe.or_else(|| texts.0.values().find(|file| file.path == path)) {
                 Some(file) => file.clone(),
@@ -78,13 +99,22 @@ impl Texts {
         self.text(option)?.map_or(Ok(Vec::new()), |text| certificates(&text)).map_err(|why| self.wrong(option, why))
     }
 
-    pub(super) fn key(&self) -> Result<PrivateKeyDer<'static>, String> {
-        key(self.key_text()).map_err(|why| self.wrong("key", why))
+    /// The chain and the key in the files of these options. They may not belong together.
+    pub(super) fn pair(&self, options: PairOptions) -> Result<Pair, String> {
+        let chain = self.certificates(options.certificate)?;
+        let key = key(self.key_text(options)).map_err(|why| self.wrong(options.key, why))?;
+        Ok(Pair { chain, key })
+    }
+
+    /// Fails unless the key of `pair`, which these options name, belongs to its certificate.
+    pub(super) fn check_pair(&self, pair: &Pair, options: PairOptions) -> Result<(), String> {
+        check_pair(&pair.chain, self.path(options.certificate), pair.key.clone_key())
+            .map_err(|(part, why)| self.wrong(if part == "key" { options.key } else { options.certificate }, why))
     }
 
     /// The text of the file with the private key.
-    pub(super) fn key_text(&self) -> &str {
-        self.0.get("key").map_or("", |file| &file.text)
+    pub(super) fn key_text(&self, options: PairOptions) -> &str {
+        self.0.get(options.key).map_or("", |file| &file.text)
     }
 
     pub(super) fn revocation_lists(&self) -> Result<Vec<List>, String> {

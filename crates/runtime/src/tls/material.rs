@@ -1,13 +1,13 @@
 //! A node's TLS material: its certificate, its key and the CAs that it trusts. All parts come from
 //! one read of the files, so they are consistent.
 
-use super::files::Texts;
+use super::files::{INCOMING, OUTGOING, Pair, Texts};
 use super::names::{self, Content};
 use super::revocation::{Revoked, UnlessRevoked};
 use super::rules;
 use crate::options::{TlsMode, TlsOptions, TlsRules};
 use paxos_certificates::tls_errors::of_refused;
-use paxos_certificates::{check_pair, provider, root_store};
+use paxos_certificates::{provider, root_store};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -50,6 +50,8 @@ pub(crate) type Chain = [CertificateDer<'static>];
 
 pub(crate) struct Material {
     chain: Vec<CertificateDer<'static>>,
+    /// The chain that it presents when it connects, if that is another one.
+    outgoing_chain: Option<Vec<CertificateDer<'static>>>,
     /// The CAs for nodes and for clients.
     pub(super) roots: Vec<CertificateDer<'static>>,
     /// For connections that peers make.
@@ -89,17 +91,28 @@ pub(super) fn client_verifier(
 impl Material {
     /// Makes everything from the files of `node`. An error begins with the option that is wrong.
     pub(super) fn new(options: &TlsOptions, texts: &Texts, node: &Node) -> Result<Material, String> {
-        let (chain, key) = (texts.certificates("certificate")?, texts.key()?);
+        let incoming = texts.pair(INCOMING)?;
+        let outgoing_options = if node.rules.outgoing.is_some() { OUTGOING } else { INCOMING };
+        let outgoing = texts.pair(outgoing_options)?;
+        let outgoing_chain = node.rules.outgoing.is_some().then(|| outgoing.chain.clone());
         let (roots, client_roots) = (texts.certificates("ca")?, texts.certificates("client_ca")?);
         let mut certificates = Vec::new();
-        for (option, all) in [("certificate", &chain), ("ca", &roots), ("client_ca", &client_roots)] {
+        let mut monitored = vec![(INCOMING.certificate, &incoming.chain)];
+        monitored.extend(outgoing_chain.iter().map(|chain| (OUTGOING.certificate, chain)));
+        if !node.rules.has_system_cas {
+            monitored.extend([("ca", &roots), ("client_ca", &client_roots)]);
+        }
+        for (option, all) in monitored {
             for certificate in all {
                 let content = Content::of(certificate).map_err(|why| texts.wrong(option, why))?;
                 certificates.push((option, texts.path(option).to_owned(), content));
             }
         }
-        check_pair(&chain, texts.path("certificate"), key.clone_key())
-            .map_err(|(option, why)| texts.wrong(option, why))?;
+        texts.check_pair(&incoming, INCOMING)?;
+        if outgoing_chain.is_some() {
+            texts.check_pair(&outgoing, OUTGOING)?;
+        }
+        let Pair { chain, key } = incoming;
         let revoked = Revoked::new(texts.revocation_lists()?, roots.iter().chain(&client_roots).chain(&chain[1..]));
         let revoked = Arc::new(revoked.map_err(|why| texts.wrong("revoked", why))?);
         let peers_verifier = client_verifier(&roots, &revoked, true).map_err(|why| texts.wrong("ca", why))?;
@@ -142,7 +155,8 @@ impl Material {
             let verifier = builder.build().map_err(|error| texts.wrong("ca", error.to_string()))?;
             let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
             let config = config.map_err(|error| error.to_string())?.with_webpki_verifier(verifier.clone());
-            let mut config = config.with_client_auth_cert(chain.clone(), key.clone_key()).map_err(wrong_key)?;
+            let config = config.with_client_auth_cert(outgoing.chain.clone(), outgoing.key.clone_key());
+            let mut config = config.map_err(|error| texts.wrong(outgoing_options.certificate, of_refused(&error)))?;
             config.resumption = Resumption::disabled();
             Some((config, verifier))
         };
@@ -156,8 +170,9 @@ impl Material {
             verifies_nobody,
             of_clients: Arc::new(of_clients),
             #[cfg(feature = "server")]
-            questions: super::agent::of_node(&roots, &chain, texts.key_text())?,
+            questions: super::agent::of_node(&roots, &outgoing.chain, texts.key_text(outgoing_options))?,
             chain,
+            outgoing_chain,
             certificates,
         };
         if options.peers != TlsMode::Off && !node.rules.starts_untrusted {
@@ -168,12 +183,15 @@ impl Material {
 
     /// Checks that peers will believe this node.
     pub(super) fn check_own(&self, node: &Node) -> Result<(), String> {
-        let wrong = |why: String| {
-            let path = self.certificates.iter().find(|(option, ..)| *option == "certificate").map(|(_, path, _)| path);
-            format!("certificate: {}: {why}", path.map(|path| path.display().to_string()).unwrap_or_default())
+        let wrong = |option: &str, why: String| {
+            let path = self.certificates.iter().find(|(other, ..)| *other == option).map(|(_, path, _)| path);
+            format!("{option}: {}: {why}", path.map(|path| path.display().to_string()).unwrap_or_default())
         };
-        self.check_server(&self.chain, &node.names()).map_err(wrong)?;
-        self.check_peer(&self.chain).map_err(wrong)
+        self.check_server(&self.chain, &node.names()).map_err(|why| wrong(INCOMING.certificate, why))?;
+        match &self.outgoing_chain {
+            Some(chain) => self.check_peer(chain).map_err(|why| wrong(OUTGOING.certificate, why)),
+            None => self.check_peer(&self.chain).map_err(|why| wrong(INCOMING.certificate, why)),
+        }
     }
 
     /// Fails if the node's own certificate is not valid at `now`, whoever has signed it.

@@ -139,7 +139,7 @@ impl Tls {
     pub(crate) fn open(options: &TlsOptions, node: Node) -> Result<Tls, String> {
         let options = options.of_node(node.number);
         let wrong = |why| format!("tls.{why}");
-        let texts = Texts::read(&options, None).map_err(wrong)?;
+        let texts = Texts::read(&options, &node.rules, None).map_err(wrong)?;
         let present = Material::new(&options, &texts, &node).map_err(wrong)?;
         if let Some(Err(why)) = node.rules.starts_untrusted.then(|| present.check_own(&node)) {
             log_throttle::warn("peers will refuse this member, so it can only serve alone", "own certificate", why);
@@ -184,13 +184,13 @@ impl Tls {
 
     /// Whether these certificates belong to peer `number`, whose address has this `host`.
     pub(crate) fn is_node(&self, chain: &Chain, number: u64, host: Option<&str>) -> bool {
-        self.rules().takes_any_host
+        rules::stands_for_any_host(self.rules(), chain)
             || chain.first().is_some_and(|certificate| material::has_name(certificate, &self.names_of(number, host)))
     }
 
     /// Whether these certificates belong to a peer at `host`.
     pub(crate) fn has_host(&self, chain: &Chain, host: &str) -> bool {
-        self.rules().takes_any_host || rules::has_host(chain, host)
+        rules::stands_for_any_host(self.rules(), chain) || rules::has_host(chain, host)
     }
 
     /// Applies the [`TlsRules`] to the certificates with which a caller has passed the handshake.
@@ -280,7 +280,7 @@ impl Tls {
     /// If `tells` is set, logs the result even if nothing changed.
     fn look(&self, tells: bool) {
         let mut seen = self.seen.lock();
-        let texts = match Texts::read(&self.options, Some(&seen)) {
+        let texts = match Texts::read(&self.options, self.rules(), Some(&seen)) {
             Ok(texts) => {
                 if self.unreadable.lock().take().is_some() {
                     tracing::info!("the certificates can be read again");

@@ -39,6 +39,17 @@ pub(super) fn has_host(chain: &Chain, host: &str) -> bool {
     chain.first().zip(name.ok()).is_some_and(|(certificate, name)| has_name(certificate, &[name]))
 }
 
+/// Whether a peer that connects with this certificate, which was verified before, may be at any host.
+pub(super) fn stands_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
+    // Separate client certificates often name no host, and etcd accepts those. In a cluster without
+    // such certificates, one without a host is more likely a user's.
+    let names_no_host = || {
+        let content = chain.first().and_then(|certificate| Content::of(certificate).ok());
+        content.is_some_and(|content| content.names.is_empty() && content.addresses.is_empty())
+    };
+    rules.takes_any_host || rules.outgoing.is_some() && names_no_host()
+}
+
 /// Refuses a certificate that has none of the allowed names or hosts.
 pub(super) fn check_names(rules: &TlsRules, chain: &Chain) -> Result<(), String> {
     let TlsRules { allowed_names, allowed_hosts, .. } = rules;

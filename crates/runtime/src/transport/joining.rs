@@ -2,7 +2,7 @@
 //!
 //! The question takes the place of a handshake. [`paxos_model::identity::Vacancy`] is the answer.
 
-use crate::addresses::Listeners;
+use crate::addresses::{Listeners, connect_by_name};
 use crate::identity::address_book::AddressBook;
 use crate::identity::pins::Pins;
 use crate::options::{Options, split};
@@ -84,8 +84,8 @@ fn peer_tls(config: &Options, own: &str) -> Result<Option<Tls>, String> {
     config.serving.peer_tls.clone().map(|(options, rules)| tls::open(config, (&options, rules), 0, own)).transpose()
 }
 
-async fn ask(member: &str, question: Question, tls: Option<&Tls>) -> Result<Answer, String> {
-    let stream = TcpStream::connect(member).await.map_err(|error| error.to_string())?;
+async fn ask(member: &str, question: Question, tls: Option<&Tls>, config: &Options) -> Result<Answer, String> {
+    let stream = connect_by_name(member, config.serving.peer_source).await.map_err(|error| error.to_string())?;
     ask_on(stream, member, question, tls).await
 }
 
@@ -120,7 +120,7 @@ pub async fn find_place(
     loop {
         let asked_at = Instant::now();
         let asked = questions.iter().map(async |(member, own)| {
-            timeout(answer_time, ask(member, (own.to_string(), founder), tls.as_ref())).await
+            timeout(answer_time, ask(member, (own.to_string(), founder), tls.as_ref(), config)).await
         });
         let (mut said, mut answers) = (Vec::new(), Vec::new());
         for ((member, own), answer) in questions.iter().zip(join_all(asked).await) {
@@ -183,14 +183,15 @@ pub async fn find_founder(
     }
     let tls = peer_tls(config, own)?;
     let until_found = async |other: &String| {
-        while !ask(other, (own.into(), (0, 0)), tls.as_ref()).await.is_ok_and(|it| it.cluster == config.cluster) {
+        while !ask(other, (own.into(), (0, 0)), tls.as_ref(), config).await.is_ok_and(|it| it.cluster == config.cluster)
+        {
             sleep(PAUSE).await;
         }
         other.clone()
     };
     // On a slow link, a founder that accepts the connection in time answers much later.
     let ask_once = async |other: &String| {
-        let stream = timeout(FOUNDERS_TIME, TcpStream::connect(other)).await.ok()?.ok()?;
+        let stream = timeout(FOUNDERS_TIME, connect_by_name(other, config.serving.peer_source)).await.ok()?.ok()?;
         let answer = timeout(2 * ANSWER_TIME, ask_on(stream, other, (own.into(), (0, 0)), tls.as_ref())).await;
         (answer.ok()?.ok()?.cluster == config.cluster).then(|| other.clone())
     };
@@ -235,8 +236,8 @@ pub async fn is_new_to_all(
     let tls = peer_tls(config, own)?;
     let is_new_to = async |member: &String| {
         // Only a member of a cluster knows a node at its own address.
-        let of_itself = ask(member, (member.clone(), (0, 0)), tls.as_ref()).await?.vacancy;
-        Ok(match ask(member, (own.into(), founder), tls.as_ref()).await?.vacancy {
+        let of_itself = ask(member, (member.clone(), (0, 0)), tls.as_ref(), config).await?.vacancy;
+        Ok(match ask(member, (own.into(), founder), tls.as_ref(), config).await?.vacancy {
             // The others were quicker, and are waiting for this node.
             Vacancy::Unmet { .. } => true,
             Vacancy::Unknown => of_itself == Vacancy::Unknown,

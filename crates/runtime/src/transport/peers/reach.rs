@@ -1,6 +1,6 @@
 //! Finds an address at which a peer answers, and introduces this node there.
 
-use crate::addresses::Name;
+use crate::addresses::{Name, connect};
 use crate::identity::address_book::AddressBook;
 use crate::identity::explanation;
 use crate::identity::handshake::Handshake;
@@ -125,7 +125,7 @@ pub(crate) async fn reach(
     let (mut failed, mut late) = (Vec::new(), false);
     for at in addresses {
         let introduced = async |encrypts| {
-            let connected = timeout(connect_time, TcpStream::connect(at)).await?;
+            let connected = timeout(connect_time, connect(at, pins.source)).await?;
             let _awaited = listens.then(|| pins.first_calls.try_read());
             Ok::<_, Elapsed>(match connected {
                 Ok(stream) => timeout(patience, introduce(stream, encrypts, call, book, pins)).await?,

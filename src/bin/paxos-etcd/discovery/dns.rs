@@ -1,0 +1,104 @@
+//! Looks up SRV records at the name servers of `/etc/resolv.conf`. The C library's portable
+//! functions resolve only addresses.
+
+use resolv_conf::Config;
+use simple_dns::rdata::RData;
+use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::time::timeout;
+
+const DNS_PORT: u16 = 53;
+
+/// The `host:port` of each SRV record of `name`. Fails if there is none.
+pub(super) async fn srv_targets(name: &str) -> Result<Vec<String>, String> {
+    // As for the C library, a missing file or a wrong line leaves the defaults in force.
+    let (config, _) = Config::parse_with_errors(&std::fs::read("/etc/resolv.conf").unwrap_or_default());
+    for candidate in with_search_domains(name, &config) {
+        let targets = ask_servers(&candidate, &config).await?;
+        if !targets.is_empty() {
+            return Ok(targets);
+        }
+    }
+    Err(format!("{name} has no SRV records"))
+}
+
+/// The complete names that `name` may stand for, in the order in which they are tried.
+fn with_search_domains(name: &str, config: &Config) -> Vec<String> {
+    if let Some(absolute) = name.strip_suffix('.') {
+        return vec![absolute.into()];
+    }
+    let domains = config.get_last_search_or_domain().map(|domain| domain.trim_end_matches('.'));
+    let mut names = Vec::from_iter(domains.filter(|it| !it.is_empty()).map(|domain| format!("{name}.{domain}")));
+    let is_tried_first = name.matches('.').count() >= config.ndots as usize;
+    names.insert(if is_tried_first { 0 } else { names.len() }, name.into());
+    names
+}
+
+/// The targets in the first answer of any server. They are empty if `name` does not exist.
+async fn ask_servers(name: &str, config: &Config) -> Result<Vec<String>, String> {
+    let mut query = Packet::new_query(rand::random());
+    query.set_flags(PacketFlag::RECURSION_DESIRED);
+    let parsed_name = Name::new(name).map_err(|_| format!("{name:?} is not a valid domain name"))?;
+    query.questions.push(Question::new(parsed_name, TYPE::SRV.into(), CLASS::IN.into(), false));
+
+    let time_limit = Duration::from_secs(config.timeout.max(1).into());
+    let mut failure = String::new();
+    for _ in 0..config.attempts.max(1) {
+        for server in config.get_nameservers_or_local() {
+            let server = SocketAddr::new(server.into(), DNS_PORT);
+            failure = match timeout(time_limit, ask(server, &query)).await {
+                Ok(Ok(targets)) => return Ok(targets),
+                Ok(Err(error)) => format!("name server {server}: {error}"),
+                Err(_) => format!("name server {server} does not answer"),
+            };
+        }
+    }
+    Err(format!("cannot look up {name}: {failure}"))
+}
+
+async fn ask(server: SocketAddr, query: &Packet<'_>) -> io::Result<Vec<String>> {
+    let request = query.build_bytes_vec().map_err(io::Error::other)?;
+    let mut response = exchange_by_udp(server, &request).await?;
+    // A datagram holds only a few records, and a part of the list would form another cluster. A
+    // server may also cut it within a record.
+    if !Packet::parse(&response).is_ok_and(|answer| !answer.has_flags(PacketFlag::TRUNCATION)) {
+        response = exchange_by_tcp(server, &request).await?;
+    }
+    let answer = Packet::parse(&response).map_err(io::Error::other)?;
+    if !matches!(answer.rcode(), RCODE::NoError | RCODE::NameError) {
+        return Err(io::Error::other(format!("it answers with the error {:?}", answer.rcode())));
+    }
+    let targets = answer.answers.iter().filter_map(|record| match &record.rdata {
+        // Servers may change the case of a name from one answer to the next.
+        RData::SRV(srv) => Some(format!("{}:{}", srv.target.to_string().to_ascii_lowercase(), srv.port)),
+        _ => None,
+    });
+    Ok(targets.collect())
+}
+
+async fn exchange_by_udp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
+    let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    socket.connect(server).await?;
+    socket.send(request).await?;
+    let mut buffer = vec![0; u16::MAX.into()];
+    loop {
+        let length = socket.recv(&mut buffer).await?;
+        // A response begins with the two bytes of its query's ID.
+        if buffer[..length].starts_with(&request[..2]) {
+            return Ok(buffer[..length].to_vec());
+        }
+    }
+}
+
+async fn exchange_by_tcp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect(server).await?;
+    stream.write_all(&[&(request.len() as u16).to_be_bytes(), request].concat()).await?;
+    let mut response = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut response).await?;
+    Ok(response)
+}

@@ -1,0 +1,242 @@
+//! A small gRPC client for the four calls that discovery makes. It does not use the JSON gateway,
+//! which may be off, and which in etcd refuses most client certificates.
+
+use super::messages::{
+    AuthenticateRequest, AuthenticateResponse, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest,
+    WatchRequest,
+};
+use super::tls::Connector;
+use crate::flags::Flags;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use h2::client::SendRequest;
+use h2::{RecvStream, SendStream};
+use hyper::http::{HeaderMap, Request};
+use paxos::typed::go_duration;
+use paxos_runtime::options::check_address;
+use percent_encoding::percent_decode;
+use prost::Message;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// A message follows one byte that says whether it is compressed, and four with its length.
+const PREFIX_BYTES: usize = 5;
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// The gRPC codes that another attempt would get again: INVALID_ARGUMENT, which etcd gives for a
+/// wrong password, PERMISSION_DENIED and UNIMPLEMENTED.
+const PERMANENT_CODES: [&str; 3] = ["3", "7", "12"];
+/// How long a watch may be silent before the keys are read again, which detects a dead connection.
+const WATCH_TIME: Duration = Duration::from_secs(10);
+
+pub(super) enum Failure {
+    /// Another attempt, or another endpoint, may succeed.
+    Transient(String),
+    Permanent(String),
+}
+
+fn transient(error: impl ToString) -> Failure {
+    Failure::Transient(error.to_string())
+}
+
+/// How to reach the discovery cluster.
+pub(super) struct Settings {
+    pub(super) endpoints: Vec<Endpoint>,
+    login: Option<AuthenticateRequest>,
+    dial_timeout: Duration,
+    request_timeout: Duration,
+}
+
+pub(super) struct Endpoint {
+    /// `host:port`.
+    pub(super) address: String,
+    tls: Option<Connector>,
+}
+
+impl Settings {
+    pub(super) fn read(flags: &Flags) -> Result<Settings, String> {
+        let time = |name| {
+            let time = go_duration(flags.text(name)).ok_or_else(|| flags.wrong(name, "a time such as 5s"))?;
+            // etcd reads 0 as no limit.
+            Ok::<_, String>(if time.is_zero() { Duration::MAX } else { time })
+        };
+        let endpoints = flags.list("discovery-endpoints").into_iter().map(|text| Endpoint::parse(&text, flags));
+        let endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
+        if endpoints.is_empty() {
+            return Err(flags.wrong("discovery-endpoints", "a list of URLs"));
+        }
+        Ok(Settings {
+            endpoints,
+            login: login(flags)?,
+            dial_timeout: time("discovery-dial-timeout")?,
+            request_timeout: time("discovery-request-timeout")?,
+        })
+    }
+}
+
+fn login(flags: &Flags) -> Result<Option<AuthenticateRequest>, String> {
+    let Some(user) = flags.given("discovery-user") else { return Ok(None) };
+    let separate = flags.given("discovery-password").map(|password| (user, password));
+    let (name, password) = separate.or(user.split_once(':')).ok_or("--discovery-user needs --discovery-password")?;
+    Ok(Some(AuthenticateRequest { name: name.into(), password: password.into() }))
+}
+
+impl Endpoint {
+    fn parse(text: &str, flags: &Flags) -> Result<Endpoint, String> {
+        let wrong = || flags.wrong("discovery-endpoints", "a list of host:port, or of URLs with http:// or https://");
+        let (uses_tls, address) = match text.trim_end_matches('/').split_once("://") {
+            Some(("http", address)) => (false, address),
+            Some(("https", address)) => (true, address),
+            Some(_) => return Err(wrong()),
+            None => (Connector::is_configured(flags), text),
+        };
+        check_address(address).map_err(|_| wrong())?;
+        if !uses_tls && Connector::is_configured(flags) {
+            tracing::warn!("the TLS flags of discovery have no effect on {text}, since it has http://");
+        }
+        let tls = uses_tls.then(|| Connector::new(flags, address)).transpose()?;
+        Ok(Endpoint { address: address.into(), tls })
+    }
+}
+
+/// A connection to one endpoint, logged in if there is a user.
+pub(super) struct Connection<'a> {
+    endpoint: &'a Endpoint,
+    request_timeout: Duration,
+    requests: SendRequest<Bytes>,
+    token: Option<String>,
+    /// Reads and writes the socket until the connection is dropped.
+    _driver: JoinSet<()>,
+}
+
+impl<'a> Connection<'a> {
+    pub(super) async fn open(endpoint: &'a Endpoint, settings: &Settings) -> Result<Connection<'a>, Failure> {
+        trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+        impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+        let dial = async {
+            let stream = TcpStream::connect(&endpoint.address).await.map_err(transient)?;
+            let socket: Box<dyn Socket> = match &endpoint.tls {
+                Some(tls) => Box::new(tls.connect(stream).await.map_err(Failure::Transient)?),
+                None => Box::new(stream),
+            };
+            h2::client::handshake(socket).await.map_err(transient)
+        };
+        let dialed = timeout(settings.dial_timeout, dial).await;
+        let (requests, io) = dialed.map_err(|_| transient("no connection within --discovery-dial-timeout"))??;
+        let mut driver = JoinSet::new();
+        // The open call reports an error of the connection.
+        driver.spawn(async { _ = io.await });
+        let request_timeout = settings.request_timeout;
+        let mut connection = Connection { endpoint, request_timeout, requests, token: None, _driver: driver };
+        if let Some(login) = &settings.login {
+            connection.token = match connection.unary::<AuthenticateResponse>("Auth/Authenticate", login).await {
+                Ok(response) => Some(response.token),
+                Err(Failure::Transient(why)) if why.ends_with("authentication is not enabled") => None,
+                Err(failure) => return Err(failure),
+            };
+        }
+        Ok(connection)
+    }
+
+    pub(super) async fn get(&mut self, key: &str) -> Result<RangeResponse, Failure> {
+        self.unary("KV/Range", &RangeRequest { key: key.into(), ..RangeRequest::default() }).await
+    }
+
+    pub(super) async fn get_prefix(&mut self, prefix: &str) -> Result<RangeResponse, Failure> {
+        self.unary("KV/Range", &RangeRequest::below(prefix)).await
+    }
+
+    pub(super) async fn put(&mut self, key: &str, value: &str) -> Result<(), Failure> {
+        self.unary("KV/Put", &PutRequest { key: key.into(), value: value.into() }).await
+    }
+
+    /// Waits until a key below `prefix` has changed after `revision`, but at most [`WATCH_TIME`].
+    pub(super) async fn wait_for_change(&mut self, prefix: &str, revision: i64) -> Result<(), Failure> {
+        let range = RangeRequest::below(prefix);
+        let create = WatchCreateRequest {
+            key: range.key,
+            range_end: range.range_end,
+            start_revision: revision.saturating_add(1),
+        };
+        let watch = async {
+            let mut call = self.begin("Watch/Watch", &WatchRequest { create_request: Some(create) }, false).await?;
+            // The first response only confirms the watch.
+            call.receive::<()>().await?;
+            call.receive::<()>().await
+        };
+        timeout(WATCH_TIME, watch).await.unwrap_or(Ok(()))
+    }
+
+    async fn unary<R: Message + Default>(&mut self, method: &str, request: &impl Message) -> Result<R, Failure> {
+        let time_limit = self.request_timeout;
+        let response = timeout(time_limit, async { self.begin(method, request, true).await?.receive().await }).await;
+        response.map_err(|_| transient("no answer within --discovery-request-timeout"))?
+    }
+
+    /// Sends the first `message` of a call, and waits for the headers of the response.
+    async fn begin(&mut self, method: &str, message: &impl Message, is_last: bool) -> Result<Call, Failure> {
+        let scheme = if self.endpoint.tls.is_some() { "https" } else { "http" };
+        let mut request = Request::post(format!("{scheme}://{}/etcdserverpb.{method}", self.endpoint.address))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers");
+        if let Some(token) = &self.token {
+            request = request.header("token", token);
+        }
+        let mut body = BytesMut::new();
+        body.put_u8(0);
+        body.put_u32(message.encoded_len() as u32);
+        body.extend(message.encode_to_vec());
+
+        let mut requests = self.requests.clone().ready().await.map_err(transient)?;
+        let (response, mut sender) =
+            requests.send_request(request.body(()).map_err(transient)?, false).map_err(transient)?;
+        sender.send_data(body.freeze(), is_last).map_err(transient)?;
+        let (head, receiver) = response.await.map_err(transient)?.into_parts();
+        if !head.status.is_success() {
+            return Err(transient(format!("it answers with the HTTP status {}", head.status)));
+        }
+        check_status(&head.headers)?;
+        Ok(Call { receiver, received: BytesMut::new(), _sender: sender })
+    }
+}
+
+struct Call {
+    receiver: RecvStream,
+    /// The bytes that follow the last complete message.
+    received: BytesMut,
+    /// Keeps the request of a streaming call open.
+    _sender: SendStream<Bytes>,
+}
+
+impl Call {
+    async fn receive<R: Message + Default>(&mut self) -> Result<R, Failure> {
+        loop {
+            if let Some(mut length) = self.received.get(1..PREFIX_BYTES) {
+                let length = length.get_u32() as usize;
+                if length > MESSAGE_BYTES_MAX {
+                    return Err(Failure::Permanent(format!("an answer has more than {MESSAGE_BYTES_MAX} bytes")));
+                }
+                if self.received.len() >= PREFIX_BYTES + length {
+                    self.received.advance(PREFIX_BYTES);
+                    return R::decode(self.received.split_to(length).freeze()).map_err(transient);
+                }
+            }
+            let Some(chunk) = self.receiver.data().await.transpose().map_err(transient)? else {
+                check_status(&self.receiver.trailers().await.map_err(transient)?.unwrap_or_default())?;
+                return Err(transient("the call has ended without an answer"));
+            };
+            self.receiver.flow_control().release_capacity(chunk.len()).map_err(transient)?;
+            self.received.extend(chunk);
+        }
+    }
+}
+
+/// Fails if these headers or trailers end a call with an error.
+fn check_status(headers: &HeaderMap) -> Result<(), Failure> {
+    let Some(code) = headers.get("grpc-status").filter(|code| *code != "0") else { return Ok(()) };
+    let message = headers.get("grpc-message").map_or(&[][..], |message| message.as_bytes());
+    let why = format!("the discovery cluster answers: {}", percent_decode(message).decode_utf8_lossy().escape_debug());
+    let is_permanent = PERMANENT_CODES.iter().any(|permanent| code == permanent);
+    Err(if is_permanent { Failure::Permanent(why) } else { Failure::Transient(why) })
+}

@@ -1,0 +1,55 @@
+//! Finds the initial members for a member whose data directory is empty.
+//!
+//! Discovery only replaces the text of `--initial-cluster`. Members that have found different
+//! lists refuse each other, as do members whose flags differ. A member with data never asks again.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `srv.rs` | `--discovery-srv`: takes the members from SRV records |
+//! | `dns.rs` | looks up those records |
+//! | `registry.rs` | `--discovery-token`: registers this member in another etcd cluster |
+//! | `grpc.rs`, `messages.rs`, `tls.rs` | call that cluster |
+
+mod dns;
+mod grpc;
+mod messages;
+mod registry;
+mod srv;
+mod tls;
+
+use super::flags::Flags;
+use super::initial_cluster::InitialCluster;
+use super::urls;
+
+/// Refuses flags that name the initial members in more than one way, or only half of one.
+pub(crate) fn check_flags(flags: &Flags) -> Result<(), String> {
+    let has_token = flags.given("discovery-token").is_some();
+    if has_token != flags.given("discovery-endpoints").is_some() {
+        return Err("--discovery-token and --discovery-endpoints must be given together".into());
+    }
+    // Sample files spell out etcd's default beside the keys for discovery.
+    let has_list = flags.given("initial-cluster").is_some_and(|list| list != urls::DEFAULT_CLUSTER);
+    let ways = [has_list, has_token, flags.given("discovery-srv").is_some()];
+    match ways.into_iter().filter(|is_used| *is_used).count() {
+        // etcd 3.7 ignores this key of a file, and each member then forms a cluster of its own.
+        0 if flags.given("discovery").is_some() => {
+            Err("--discovery is refused: v2 discovery is not supported. Use --discovery-token".into())
+        }
+        0 | 1 => Ok(()),
+        _ => Err("give only one of --initial-cluster, --discovery-srv and --discovery-token".into()),
+    }
+}
+
+/// The initial members, by the way that the flags choose.
+pub(crate) async fn initial_cluster(flags: &Flags) -> Result<InitialCluster, String> {
+    let found = if let Some(domain) = flags.given("discovery-srv") {
+        srv::discover(flags, domain).await.map_err(|why| format!("--discovery-srv: {why}"))?
+    } else if let Some(token) = flags.given("discovery-token") {
+        registry::discover(flags, token).await.map_err(|why| format!("--discovery-token: {why}"))?
+    } else {
+        return InitialCluster::of_flags(flags);
+    };
+    let members = Vec::from_iter(found.members.values().map(|urls| urls::joined(urls))).join(",");
+    tracing::info!(members, "discovery has found the initial members");
+    Ok(found)
+}

@@ -1,0 +1,136 @@
+//! `--discovery-token`: etcd's v3 discovery, in which another cluster lists the initial members.
+//!
+//! The operator puts the cluster's size at `/_etcd/registry/TOKEN/_config/size`. Each member puts
+//! its `name=URL` pairs below `/_etcd/registry/TOKEN/members/`. Those whose keys were created first
+//! are the initial members, so all of them arrive at the same list.
+
+use super::grpc::{Connection, Failure, Settings};
+use super::messages::KeyValue;
+use crate::bootstrap::digest;
+use crate::flags::Flags;
+use crate::initial_cluster::InitialCluster;
+use crate::urls::{self, Url};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The pause after every endpoint has failed. It doubles with each round.
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+
+/// The keys of one token, and this member's entry among them.
+struct Registration {
+    size_key: String,
+    members_prefix: String,
+    own_key: String,
+    /// `name=URL` for each of its peer URLs, separated by commas.
+    own_value: String,
+}
+
+/// Registers this member, and waits until all initial members have done so. Like etcd, it waits for
+/// the discovery cluster without a time limit.
+pub(super) async fn discover(flags: &Flags, token: &str) -> Result<InitialCluster, String> {
+    let settings = Settings::read(flags)?;
+    let name = flags.text("name");
+    let registration = Registration::new(token, name, &urls::of(flags, "initial-advertise-peer-urls")?);
+    let mut pause = FIRST_PAUSE;
+    loop {
+        for endpoint in &settings.endpoints {
+            let attempt = async { registration.wait_for_members(Connection::open(endpoint, &settings).await?).await };
+            match attempt.await {
+                Ok(entries) => {
+                    return Ok(InitialCluster {
+                        members: members_of(&entries)?,
+                        own_name: name.into(),
+                        token: token.into(),
+                    });
+                }
+                Err(Failure::Permanent(why)) => return Err(why),
+                Err(Failure::Transient(why)) => {
+                    tracing::warn!(endpoint = endpoint.address, why, "discovery has failed; trying again");
+                }
+            }
+        }
+        sleep(pause).await;
+        pause = (2 * pause).min(PAUSE_MAX);
+    }
+}
+
+impl Registration {
+    fn new(token: &str, name: &str, peer_urls: &[Url]) -> Registration {
+        let pairs = peer_urls.iter().map(|url| format!("{name}={}", urls::joined(std::slice::from_ref(url))));
+        let own_value = Vec::from_iter(pairs).join(",");
+        // A member that is restarted during discovery finds its key again, and takes no second place.
+        let member_id = digest(&urls::joined(peer_urls));
+        let root = format!("/_etcd/registry/{}", token.trim_matches('/'));
+        Registration {
+            size_key: format!("{root}/_config/size"),
+            members_prefix: format!("{root}/members/"),
+            own_key: format!("{root}/members/{member_id:x}"),
+            own_value,
+        }
+    }
+
+    /// The values of the initial members' keys, among which is this member's.
+    async fn wait_for_members(&self, mut connection: Connection<'_>) -> Result<Vec<String>, Failure> {
+        let size = self.cluster_size(&mut connection).await?;
+        let mut logged_count = 0;
+        loop {
+            let mut listing = connection.get_prefix(&self.members_prefix).await?;
+            listing.kvs.sort_by_key(|entry| entry.create_revision);
+            listing.kvs.truncate(size);
+            let value = |entry: &KeyValue| String::from_utf8_lossy(&entry.value).trim().to_owned();
+            let own = listing.kvs.iter().find(|entry| entry.key == self.own_key.as_bytes()).map(value);
+            let count = listing.kvs.len();
+            match own {
+                Some(own) if own == self.own_value && count == size => {
+                    return Ok(listing.kvs.iter().map(value).collect());
+                }
+                Some(own) if own == self.own_value => {
+                    if std::mem::replace(&mut logged_count, count) != count {
+                        tracing::info!(registered = count, size, "discovery waits for the other initial members");
+                    }
+                    connection.wait_for_change(&self.members_prefix, listing.revision()).await?;
+                }
+                // The others may have read the entry already, so it must not change.
+                Some(own) => {
+                    return Err(Failure::Permanent(format!(
+                        "these peer URLs are registered as {own:?}. Use that --name, or a new token"
+                    )));
+                }
+                None if count == size => {
+                    return Err(Failure::Permanent(format!(
+                        "the cluster is full: {size} other members have registered. Add this one with `etcdctl member \
+                         add`, and start it with --initial-cluster"
+                    )));
+                }
+                None => connection.put(&self.own_key, &self.own_value).await?,
+            }
+        }
+    }
+
+    async fn cluster_size(&self, connection: &mut Connection<'_>) -> Result<usize, Failure> {
+        let key = &self.size_key;
+        let found = connection.get(key).await?;
+        let Some(entry) = found.kvs.first() else {
+            return Err(Failure::Permanent(format!("the key {key} does not exist: put the number of members there")));
+        };
+        let text = String::from_utf8_lossy(&entry.value);
+        let size = text.trim().parse().ok().filter(|size| *size > 0);
+        size.ok_or_else(|| Failure::Permanent(format!("{key} is {text:?}, and must be the number of members")))
+    }
+}
+
+/// The members that the registry's `entries` describe, one each.
+fn members_of(entries: &[String]) -> Result<BTreeMap<String, Vec<Url>>, String> {
+    let members = urls::members_in("discovery-token", &entries.join(","))?;
+    let mut addresses = BTreeSet::new();
+    let are_distinct = members.values().flatten().all(|url| addresses.insert(&url.address));
+    if members.len() != entries.len() || !are_distinct {
+        return Err(format!(
+            "each member needs its own --name and peer URLs, but {entries:?} have registered. Correct the flags, and \
+             use a new token"
+        ));
+    }
+    Ok(members)
+}

@@ -1,0 +1,57 @@
+//! `--discovery-srv DOMAIN`: each SRV record of `_etcd-server._tcp.DOMAIN` is an initial member.
+
+use super::dns;
+use crate::flags::Flags;
+use crate::initial_cluster::InitialCluster;
+use crate::urls::{self, Url};
+use futures_util::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use tokio::net::lookup_host;
+
+pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialCluster, String> {
+    let advertised = urls::of(flags, "initial-advertise-peer-urls")?;
+    // All members of a cluster use TLS or none does, so only one of etcd's two services can apply.
+    let is_https = advertised[0].is_https;
+    let service = if is_https { "etcd-server-ssl" } else { "etcd-server" };
+    let suffix = flags.given("discovery-srv-name").map(|name| format!("-{name}")).unwrap_or_default();
+    let record_name = format!("_{service}{suffix}._tcp.{domain}");
+
+    // The records have no member names, and all members must number each other alike. So each is
+    // named by its address until it starts and reports its `--name`. Unlike etcd, this keeps a
+    // target that does not resolve yet: the list must not depend on the time of a member's start.
+    let scheme = if is_https { "https" } else { "http" };
+    let mut members = BTreeMap::new();
+    for address in dns::srv_targets(&record_name).await? {
+        let url = Url::parse("discovery-srv", &format!("{scheme}://{address}"))?;
+        members.insert(address, vec![url]);
+    }
+    let own_name = match &own_targets(&advertised, Vec::from_iter(members.keys())).await[..] {
+        [own] => own.to_string(),
+        [] => {
+            return Err(format!(
+                "no SRV record of {record_name} leads to this member's --initial-advertise-peer-urls, {}. They name {}",
+                urls::joined(&advertised),
+                Vec::from_iter(members.into_keys()).join(", ")
+            ));
+        }
+        several => {
+            return Err(format!("the SRV records {several:?} all lead to this member: keep one for each member"));
+        }
+    };
+    Ok(InitialCluster { members, own_name, token: flags.text("initial-cluster-token").into() })
+}
+
+/// The `targets` that are one of the `advertised` URLs, or resolve to the same address.
+async fn own_targets<'a>(advertised: &[Url], targets: Vec<&'a String>) -> Vec<&'a String> {
+    let resolve = async |address: &str| -> BTreeSet<SocketAddr> {
+        lookup_host(address).await.map(BTreeSet::from_iter).unwrap_or_default()
+    };
+    let own_addresses = join_all(advertised.iter().map(|url| resolve(&url.address))).await;
+    let resolved = join_all(targets.iter().map(|target| resolve(target))).await;
+    let is_own = |(target, addresses): &(&String, BTreeSet<SocketAddr>)| {
+        advertised.iter().any(|url| url.address.eq_ignore_ascii_case(target))
+            || own_addresses.iter().any(|own| !own.is_disjoint(addresses))
+    };
+    targets.into_iter().zip(resolved).filter(is_own).map(|(target, _)| target).collect()
+}

@@ -1,0 +1,112 @@
+//! TLS to the discovery cluster, by `--discovery-cacert` and its sibling flags.
+
+use crate::flags::Flags;
+use crate::security::system_cas;
+use paxos_certificates::tls_errors::of_io;
+use paxos_certificates::{check_pair, pem, provider, root_store};
+use paxos_runtime::options::split;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+
+/// Encrypts the connections to one endpoint.
+pub(super) struct Connector {
+    connector: TlsConnector,
+    server_name: ServerName<'static>,
+}
+
+impl Connector {
+    /// Whether the flags ask for TLS to an endpoint that has no scheme.
+    pub(super) fn is_configured(flags: &Flags) -> bool {
+        let names = [
+            "discovery-cacert",
+            "discovery-cert",
+            "discovery-insecure-transport",
+            "discovery-insecure-skip-tls-verify",
+        ];
+        names.into_iter().any(|name| flags.is_changed(name))
+    }
+
+    /// Reads the certificates for the endpoint at `address`.
+    pub(super) fn new(flags: &Flags, address: &str) -> Result<Connector, String> {
+        let path = |name| flags.given(name).map(paxos::typed::path);
+        let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+        let builder = builder.map_err(|error| error.to_string())?;
+        let builder = if flags.is_set("discovery-insecure-skip-tls-verify") {
+            let verifier = AnyCertificate(provider().signature_verification_algorithms);
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+        } else {
+            let file = path("discovery-cacert").map_or_else(|| system_cas("discovery-cacert"), Ok)?;
+            builder.with_root_certificates(root_store(&read(&file, pem::certificates)?)?)
+        };
+        let mut config = match (path("discovery-cert"), path("discovery-key")) {
+            (None, None) => builder.with_no_client_auth(),
+            (Some(certificate_file), Some(key_file)) => {
+                let chain = read(&certificate_file, pem::certificates)?;
+                let key = read(&key_file, pem::key)?;
+                check_pair(&chain, &certificate_file, key.clone_key())
+                    .map_err(|(part, why)| format!("the {part} for discovery: {why}"))?;
+                builder.with_client_auth_cert(chain, key).map_err(|error| error.to_string())?
+            }
+            _ => return Err("--discovery-cert and --discovery-key must be given together".into()),
+        };
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        let host = split(address).map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+        let name = flags.given("discovery-server-name").unwrap_or(host);
+        let server_name = name.to_owned().try_into().map_err(|_| format!("{name:?} is not a valid host name"))?;
+        Ok(Connector { connector: Arc::new(config).into(), server_name })
+    }
+
+    pub(super) async fn connect(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
+        self.connector.connect(self.server_name.clone(), stream).await.map_err(|error| of_io(&error))
+    }
+}
+
+fn read<T>(file: &Path, parse: fn(&str) -> Result<T, String>) -> Result<T, String> {
+    parse(&pem::read_pem(file)?).map_err(|why| format!("{}: {why}", file.display()))
+}
+
+/// `--discovery-insecure-skip-tls-verify`: the server only has to hold its certificate's key.
+#[derive(Debug)]
+struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}

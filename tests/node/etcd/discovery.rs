@@ -1,0 +1,111 @@
+//! Members that find each other through a registry in another cluster. `tests/etcd/discovery.py`
+//! tests SRV records, which need a name server, and a registry in etcd itself.
+
+use super::admission::{Member, TLS};
+use super::swap::{Members, assert_refused};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use paxos_harness::until;
+use serde_json::json;
+use std::fs;
+use std::process::Command;
+
+/// Sets the number of initial members for the token `shop`.
+fn set_size(registry: &Member, size: &str) {
+    let put = json!({"key": STANDARD.encode("/_etcd/registry/shop/_config/size"), "value": STANDARD.encode(size)});
+    assert!(registry.post("own", "kv/put", &put.to_string()).contains("header"));
+}
+
+impl Members {
+    /// The command of member `n`, which looks for the others under the token `shop`.
+    fn with_registry(&self, n: usize, endpoints: &str, more: &[&str]) -> Command {
+        let mut command = self.command(n, "", more);
+        command.args(["--discovery-token=shop", "--discovery-endpoints", endpoints]);
+        command
+    }
+
+    fn spawn_until_registered(&mut self, n: usize, endpoints: &str) {
+        let count = |log: String| log.matches("discovery waits for the other initial members").count();
+        let count_before = count(fs::read_to_string(self.cluster.log(n)).unwrap_or_default());
+        self.cluster.spawn_as(n, &mut self.with_registry(n, endpoints, &[]));
+        until("the registration", || (count(self.log(n)) > count_before).then_some(()));
+    }
+}
+
+#[test]
+fn the_first_members_in_the_registry_form_a_cluster_and_never_ask_again() {
+    let mut registry = Member::new("http", "http");
+    registry.serve("");
+    set_size(&registry, "3\n");
+    let mut members = Members::new(4);
+    let endpoints = format!("{},{}", members.cluster.address(), registry.url);
+    members.spawn_until_registered(2, &endpoints);
+    members.spawn_until_registered(0, &endpoints);
+
+    // A member that is restarted while it waits takes no second place.
+    members.cluster.kill(0);
+    assert_refused(members.with_registry(0, &endpoints, &["--name=other"]), "are registered as");
+    members.spawn_until_registered(0, &endpoints);
+    registry.serve("");
+    members.cluster.start_as(1, &mut members.with_registry(1, &endpoints, &[]));
+    members.until_listed(1, &[0, 1, 2]);
+    members.put(1, "old");
+    assert_refused(members.with_registry(3, &endpoints, &[]), "the cluster is full");
+
+    registry.cluster.kill(0);
+    (0..3).for_each(|n| members.cluster.kill(n));
+    (0..3).for_each(|n| members.cluster.start_as(n, &mut members.with_registry(n, &endpoints, &[])));
+    (0..3).for_each(|n| members.until_ready(n));
+    assert!(members.has(0, "old"));
+}
+
+#[test]
+fn a_registry_may_need_a_certificate_and_a_password() {
+    let mut registry = Member::new("https", "http");
+    registry.serve(&format!("{TLS} --client-cert-auth=false"));
+    set_size(&registry, "1");
+    registry.enable_auth();
+    let mut members = Members::new(1);
+    let directory = members.cluster.directory.path().to_owned();
+    for file in ["ca.pem", "own.pem"] {
+        fs::copy(registry.cluster.directory.path().join(file), directory.join(file)).unwrap();
+    }
+    let tls = ["--discovery-cacert=ca.pem", "--discovery-cert=own.pem", "--discovery-key=own.pem"];
+    let mut wrong_password = members.with_registry(0, &registry.url, &tls);
+    wrong_password.arg("--discovery-user=root:wrong");
+    assert_refused(wrong_password, "authentication failed");
+
+    let file = json!({
+        "name": "m0",
+        "listen-client-urls": format!("http://{}", members.cluster.stores[0]),
+        "listen-peer-urls": members.peers[0],
+        "initial-advertise-peer-urls": members.peers[0],
+        "discovery-config": {
+            "token": "shop",
+            "client": {
+                "endpoints": [registry.cluster.stores[0]],
+                "request-timeout": 30_000_000_000_u64,
+                "secure": {"cacert": "ca.pem", "cert": "own.pem", "key": "own.pem"},
+                "auth": {"username": "root", "password": "secret"},
+            },
+        },
+    });
+    fs::write(directory.join("etcd.yaml"), file.to_string()).unwrap();
+    members.cluster.start_as(0, members.etcd().arg("--config-file=etcd.yaml"));
+    members.until_ready(0);
+    assert!(members.log(0).contains("discovery has found the initial members"));
+}
+
+#[test]
+fn a_member_whose_discovery_cannot_work_forms_no_cluster_of_its_own() {
+    let mut registry = Member::new("http", "http");
+    registry.serve("");
+    let members = Members::new(1);
+    assert_refused(members.with_registry(0, &registry.url, &[]), "put the number of members there");
+    set_size(&registry, "three");
+    assert_refused(members.with_registry(0, &registry.url, &[]), "must be the number of members");
+    assert_refused(members.with_registry(0, "ftp://127.0.0.1:1", &[]), "a list of host:port");
+    assert_refused(members.command(0, "", &["--discovery-token=shop"]), "must be given together");
+    assert_refused(members.command(0, "", &["--discovery=http://127.0.0.1:1/shop"]), "v2 discovery");
+    assert_refused(members.command(0, &members.list([0]), &["--discovery-srv=shop.test"]), "give only one of");
+}
