@@ -33,8 +33,9 @@ ETCD_SUITES = {"3.4.23": "bookworm", "3.5.16": "trixie", "3.5.30": "sid"}
 # sid keeps only the newest version of a package. Debian's archive keeps sid as it was on this day,
 # when it had the versions that the scripts name.
 SID_SNAPSHOT = "https://snapshot.debian.org/archive/debian/20261030T120000Z"
-# The version that nodes claim to be, and the newest that Debian has.
+# The version that nodes claim to be.
 CLAIMED = "3.7.1"
+# The version that they are compared with: the newest that Debian has.
 REFERENCE = "3.5.30"
 ETCDCTL_VERSION = os.environ.get("ETCD_USERS_ETCDCTL", "3.5.16")
 

@@ -9,6 +9,10 @@ Not compared: cluster_id, member_id, raft_term; the order of leases and of a lea
 remaining TTL; how events are batched (but a revision must not be split); the text of the error for
 a body that is no valid JSON. Leases do not expire here, and compaction is always physical.
 
+No difference from etcd 3.5.30 is allowed in these calls. The deliberate ones are in other calls: the
+version, the new fields of Status, HashKV and Snapshot, and who may call Status and AuthStatus.
+versions.py lists and checks each of them.
+
 Exit status: 0 no difference, 1 a difference, 2 could not be tried. The last line is the verdict.
 """
 
