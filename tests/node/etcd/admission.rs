@@ -227,6 +227,8 @@ fn a_port_is_shared_only_with_the_socket_option() {
     let mut member = Member::new("http", "http");
     let can_share = |member: &Member| {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        // Closed connections of the previous run still have the port.
+        socket.set_reuseaddr(true).unwrap();
         socket.set_reuseport(true).unwrap();
         socket.bind(member.cluster.stores[0].parse().unwrap()).is_ok()
     };
