@@ -20,7 +20,10 @@ from launcher import Untried, Wrong, expect
 
 
 class NameServer:
-    """dnsmasq on a host of its own. It is the only server in resolv.conf, and forwards nothing."""
+    """dnsmasq on a host of its own. It is the only server in resolv.conf, and forwards nothing.
+
+    It refuses all names outside of `test`.
+    """
 
     def __init__(self, net: Network, search: str = "") -> None:
         self.net = net
@@ -33,7 +36,7 @@ class NameServer:
         records = [f"--srv-host={service},{member.domain},2380" for member in members]
         log = f"dnsmasq-{len(self.net.logs)}"
         self.process = self.net.start(log, *self.host.enter, "dnsmasq", "--no-daemon", "--conf-file=/dev/null",
-                                      "--no-resolv", "--no-hosts", "--local=/#/", *records)
+                                      "--no-resolv", "--no-hosts", "--local=/test/", *records)
         self.net.until("dnsmasq listens", lambda: "started" in self.net.output(log), alive=[self.process])
 
     def stop(self) -> None:
@@ -47,11 +50,11 @@ def until_exit(host: Host, message: str) -> None:
 
 def srv_records(net: Network) -> None:
     """Three members form a cluster, a fourth joins, and all restart while no name server runs."""
-    names = NameServer(net, search="test")
+    names = NameServer(net, search="refused.example test")
     *initial, added = members = net.hosts(4, domain="shop.test")
     names.start("_etcd-server._tcp.shop.test", initial)
     added.start(*arguments(added.flags(discovery_srv="other.test")))
-    until_exit(added, "has no SRV records")
+    until_exit(added, "no SRV records")
     added.start(*arguments(added.flags(discovery_srv="shop.test")))
     until_exit(added, "leads to this member")
 
@@ -75,6 +78,28 @@ def srv_records(net: Network) -> None:
         member.stop()
     for member in members:
         member.start(*arguments(flags[member]))
+    serving(*members)
+
+
+def srv_records_of_changing_addresses(net: Network) -> None:
+    """All members advertise IP addresses, and have other ones after a restart, as pods do."""
+    names = NameServer(net)
+    members = net.hosts(3, domain="shop.test")
+    names.start("_etcd-server._tcp.shop.test", members)
+
+    def start(member: Host, address: str) -> None:
+        flags = member.flags(discovery_srv="shop.test", initial_advertise_peer_urls=f"http://{address}:2380",
+                             listen_peer_urls="http://0.0.0.0:2380")
+        member.start(*arguments(flags))
+
+    for member in members:
+        start(member, member.ip)
+    members[0].retry("put k v")
+    for member in members:
+        member.stop()
+    for number, member in enumerate(members):
+        member.run("ip", "addr", "add", f"192.0.2.{100 + number}/24", "dev", "eth0")
+        start(member, f"192.0.2.{100 + number}")
     serving(*members)
 
 
@@ -134,7 +159,8 @@ def main() -> None:
     if os.environ.get("HAS_OWN_NETWORK") != str(os.getpid()):
         os.environ["HAS_OWN_NETWORK"] = str(os.getpid())
         os.execvp("unshare", ["unshare", "--net", "--mount", sys.executable, *sys.argv])
-    for case in (srv_records, srv_records_beyond_a_datagram, registry_in_etcd, source_address):
+    cases = srv_records, srv_records_of_changing_addresses, srv_records_beyond_a_datagram, registry_in_etcd
+    for case in (*cases, source_address):
         print(case.__name__, flush=True)
         with (net := Network(server, etcd)):
             case(net)

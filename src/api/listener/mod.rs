@@ -111,6 +111,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             tls,
             prefers_http1: prefers_http1(),
             audience,
+            plain_audience: port.and_then(|port| port.plain_audience),
             stop: stop.clone(),
             registered: open.register(address.ip()),
         };
@@ -186,6 +187,8 @@ struct Accepted {
     tls: Option<Arc<Tls>>,
     prefers_http1: bool,
     audience: Audience,
+    /// Replaces `audience` if the port has TLS, and also serves a client that does not use it.
+    plain_audience: Option<Audience>,
     stop: watch::Receiver<bool>,
     registered: Registered,
 }
@@ -199,7 +202,7 @@ impl Accepted {
     }
 
     async fn serve<F: Future<Output = ()>>(self, beyond: Option<usize>, api: impl Fn(Connection) -> F) {
-        let Accepted { stream, address, tls, prefers_http1, audience, mut stop, registered } = self;
+        let Accepted { stream, address, tls, prefers_http1, mut audience, plain_audience, mut stop, registered } = self;
         let activity = registered.activity.clone();
         let idle_timeout = if beyond.is_some() { BEYOND_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
         let of_timeout = activity.clone();
@@ -217,7 +220,10 @@ impl Accepted {
                 };
                 match accepted {
                     Ok(Ok(Welcomed::Secured(stream))) => (stream, false),
-                    Ok(Ok(Welcomed::Refused(stream))) => (stream, true),
+                    Ok(Ok(Welcomed::Refused(stream))) => {
+                        audience = plain_audience.unwrap_or(audience);
+                        (stream, plain_audience.is_none())
+                    }
                     // A probe of the port.
                     Ok(Err(error)) if matches!(error.kind(), UnexpectedEof | ConnectionReset) => return,
                     Ok(Err(error)) => {

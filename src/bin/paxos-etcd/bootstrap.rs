@@ -59,10 +59,15 @@ impl Bootstrap {
         let may_bootstrap = may_bootstrap(flags, lacks_marker)?;
         let initial = discovery::initial_cluster(flags).await?;
         let members = &initial.members;
-        if members.values().flatten().any(|url| url.is_https != config.serving.peer_tls.is_some()) {
-            return Err(
-                "--initial-cluster and --listen-peer-urls must have all URLs with http, or all with https".into()
-            );
+        let has_own_scheme = |url: &&Url| url.is_https == config.serving.peer_tls.is_some();
+        // Peers connect only to a member's first URL.
+        if !members.values().map(|urls| &urls[0]).all(|url| has_own_scheme(&url)) {
+            let problem =
+                "the first URL of each member in --initial-cluster must have the scheme of --listen-peer-urls";
+            if members.len() > 1 {
+                return Err(problem.into());
+            }
+            tracing::warn!("{problem}, or no other member can join");
         }
         let advertised = urls::of(flags, "initial-advertise-peer-urls")?;
         let is_from_dns = flags.given("discovery-srv").is_some();
@@ -75,7 +80,8 @@ impl Bootstrap {
             others: initial.others().map(|(name, _)| name.clone()).collect(),
             ..Bootstrap::default()
         };
-        let others = Vec::from_iter(initial.others().flat_map(|(_, urls)| urls).map(|url| url.address.clone()));
+        let other_urls = initial.others().flat_map(|(_, urls)| urls).filter(has_own_scheme);
+        let others = Vec::from_iter(other_urls.map(|url| url.address.clone()));
         let mut own = Vec::from_iter(initial.own_urls().iter().map(|url| url.address.clone()));
         if may_bootstrap && (!flags.is_set("bootstrap-with-all") || founder.is_new_to(&others, &own[0], config).await?)
         {

@@ -1,7 +1,7 @@
 //! Reads the flags as etcd does: from the command line and the environment, or from a file alone.
 
 use super::table::{self, Fate, Flag};
-use super::{feature_gates, yaml};
+use super::{config_file, feature_gates};
 use paxos::typed::{Unit, duration};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -75,7 +75,7 @@ pub(crate) fn parse(
     values.values_mut().for_each(|value| *value = value.trim().to_owned());
     let file = values.remove("config-file").filter(|file| !file.is_empty());
     if let Some(file) = &file {
-        let of_file = yaml::read(file, &mut notes).map_err(|why| format!("{file}: {why}"))?;
+        let of_file = config_file::read(file, &mut notes).map_err(|why| format!("{file}: {why}"))?;
         for flag in table::all() {
             let in_force = of_file.get(flag.name).map_or(flag.default, String::as_str);
             match values.get(flag.name).filter(|value| !is_same(flag, value, in_force)) {

@@ -3,7 +3,6 @@
 use super::flags::Flags;
 use super::urls::{self, Url};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 /// What a member with an empty data directory knows about its cluster.
 pub(crate) struct InitialCluster {
@@ -46,7 +45,6 @@ impl InitialCluster {
 
 /// Whether two URLs could be equal once their host names are resolved, which is how etcd compares.
 fn may_be_same(one: &Url, other: &Url) -> bool {
-    let has_host_name = |url: &Url| url.bare_host().parse::<IpAddr>().is_err();
-    let has_same_port = one.address.rsplit(':').next() == other.address.rsplit(':').next();
-    one == other || (has_host_name(one) || has_host_name(other)) && has_same_port && one.is_https == other.is_https
+    let may_have_same_host = one.has_host_name() || other.has_host_name();
+    one == other || may_have_same_host && one.port() == other.port() && one.is_https == other.is_https
 }

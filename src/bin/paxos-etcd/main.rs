@@ -11,6 +11,7 @@
 
 mod bootstrap;
 mod bootstrap_marker;
+mod config_file;
 mod directory;
 mod discovery;
 mod feature_gates;

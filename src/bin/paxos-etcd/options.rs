@@ -155,6 +155,19 @@ fn founders(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig) -> Result<Ve
     (0..).zip(&bootstrap.founders).map(founder).collect()
 }
 
+/// Whether the member advertises the IP address behind the name that its SRV record gave it. That
+/// address may differ at each start, and the other members still reach it by the name.
+fn is_behind_srv_target(flags: &Flags, bootstrap: &Bootstrap, advertised: &Url) -> bool {
+    let Some(domain) = flags.given("discovery-srv") else { return false };
+    let Ok(known) = Url::parse("initial-cluster", bootstrap.peer_urls.split(',').next().unwrap_or_default()) else {
+        return false;
+    };
+    let is_in_domain = known.bare_host().contains(&format!(".{}", domain.trim_end_matches('.').to_ascii_lowercase()));
+    // A restored snapshot gives the member its name without discovery.
+    let is_srv_target = bootstrap.advertised_at_discovery.is_some() || is_in_domain;
+    is_srv_target && known.has_host_name() && !advertised.has_host_name() && known.port() == advertised.port()
+}
+
 /// What the flags say, whichever member this is.
 pub(crate) struct Translation<'a> {
     flags: &'a Flags,
@@ -252,6 +265,7 @@ impl<'a> Translation<'a> {
         let has_moved = flags.given("initial-advertise-peer-urls").is_some()
             && peer_urls[0].socket.is_none()
             && bootstrap.advertised_at_discovery.as_ref() != Some(&peer_urls[0].address)
+            && !is_behind_srv_target(flags, bootstrap, &peer_urls[0])
             && !bootstrap.peer_urls.split(',').any(|url| url.ends_with(&format!("//{}", peer_urls[0].address)))
             && (is_listed(&peer_urls[0]) || !flags.text("initial-cluster").contains(&bootstrap.peer_urls));
         // If this is a copy, the founders that the flags leave out are its originals.

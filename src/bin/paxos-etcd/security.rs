@@ -120,6 +120,9 @@ fn certificate_login(flags: &Flags, has_ca: bool) -> CertificateLogin {
 pub(crate) fn system_cas(flag: &str) -> Result<PathBuf, String> {
     // Go reads this variable, so etcd's operators may rely on it.
     let chosen = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()).map(PathBuf::from);
+    if std::env::var_os("SSL_CERT_DIR").is_some_and(|directory| !directory.is_empty()) {
+        tracing::warn!("SSL_CERT_DIR has no effect: name one file with all CAs in --{flag}, or in SSL_CERT_FILE");
+    }
     let file = chosen.or_else(|| paxos_certificates::system_ca_file().map(Path::to_owned));
     file.ok_or_else(|| format!("--{flag} is missing, and this system has no list of trusted CAs"))
 }
@@ -208,6 +211,10 @@ pub(crate) fn of_peers(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) -> R
         tracing::warn!("--{} is absent, so peers may have a certificate from any CA of this system", PEERS.ca);
         options.ca = Some(system_cas(PEERS.ca)?);
         rules.has_system_cas = true;
+        // etcd then asks no caller for a certificate, and public CAs issue only those for servers.
+        rules.accepts_server_certificates = true;
+        // etcd then expects the domain in the certificate of each member.
+        rules.shared_name = flags.given("discovery-srv").map(|domain| domain.trim_end_matches('.').to_owned());
     }
     if flags.given("cipher-suites").is_some() || flags.text("tls-max-version").eq_ignore_ascii_case("TLS1.2") {
         tracing::warn!("--cipher-suites and --tls-max-version have no effect on peers, which always use TLS 1.3");

@@ -95,7 +95,7 @@ pub(crate) const ROWS: &[Row] = &[
         "peer-cert-file= peer-key-file= peer-trusted-ca-file= peer-client-cert-auth=false peer-crl-file= \
          peer-cert-allowed-cn= peer-cert-allowed-hostname= peer-auto-tls=false \
          peer-skip-client-san-verification=false experimental-peer-skip-client-san-verification=false",
-        "a peer's certificate needs both usages, server and client, unless there is a separate one",
+        "with a CA, a peer's certificate needs both usages, server and client, unless there is a separate one",
     ),
     security(Honoured, "client-cert-allowed-cn=", "etcd has it only in its file, as the clients' `allowed-cn`"),
     security(Honoured, "cipher-suites= tls-min-version=TLS1.2 tls-max-version=", "for clients; peers use TLS 1.3"),

@@ -4,6 +4,7 @@ use super::flags::Flags;
 use paxos::model::mvcc::LABEL_BYTES_MAX;
 use paxos_runtime::options::{Audience, Port, check_address, split};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 /// Stands in for the address of a member that has only a Unix socket. Nobody connects to it.
 const NO_TCP_ADDRESS: &str = "localhost:0";
@@ -24,17 +25,19 @@ pub(crate) struct Url {
 impl Url {
     pub(crate) fn parse(flag: &str, text: &str) -> Result<Url, String> {
         let wrong = |why: &str| format!("--{flag}: {text:?} {why}");
-        if let Some((scheme @ ("unix" | "unixs"), path)) = text.trim().split_once(':') {
+        let (scheme, rest) = text.trim().split_once(':').unwrap_or_default();
+        let scheme = scheme.to_ascii_lowercase();
+        if scheme == "unix" || scheme == "unixs" {
             // etcd also takes `unix:/path`.
-            let path = path.strip_prefix("//").unwrap_or(path).trim_end_matches('/');
+            let path = rest.strip_prefix("//").unwrap_or(rest).trim_end_matches('/');
             if path.is_empty() {
                 return Err(wrong("must end with the path of a socket"));
             }
             return Ok(Url { is_https: scheme == "unixs", address: NO_TCP_ADDRESS.into(), socket: Some(path.into()) });
         }
-        let (is_https, address) = match text.trim().trim_end_matches('/').split_once("://") {
-            Some(("http", address)) => (false, address),
-            Some(("https", address)) => (true, address),
+        let (is_https, address) = match (scheme.as_str(), rest.trim_end_matches('/').strip_prefix("//")) {
+            ("http", Some(address)) => (false, address),
+            ("https", Some(address)) => (true, address),
             _ => return Err(wrong("must begin with http://, https://, unix:// or unixs://")),
         };
         let address = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.into() };
@@ -45,6 +48,15 @@ impl Url {
     /// The host, without the brackets of an IPv6 address.
     pub(crate) fn bare_host(&self) -> &str {
         split(&self.address).map_or("", |(host, _)| host).trim_matches(['[', ']'])
+    }
+
+    /// Whether the host is a name, and not an IP address.
+    pub(crate) fn has_host_name(&self) -> bool {
+        self.bare_host().parse::<IpAddr>().is_err()
+    }
+
+    pub(crate) fn port(&self) -> Option<u16> {
+        split(&self.address).map(|(_, port)| port)
     }
 }
 
@@ -86,6 +98,7 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
         ("listen-metrics-urls", Audience::Probes),
     ] {
         let urls = if audience == Audience::Peers { of_peer_listeners(flags)? } else { of(flags, name)? };
+        let mut ports_of_flag = Vec::new();
         for url in urls {
             // In Go, this address stands for those of IPv6, too.
             let address =
@@ -97,16 +110,30 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
                 audience => audience,
             };
             let is_unix = url.socket.is_some();
-            ports.push(Port {
+            ports_of_flag.push(Port {
                 address: url.socket.unwrap_or(address),
                 is_unix,
                 audience,
                 is_plain: !url.is_https,
+                plain_audience: None,
                 is_shared: flags.is_set("socket-reuse-port"),
             });
         }
+        ports.extend(merge_schemes(ports_of_flag));
     }
     Ok(ports)
+}
+
+/// Makes one port of an address that is listed both with and without TLS.
+fn merge_schemes(mut ports: Vec<Port>) -> Vec<Port> {
+    let listed = ports.clone();
+    let with_other_scheme =
+        |port: &Port| listed.iter().find(|other| other.address == port.address && other.is_plain != port.is_plain);
+    ports.retain(|port| !port.is_plain || with_other_scheme(port).is_none());
+    for port in &mut ports {
+        port.plain_audience = with_other_scheme(port).map(|plain| plain.audience);
+    }
+    ports
 }
 
 /// The URLs of `--listen-peer-urls`. All peers use TLS or none does, so of a mixed list only those

@@ -223,6 +223,54 @@ fn a_file_that_starts_etcd_starts_and_the_log_names_what_has_no_effect() {
 }
 
 #[test]
+fn a_file_may_use_all_of_the_yaml_that_etcd_accepts() {
+    let mut member = Member::new("http", "http");
+    member.serve_file(
+        "name: first\nname:\t\"sec\\\nond\"\n5: five\nwal-dir: NULL\ncipher-suites: [\nTLS_AES_128_GCM_SHA256\n]\n\
+         quota-backend-bytes: 67_108_864\nmax-txn-ops: 200.0\nmax-request-bytes: 2e6\n\
+         watch-progress-notify-interval: -5e9\ndiscovery: http://shop.test\ndiscovery-token: shop\nlog-level: |\n info",
+    );
+    assert!(member.post("own", "cluster/member/list", "{}").contains(r#""name":"second""#));
+    assert!(member.post("own", "maintenance/status", "{}").contains(r#""dbSizeQuota":"67108864""#));
+    member.until_logged("no discovery takes place");
+}
+
+#[test]
+fn a_file_that_cannot_be_resolved_is_refused() {
+    let members = super::swap::Members::new(1);
+    for (yaml, why) in [("a: &a [*a]", "check its aliases"), ("name: \"m\\", "not valid YAML"), ("- m", "must consist")]
+    {
+        fs::write(members.cluster.directory.path().join("etcd.yaml"), yaml).unwrap();
+        let mut command = members.etcd();
+        command.arg("--config-file=etcd.yaml");
+        super::swap::assert_refused(command, why);
+    }
+}
+
+#[test]
+fn one_address_may_serve_clients_with_and_without_tls() {
+    let mut member = Member::new("https", "http");
+    let secure = member.url.clone();
+    let plain = secure.replace("https", "http");
+    member.url = format!("{},{secure}", plain.to_uppercase());
+    member.restart(&format!("{TLS} --host-whitelist=127.0.0.1"));
+    member.url = secure.clone();
+    until("the member to be ready", || (member.get("own", "/readyz") == "ok\n").then_some(()));
+    assert_eq!([&secure, &plain].map(|url| member.ways("own", url)), [[true; 3]; 2]);
+    let from_other_host = member.curl("own", &format!("{plain}/v3/kv/range"), &["-Hhost: shop.test", "-d{}"]);
+    assert!(from_other_host.contains("--host-whitelist"));
+}
+
+#[test]
+fn a_single_member_starts_whatever_the_scheme_of_its_advertised_peer_url() {
+    let mut members = super::swap::Members::new(1);
+    let advertised = members.peers[0].replace("http", "https");
+    members.start(0, &format!("m0={advertised}"), &[&format!("--initial-advertise-peer-urls={advertised}")]);
+    members.until_ready(0);
+    assert!(members.log(0).contains("no other member can join"));
+}
+
+#[test]
 fn a_port_is_shared_only_with_the_socket_option() {
     let mut member = Member::new("http", "http");
     let can_share = |member: &Member| {

@@ -105,7 +105,7 @@ fn a_member_whose_discovery_cannot_work_forms_no_cluster_of_its_own() {
     set_size(&registry, "three");
     assert_refused(members.with_registry(0, &registry.url, &[]), "must be the number of members");
     assert_refused(members.with_registry(0, "ftp://127.0.0.1:1", &[]), "a list of host:port");
-    assert_refused(members.command(0, "", &["--discovery-token=shop"]), "must be given together");
+    assert_refused(members.command(0, "", &["--discovery-token=shop"]), "unless they are given together");
     assert_refused(members.command(0, "", &["--discovery=http://127.0.0.1:1/shop"]), "v2 discovery");
     assert_refused(members.command(0, &members.list([0]), &["--discovery-srv=shop.test"]), "give only one of");
 }

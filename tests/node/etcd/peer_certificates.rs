@@ -2,34 +2,37 @@
 
 use super::admission::authority;
 use super::swap::{Members, assert_refused};
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose as Usage, KeyPair};
+use paxos_harness::until;
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose as Usage, Issuer, KeyPair};
 use std::fs;
 
 const SERVER: [&str; 2] = ["--peer-cert-file=server.pem", "--peer-key-file=server.pem"];
 const CLIENT: [&str; 2] = ["--peer-client-cert-file=client.pem", "--peer-client-key-file=client.pem"];
 
+/// A certificate with its key.
+fn certificate(ca: &Issuer<'_, KeyPair>, hosts: &[&str], usages: &[Usage]) -> String {
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(Vec::from_iter(hosts.iter().map(|host| host.to_string()))).unwrap();
+    params.extended_key_usages = usages.to_vec();
+    params.signed_by(&key, ca).unwrap().pem() + &key.serialize_pem()
+}
+
 /// Members with `https://` peer URLs. `server.pem` is only for servers, and `client.pem` is only
-/// for clients and names no host.
-fn with_two_certificates(count: usize) -> Members {
+/// for clients.
+fn with_certificates(count: usize, client_hosts: &[&str]) -> Members {
     let mut members = Members::new(count);
     members.peers.iter_mut().for_each(|url| *url = url.replace("http://", "https://"));
     let write = |file: &str, text: String| fs::write(members.cluster.directory.path().join(file), text).unwrap();
     let (ca, ca_text) = authority("ca", |_| ());
     write("ca.pem", ca_text);
-    for (file, hosts, usage) in
-        [("server.pem", vec!["127.0.0.1".to_owned()], Usage::ServerAuth), ("client.pem", vec![], Usage::ClientAuth)]
-    {
-        let key = KeyPair::generate().unwrap();
-        let mut params = CertificateParams::new(hosts).unwrap();
-        params.extended_key_usages = vec![usage];
-        write(file, params.signed_by(&key, &ca).unwrap().pem() + &key.serialize_pem());
-    }
+    write("server.pem", certificate(&ca, &["127.0.0.1"], &[Usage::ServerAuth]));
+    write("client.pem", certificate(&ca, client_hosts, &[Usage::ClientAuth]));
     members
 }
 
 #[test]
 fn members_connect_and_join_with_a_separate_client_certificate() {
-    let mut members = with_two_certificates(3);
+    let mut members = with_certificates(3, &[]);
     let list = members.list(0..2);
     let server_only = [&SERVER[..], &["--peer-trusted-ca-file=ca.pem", "--peer-client-cert-auth"]].concat();
     assert_refused(members.command(0, &list, &server_only), "server.pem");
@@ -47,9 +50,9 @@ fn members_connect_and_join_with_a_separate_client_certificate() {
 
 #[test]
 fn members_without_a_ca_file_trust_the_cas_of_the_system() {
-    let mut members = with_two_certificates(2);
+    let mut members = with_certificates(2, &[]);
     let list = members.list(0..2);
-    let flags = [SERVER, CLIENT].concat();
+    let flags = SERVER;
     fs::write(members.cluster.directory.path().join("other.pem"), authority("other", |_| ()).1).unwrap();
     let mut distrusting = members.command(0, &list, &flags);
     distrusting.env("SSL_CERT_FILE", "other.pem");
@@ -59,4 +62,51 @@ fn members_without_a_ca_file_trust_the_cas_of_the_system() {
     }
     (0..2).for_each(|n| members.until_ready(n));
     assert!(members.log(0).contains("any CA of this system"));
+}
+
+#[test]
+fn a_member_without_a_ca_file_refuses_a_caller_that_the_system_does_not_trust() {
+    let mut members = with_certificates(2, &[]);
+    let list = members.list(0..2);
+    let directory = members.cluster.directory.path().to_owned();
+    let (other_ca, other_ca_text) = authority("other", |_| ());
+    fs::write(directory.join("both.pem"), fs::read_to_string(directory.join("ca.pem")).unwrap() + &other_ca_text)
+        .unwrap();
+    fs::write(directory.join("other.pem"), certificate(&other_ca, &["127.0.0.1"], &[Usage::ServerAuth])).unwrap();
+    members.cluster.start_as(0, members.command(0, &list, &SERVER).env("SSL_CERT_FILE", "ca.pem"));
+    let mut stranger = members.command(1, &list, &["--peer-cert-file=other.pem", "--peer-key-file=other.pem"]);
+    members.cluster.start_as(1, stranger.env("SSL_CERT_FILE", "both.pem"));
+    let has_refusal = |line: &str| line.contains("refused") && line.contains("certificate");
+    until("the caller to be refused", || members.log(0).lines().any(has_refusal).then_some(()));
+    assert_ne!(members.get(0, "/readyz").0, 200);
+}
+
+#[test]
+fn a_client_certificate_may_have_only_a_name_that_resolves_to_the_caller() {
+    let mut members = with_certificates(2, &["localhost"]);
+    let list = members.list(0..2);
+    let flags = [&SERVER[..], &CLIENT, &["--peer-trusted-ca-file=ca.pem"]].concat();
+    (0..2).for_each(|n| members.start(n, &list, &flags));
+    (0..2).for_each(|n| members.until_ready(n));
+}
+
+#[test]
+fn a_late_member_bootstraps_with_all_although_its_certificate_names_only_its_own_host() {
+    let mut members = Members::new(2);
+    let hosts = ["127.0.0.1", "localhost"];
+    let write = |file: &str, text: String| fs::write(members.cluster.directory.path().join(file), text).unwrap();
+    let (ca, ca_text) = authority("ca", |_| ());
+    write("ca.pem", ca_text);
+    for (n, host) in hosts.into_iter().enumerate() {
+        write(&format!("m{n}.pem"), certificate(&ca, &[host], &[Usage::ServerAuth, Usage::ClientAuth]));
+        members.peers[n] = members.peers[n].replace("http://127.0.0.1", &format!("https://{host}"));
+    }
+    let list = members.list(0..2);
+    let mut start = |n: usize, more: &str| {
+        let own = [format!("--peer-cert-file=m{n}.pem"), format!("--peer-key-file=m{n}.pem")];
+        members.start(n, &list, &[&own[0], &own[1], "--peer-trusted-ca-file=ca.pem", more]);
+    };
+    start(0, "--bootstrap-with-all=false");
+    start(1, "--bootstrap-with-all");
+    (0..2).for_each(|n| members.until_ready(n));
 }

@@ -1,19 +1,27 @@
 //! Opens TCP connections to peers, from a chosen address of this host if the operator wants that.
 
 use super::names::all_addresses;
+use crate::telemetry::log_throttle;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use tokio::net::{TcpSocket, TcpStream};
 
-/// Connects to `peer` from `source`. Without a source of the peer's address family, the routing
-/// table chooses one.
+/// Connects to `peer` from `source`. If this host lacks that address, or the peer's is of another
+/// family, the routing table chooses one.
 pub(crate) async fn connect(peer: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let Some(source) = source.filter(|source| source.is_ipv4() == peer.is_ipv4()) else {
         return TcpStream::connect(peer).await;
     };
     let socket = if peer.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    let cannot_bind = |error: io::Error| io::Error::new(error.kind(), format!("cannot connect from {source}: {error}"));
-    socket.bind(SocketAddr::new(source, 0)).map_err(cannot_bind)?;
+    match socket.bind(SocketAddr::new(source, 0)) {
+        Ok(()) => {}
+        // Behind NAT, the advertised address belongs to another host.
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+            let why = format_args!("this host does not have the address {source}");
+            log_throttle::warn("connections to peers come from the default address", "source", why);
+        }
+        Err(error) => return Err(io::Error::new(error.kind(), format!("cannot connect from {source}: {error}"))),
+    }
     socket.connect(peer).await
 }
 
@@ -36,10 +44,10 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn a_connection_comes_from_the_source_if_that_has_the_family_of_the_peer() {
+    async fn a_connection_comes_from_the_source_if_this_host_can_use_it() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let peer = listener.local_addr().unwrap().to_string();
-        for (source, seen) in [("127.0.0.7", "127.0.0.7"), ("::1", "127.0.0.1")] {
+        for (source, seen) in [("127.0.0.7", "127.0.0.7"), ("::1", "127.0.0.1"), ("192.0.2.1", "127.0.0.1")] {
             let _stream = connect_by_name(&peer, source.parse().ok()).await.unwrap();
             assert_eq!(listener.accept().await.unwrap().1.ip().to_string(), seen);
         }

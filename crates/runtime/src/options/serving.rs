@@ -113,6 +113,8 @@ pub struct Port {
     pub audience: Audience,
     /// Whether clients connect without TLS there, whatever [`Options::tls`] says.
     pub is_plain: bool,
+    /// Whom a port with TLS serves if a client does not use TLS. `None` refuses such clients.
+    pub plain_audience: Option<Audience>,
     /// Whether other sockets may listen at the same address (`SO_REUSEPORT`).
     pub is_shared: bool,
 }
@@ -153,7 +155,8 @@ impl Audience {
 impl Port {
     /// Whether a client can reach keys here without TLS.
     pub fn has_keys_in_plain(&self) -> bool {
-        self.is_plain && (self.audience.has_grpc() || self.audience.has_gateway())
+        let audience = if self.is_plain { Some(self.audience) } else { self.plain_audience };
+        audience.is_some_and(|audience| audience.has_grpc() || audience.has_gateway())
     }
 }
 
@@ -186,6 +189,17 @@ pub struct TlsRules {
     pub outgoing: Option<CertificateFiles>,
     /// Whether the trusted CAs are the system's. The node does not warn when one of those expires.
     pub has_system_cas: bool,
+    /// Whether a peer that connects may present a certificate that is only valid for servers.
+    pub accepts_server_certificates: bool,
+    /// A name that any peer's certificate may have in place of that peer's host.
+    pub shared_name: Option<String>,
+}
+
+impl TlsRules {
+    /// Whether a caller must also pass etcd's checks. etcd makes none where it asks for no certificate.
+    pub(crate) fn checks_callers_like_etcd(&self) -> bool {
+        self.is_like_etcd && !self.accepts_server_certificates
+    }
 }
 
 /// The files of a certificate and of its private key.

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::slice;
 use std::time::SystemTime;
+use tokio::net::lookup_host;
 use x509_cert::der::Decode;
 use x509_cert::der::oid::db::rfc5280::{ANY_EXTENDED_KEY_USAGE, ID_KP_CLIENT_AUTH};
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
@@ -92,4 +93,18 @@ pub(super) fn check_source(chain: &Chain, from: IpAddr) -> Result<(), String> {
         "it calls from {from}, and its certificate names {addresses:?}: add that address, or start this member with \
          --peer-skip-client-san-verification"
     ))
+}
+
+/// Whether a DNS name in the certificate resolves to `address`.
+pub(super) async fn has_name_for(chain: &Chain, address: IpAddr) -> bool {
+    let Some(Ok(Content { names, .. })) = chain.first().map(|certificate| Content::of(certificate)) else {
+        return false;
+    };
+    for name in names.iter().filter(|name| !name.starts_with('*')) {
+        let mut found = lookup_host((name.as_str(), 0)).await.into_iter().flatten();
+        if found.any(|found| found.ip().to_canonical() == address.to_canonical()) {
+            return true;
+        }
+    }
+    false
 }

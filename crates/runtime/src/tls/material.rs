@@ -5,6 +5,7 @@ use super::files::{INCOMING, OUTGOING, Pair, Texts};
 use super::names::{self, Content};
 use super::revocation::{Revoked, UnlessRevoked};
 use super::rules;
+use super::server_as_caller::ServerAsCaller;
 use crate::options::{TlsMode, TlsOptions, TlsRules};
 use paxos_certificates::tls_errors::of_refused;
 use paxos_certificates::{provider, root_store};
@@ -34,7 +35,14 @@ pub(crate) struct Node {
 impl Node {
     /// The names that its certificate may have.
     fn names(&self) -> Vec<ServerName<'static>> {
-        node_names(&self.cluster, self.number, Some(&self.host))
+        self.names_of(self.number, Some(&self.host))
+    }
+
+    /// The names that the certificate of node `number` in its cluster may have.
+    pub(super) fn names_of(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
+        let mut names = node_names(&self.cluster, number, host);
+        names.extend(self.rules.shared_name.clone().and_then(|name| ServerName::try_from(name).ok()));
+        names
     }
 }
 
@@ -115,7 +123,11 @@ impl Material {
         let Pair { chain, key } = incoming;
         let revoked = Revoked::new(texts.revocation_lists()?, roots.iter().chain(&client_roots).chain(&chain[1..]));
         let revoked = Arc::new(revoked.map_err(|why| texts.wrong("revoked", why))?);
-        let peers_verifier = client_verifier(&roots, &revoked, true).map_err(|why| texts.wrong("ca", why))?;
+        let mut peers_verifier = client_verifier(&roots, &revoked, true).map_err(|why| texts.wrong("ca", why))?;
+        if let Some(verifier) = peers_verifier.take_if(|_| node.rules.accepts_server_certificates) {
+            let verifier = Arc::new(ServerAsCaller { verifier, roots: root_store(&roots)? });
+            peers_verifier = Some(Arc::new(UnlessRevoked { verifier, revoked: revoked.clone() }));
+        }
         let users_verifier =
             client_verifier(&client_roots, &revoked, true).map_err(|why| texts.wrong("client_ca", why))?;
         let wrong_key = |error: Error| texts.wrong("certificate", of_refused(&error));

@@ -7,6 +7,7 @@
 //! | `material.rs` | builds the TLS configurations, and verifies certificates |
 //! | `rules.rs` | limits cipher suites, and the names of callers |
 //! | `like_etcd.rs` | makes etcd's further checks of a caller's certificate |
+//! | `server_as_caller.rs` | accepts a peer that has only a server certificate |
 //! | `https.rs` | asks other nodes over HTTPS |
 //! | `secured.rs` | a plain or encrypted connection |
 //! | `shown.rs` | re-verifies the certificates of open connections |
@@ -34,6 +35,7 @@ pub mod names;
 mod revocation;
 mod rules;
 mod secured;
+mod server_as_caller;
 mod shown;
 mod signed;
 #[cfg(feature = "server")]
@@ -63,6 +65,7 @@ pub use paxos_client::tls as agent;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
+use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -179,7 +182,7 @@ impl Tls {
     /// The certificate names accepted for peer `number`. `host` is the peer's host, if known from
     /// the configuration or the log.
     pub(crate) fn names_of(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
-        material::node_names(&self.node.cluster, number, host)
+        self.node.names_of(number, host)
     }
 
     /// Whether these certificates belong to peer `number`, whose address has this `host`.
@@ -193,10 +196,17 @@ impl Tls {
         rules::stands_for_any_host(self.rules(), chain) || rules::has_host(chain, host)
     }
 
+    /// Whether these certificates, which do not name a caller's advertised host, identify it by a
+    /// name that resolves to its address. etcd accepts that, and separate client certificates rely
+    /// on it if the peer URLs have IP addresses.
+    pub(crate) async fn resolves_to_caller(&self, chain: &Chain, caller: IpAddr) -> bool {
+        self.rules().outgoing.is_some() && like_etcd::has_name_for(chain, caller).await
+    }
+
     /// Applies the [`TlsRules`] to the certificates with which a caller has passed the handshake.
     async fn check_caller(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
         rules::check_names(self.rules(), &chain)?;
-        if !self.rules().is_like_etcd || chain.is_empty() {
+        if !self.rules().checks_callers_like_etcd() || chain.is_empty() {
             return Ok(());
         }
         let (present, revoked) = (self.present(), self.options.revoked.clone());
@@ -227,7 +237,7 @@ impl Tls {
         match accept(stream, self.peers(), config, self.buffer_bytes()).await.map_err(|error| of_io(&error))? {
             Welcomed::Secured(stream) => {
                 let chain = stream.certificates().unwrap_or_default();
-                if self.rules().is_like_etcd && !self.rules().takes_any_host {
+                if self.rules().checks_callers_like_etcd() && !self.rules().takes_any_host {
                     like_etcd::check_source(&chain, from)?;
                 }
                 self.check_caller(chain).await.map(|()| stream)

@@ -47,7 +47,8 @@ pub(super) fn stands_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
         let content = chain.first().and_then(|certificate| Content::of(certificate).ok());
         content.is_some_and(|content| content.names.is_empty() && content.addresses.is_empty())
     };
-    rules.takes_any_host || rules.outgoing.is_some() && names_no_host()
+    let has_shared_name = rules.shared_name.as_ref().is_some_and(|name| has_host(chain, name));
+    rules.takes_any_host || has_shared_name || rules.outgoing.is_some() && names_no_host()
 }
 
 /// Refuses a certificate that has none of the allowed names or hosts.

@@ -437,6 +437,7 @@ async fn welcome(
 ) -> Result<Option<(Handshake, Secured<TcpStream>)>, Fault> {
     let fault = |error: io::Error| ("introduction", tls::of_io(&error));
     stream.set_nodelay(true).map_err(fault)?;
+    let caller = stream.peer_addr().map_err(fault)?.ip();
     let mut stream = match &pins.tls {
         Some(tls) => tls.accept_peer(stream).await.map_err(|why| ("certificate", why))?,
         None => Secured::plain(stream),
@@ -454,9 +455,17 @@ async fn welcome(
         (Some(tls), Some(chain)) => split(address).is_some_and(|(host, _)| tls.has_host(&chain, host)),
         _ => true,
     };
+    let chain = stream.certificates();
+    // Comes after the other checks, so that only a peer that needs it depends on a name server.
+    let resolves_to_caller = async || match (&pins.tls, &chain) {
+        (Some(tls), Some(chain)) => tls.resolves_to_caller(chain, caller).await,
+        _ => false,
+    };
     if let Some(question) = joining::question_in(&hello) {
         let (address, _) = &question;
-        if !proves(&stream, address) {
+        // A node that asks whether this one has a cluster names this node's address.
+        let asks_about_this_node = *address == pins.roster.own_address();
+        if !asks_about_this_node && !proves(&stream, address) && !resolves_to_caller().await {
             return Err((
                 "certificate",
                 format!("it asks to join at {address:?}, which its certificate does not name"),
@@ -471,6 +480,7 @@ async fn welcome(
         (Some(tls), Some(chain)) => tls.is_node(&chain, hello.from, pins.roster.host(hello.from, book).as_deref()),
         _ => true,
     };
+    let is_named = is_named || resolves_to_caller().await;
     let mut names = book.check_names(hello, peer.told.cluster_id != 0, pins);
     // The log forgets the host of a removed node, which must still learn of its removal.
     let is_removed = !is_named

@@ -17,13 +17,19 @@ const DNS_PORT: u16 = 53;
 pub(super) async fn srv_targets(name: &str) -> Result<Vec<String>, String> {
     // As for the C library, a missing file or a wrong line leaves the defaults in force.
     let (config, _) = Config::parse_with_errors(&std::fs::read("/etc/resolv.conf").unwrap_or_default());
+    let mut first_error = None;
     for candidate in with_search_domains(name, &config) {
-        let targets = ask_servers(&candidate, &config).await?;
-        if !targets.is_empty() {
-            return Ok(targets);
+        match ask_servers(&candidate, &config).await {
+            Ok(targets) if targets.is_empty() => {}
+            Ok(targets) => return Ok(targets),
+            // A server may refuse the names outside its own domains.
+            Err(error) => first_error = first_error.or(Some(error)),
         }
     }
-    Err(format!("{name} has no SRV records"))
+    Err(match first_error {
+        Some(error) => format!("found no SRV records of {name}: {error}"),
+        None => format!("{name} has no SRV records"),
+    })
 }
 
 /// The complete names that `name` may stand for, in the order in which they are tried.

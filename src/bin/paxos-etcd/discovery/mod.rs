@@ -25,26 +25,32 @@ use super::urls;
 pub(crate) fn check_flags(flags: &Flags) -> Result<(), String> {
     let has_token = flags.given("discovery-token").is_some();
     if has_token != flags.given("discovery-endpoints").is_some() {
-        return Err("--discovery-token and --discovery-endpoints must be given together".into());
+        let problem = "--discovery-token and --discovery-endpoints have no effect unless they are given together";
+        flags.refuse_unless_from_file(problem.into())?;
     }
     // Sample files spell out etcd's default beside the keys for discovery.
     let has_list = flags.given("initial-cluster").is_some_and(|list| list != urls::DEFAULT_CLUSTER);
-    let ways = [has_list, has_token, flags.given("discovery-srv").is_some()];
+    let ways = [has_list, token(flags).is_some(), flags.given("discovery-srv").is_some()];
     match ways.into_iter().filter(|is_used| *is_used).count() {
-        // etcd 3.7 ignores this key of a file, and each member then forms a cluster of its own.
-        0 if flags.given("discovery").is_some() => {
-            Err("--discovery is refused: v2 discovery is not supported. Use --discovery-token".into())
+        0 if has_token || flags.given("discovery").is_some() => {
+            tracing::warn!("no discovery takes place, so a new member forms a cluster of its own, as in etcd 3.7");
+            Ok(())
         }
         0 | 1 => Ok(()),
         _ => Err("give only one of --initial-cluster, --discovery-srv and --discovery-token".into()),
     }
 }
 
+/// The token for discovery, if there is also a cluster at which to register it.
+fn token(flags: &Flags) -> Option<&str> {
+    flags.given("discovery-endpoints").and(flags.given("discovery-token"))
+}
+
 /// The initial members, by the way that the flags choose.
 pub(crate) async fn initial_cluster(flags: &Flags) -> Result<InitialCluster, String> {
     let found = if let Some(domain) = flags.given("discovery-srv") {
         srv::discover(flags, domain).await.map_err(|why| format!("--discovery-srv: {why}"))?
-    } else if let Some(token) = flags.given("discovery-token") {
+    } else if let Some(token) = token(flags) {
         registry::discover(flags, token).await.map_err(|why| format!("--discovery-token: {why}"))?
     } else {
         return InitialCluster::of_flags(flags);

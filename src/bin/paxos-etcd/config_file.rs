@@ -1,0 +1,132 @@
+//! Reads etcd's configuration file. Its keys are the flags, except in a few sections.
+
+use super::flags::Values;
+use super::table::{self, Flag};
+use super::yaml::{self, Yaml};
+
+/// The keys whose values are maps of further keys, by their paths.
+const SECTIONS: [&str; 9] = [
+    "client-transport-security",
+    "peer-transport-security",
+    "socket-options",
+    "discovery-config",
+    "discovery-config.client",
+    "discovery-config.client.secure",
+    "discovery-config.client.auth",
+    // etcd also takes the names of its Go fields. A file has no other way to name a revocation list.
+    "clienttlsinfo",
+    "peertlsinfo",
+];
+
+/// The flag that `key` stands for in `section`, which is empty at the top of the file.
+fn flag_in(section: &str, key: &str) -> Option<Flag> {
+    let name = match (section, key) {
+        ("", _) => key.into(),
+        ("client-transport-security", "allowed-cn" | "allowed-hostname") => format!("client-cert-{key}"),
+        ("client-transport-security", _) => key.into(),
+        ("peer-transport-security", "allowed-cn" | "allowed-hostname") => format!("peer-cert-{key}"),
+        ("peer-transport-security", _) => format!("peer-{key}"),
+        ("socket-options", _) => format!("socket-{key}"),
+        ("clienttlsinfo", "crlfile") => "client-crl-file".into(),
+        ("peertlsinfo", "crlfile") => "peer-crl-file".into(),
+        ("discovery-config.client.auth", "username") => "discovery-user".into(),
+        ("discovery-config.client.auth", "token") => return None,
+        _ if section.starts_with("discovery-config") => format!("discovery-{key}"),
+        _ => return None,
+    };
+    table::find(&name).filter(|flag| flag.row.protects || !section.ends_with("-security"))
+}
+
+fn is_duration(flag: &str) -> bool {
+    flag.ends_with("notify-interval") || matches!(flag, "discovery-dial-timeout" | "discovery-request-timeout")
+}
+
+/// The value of a whole number in any of YAML's notations, such as `8_000`, `8e3` or `0x1f40`.
+fn whole_number(text: &str) -> Option<i128> {
+    let digits = text.replace('_', "");
+    if let Some(hexadecimal) = digits.strip_prefix("0x") {
+        return i128::from_str_radix(hexadecimal, 16).ok();
+    }
+    let as_float = || digits.parse::<f64>().ok().filter(|number| number.fract() == 0.0).map(|number| number as i128);
+    digits.parse().ok().or_else(as_float)
+}
+
+/// `scalar` as it would stand on the command line.
+fn text_of_scalar(flag: Flag, scalar: &str) -> String {
+    let is_numeric = flag.default.parse::<u64>().is_ok();
+    match whole_number(scalar) {
+        // Go reads a number as nanoseconds. etcd treats a negative time like none.
+        Some(number) if is_duration(flag.name) => format!("{}ns", number.max(0)),
+        Some(number) if is_numeric => number.to_string(),
+        _ if flag.is_switch() => match &*scalar.to_lowercase() {
+            "y" | "yes" | "on" => "true".into(),
+            "n" | "no" | "off" => "false".into(),
+            other => other.into(),
+        },
+        _ => scalar.into(),
+    }
+}
+
+/// `value` as it would stand on the command line.
+fn text_of(flag: Flag, value: &Yaml) -> Result<String, String> {
+    match value {
+        Yaml::Null => Ok(String::new()),
+        Yaml::Scalar(scalar) => Ok(text_of_scalar(flag, scalar.trim())),
+        Yaml::List(elements) => {
+            let texts = elements.iter().map(|element| text_of(flag, element)).collect::<Result<Vec<_>, _>>()?;
+            if flag.name.ends_with("allowed-cn") && texts.iter().any(|text| text.contains(',')) {
+                return Err("a name in allowed-cn cannot have a comma: give each name its own element".into());
+            }
+            Ok(texts.join(","))
+        }
+        Yaml::Map(_) => Err(format!("{} must be a value or a list", flag.name)),
+    }
+}
+
+/// Whether etcd distinguishes `value`, which has this `text`, from an absent key.
+fn is_given(key: &str, value: &Yaml, text: &str) -> bool {
+    match value {
+        Yaml::Null => false,
+        Yaml::List(elements) if !elements.is_empty() => true,
+        _ => !text.is_empty() || key == "auth-token",
+    }
+}
+
+/// The flags in `file`. Adds a line to `notes` for each key that stands for none.
+pub(crate) fn read(file: &str, notes: &mut Vec<String>) -> Result<Values, String> {
+    let text = text_file::read(&paxos::typed::path(file)).map_err(|why| format!("it cannot be read: {why}"))?;
+    let document = yaml::parse(&text).map_err(|why| format!("it is not valid YAML: {why}"))?;
+    let mut values = Values::new();
+    read_section("", &document, &mut values, notes)?;
+    Ok(values)
+}
+
+/// Adds the flags of `map`, which is at the path `section`, to `values`.
+fn read_section(section: &str, map: &Yaml, values: &mut Values, notes: &mut Vec<String>) -> Result<(), String> {
+    let entries = match map {
+        Yaml::Null => return Ok(()),
+        Yaml::Map(entries) => entries,
+        Yaml::Scalar(_) | Yaml::List(_) => {
+            let place = if section.is_empty() { "it" } else { section };
+            return Err(format!("{place} must consist of lines such as `name: value`"));
+        }
+    };
+    for (key, value) in entries {
+        let path = if section.is_empty() { key.clone() } else { format!("{section}.{key}") };
+        if SECTIONS.contains(&&*path) {
+            read_section(&path, value, values, notes)?;
+        } else if let Some(flag) = flag_in(section, key) {
+            let text = text_of(flag, value)?;
+            // etcd reads the options of a section only there, so they win over keys at the top.
+            let is_overridden = section.is_empty() && values.contains_key(flag.name);
+            if is_given(key, value, &text) && !is_overridden {
+                values.insert(flag.name, text);
+            }
+        } else if path == "client-transport-security.skip-client-san-verification" {
+            notes.push(format!("{key} in {section} has no effect: a client's address is never checked"));
+        } else {
+            notes.push(format!("the key {path:?} of the configuration file is unknown, and has no effect"));
+        }
+    }
+    Ok(())
+}
