@@ -76,7 +76,7 @@ fn a_member_without_a_ca_file_refuses_a_caller_that_the_system_does_not_trust() 
     members.cluster.start_as(0, members.command(0, &list, &SERVER).env("SSL_CERT_FILE", "ca.pem"));
     let mut stranger = members.command(1, &list, &["--peer-cert-file=other.pem", "--peer-key-file=other.pem"]);
     members.cluster.start_as(1, stranger.env("SSL_CERT_FILE", "both.pem"));
-    let has_refusal = |line: &str| line.contains("refused") && line.contains("certificate");
+    let has_refusal = |line: &str| line.contains("a connection from") && line.contains("no CA that is trusted here");
     until("the caller to be refused", || members.log(0).lines().any(has_refusal).then_some(()));
     assert_ne!(members.get(0, "/readyz").0, 200);
 }
