@@ -143,7 +143,8 @@ class Host:
         self.net.stop(self.process, how, 30 * PATIENCE)
 
     def wipe(self) -> None:
-        self.stop(signal.SIGKILL)
+        if self.starts:
+            self.stop(signal.SIGKILL)
         shutil.rmtree(self.data, ignore_errors=True)
 
     def log(self) -> str:

@@ -6,6 +6,7 @@ fails in an unexpected way raises `Wrong`, and ends the tool.
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 import shutil
@@ -420,12 +421,21 @@ def kops(net: Network) -> Steps:
     expect(json.loads(c.run("etcdutl", "snapshot", "status", "-wjson", "backup.db"))["totalKey"], "an empty snapshot")
     yield "back up", WORKS
 
-    a.peer, client = "unixs://127.0.0.1:8003", "unixs://127.0.0.1:8002"
-    a.restore(a)
-    start(a, 8002, **cluster(a), force_new_cluster=True, listen_peer_urls=a.peer, listen_client_urls=client,
-          advertise_client_urls=client)
-    a.local = f"unixs://{a.home}/127.0.0.1:8002"
-    serving(a)
+    # kOps starts a temporary member on the backup, and copies its keys into the running cluster.
+    a.ctl("put k lost")
+    (temporary,) = net.hosts(1, "https", "internal")
+    temporary.peer, client = "unixs://127.0.0.1:8003", "unixs://127.0.0.1:8002"
+    temporary.restore(temporary)
+    start(temporary, 8002, **cluster(temporary), force_new_cluster=True, listen_peer_urls=temporary.peer,
+          listen_client_urls=client, advertise_client_urls=client)
+    temporary.local = f"unixs://{temporary.home}/127.0.0.1:8002"
+    serving(temporary)
+    same(temporary.run("ss", "--no-header", "--listening", "--tcp", "--udp"), "", "the temporary member's ports")
+    for pair in json.loads(temporary.ctl("get ! --from-key -wjson"))["kvs"]:
+        key, value = (base64.b64decode(pair[field]).decode() for field in ("key", "value"))
+        a.ctl(f"put {key}", input=value)
+    temporary.wipe()
+    serving(*hosts)
     yield "restore", WORKS
 
 
