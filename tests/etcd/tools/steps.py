@@ -37,12 +37,13 @@ def attempt(step: Callable[[], object], error: str, with_setting: Callable[[], o
 
 
 def version_of(net: Network) -> str:
-    return common.REFERENCE if net.server.name == "etcd" else common.CLAIMED
+    """etcd may be any release that ETCD_USERS_ETCD names."""
+    return net.run("real-etcd", "--version").split()[2] if net.server.name == "etcd" else common.CLAIMED
 
 
 def kubeadm(net: Network) -> Steps:
     env = dict(ETCD_USERS_PROGRAMS=str(net.server.parent), ETCD_USERS_PATIENCE=str(PATIENCE),
-               XDG_CACHE_HOME=str(common.CACHE.parent))
+               ETCD_USERS_ETCD=str(common.etcd_programs(common.REFERENCE)), XDG_CACHE_HOME=str(common.CACHE.parent))
     net.run(ROOT / "tests/etcd/kubeadm.py", env=env, seconds=1200)
     for step in ("init", "join", "restart with a rewritten manifest", "replace a wiped member"):
         yield step, WORKS
