@@ -13,6 +13,7 @@ pub(crate) enum Table {
     Latency,
     Tails,
     Memory,
+    Stream,
     Failover,
     Disk,
     Threads,
@@ -28,6 +29,7 @@ impl Table {
             Table::Latency => "Latency at full load",
             Table::Tails => "Latency in an open loop, counted from the scheduled time",
             Table::Memory => "Memory of a node, as the mean of all three",
+            Table::Stream => "Cost to the leader of one call that lists all keys",
             Table::Failover => "Time from `kill -9` of the leader to the first acknowledged write, in ms",
             Table::Disk => "Bytes that all three nodes write to disk for each put",
             Table::Threads => "CPU time of our threads for each request or event, in µs",
@@ -44,6 +46,9 @@ pub(crate) struct Figure {
 }
 
 impl Figure {
+    /// The value for a call that the system lacks. Ratios inherit it, and in JSON it is `null`.
+    pub(crate) const NOT_AVAILABLE: f64 = f64::NAN;
+
     pub(crate) fn new(table: Table, name: &str, value: f64) -> Figure {
         Figure { table, name: name.into(), value }
     }

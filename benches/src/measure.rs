@@ -37,6 +37,7 @@ impl Plan {
             Work::Watchers | Work::Leases | Work::Failover => 0,
             Work::Ordinary(load::Operation::Keys, _) | Work::Pages => rows::LISTED_KEYS,
             Work::Memory => rows::MEMORY_KEYS,
+            Work::Stream(listing) => listing.keys,
             Work::Light(..) | Work::Secure | Work::Ordinary(..) | Work::IdleWatchers | Work::Disk => self.keys,
         };
         let val = value(row.bytes);
@@ -84,6 +85,7 @@ impl Plan {
                 sleep(SETTLE).await;
                 pages::listings(&cluster, keys, row.bytes, self.time).await?
             }
+            Work::Stream(listing) => return listing.compare(&cluster, row.bytes, self.time.max(LISTINGS)).await,
             Work::Memory => return memory(&cluster).await,
             Work::Failover => return failover(&mut cluster, &val).await,
             Work::Disk => return disk(&cluster, row.clients, &val).await,

@@ -40,7 +40,8 @@ pub(crate) async fn mod_revisions(cluster: &Cluster, keys: u64) -> Result<Vec<i6
     Ok(revisions)
 }
 
-async fn client(cluster: &Cluster) -> Result<KvClient> {
+/// A client of the leader that accepts large answers.
+pub(crate) async fn client(cluster: &Cluster) -> Result<KvClient> {
     Ok(connect(cluster.has_tls(), cluster.address()).await?.kv_client().max_decoding_message_size(MESSAGE_MAX))
 }
 

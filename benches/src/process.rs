@@ -51,6 +51,12 @@ impl Server {
         let status = fs::read_to_string(&path).with_context(|| path.clone())?;
         Ok((field(&status, "VmHWM:")? << 10, field(&status, "RssAnon:")? << 10))
     }
+
+    /// Lowers the recorded peak of the resident memory to its current size. See `proc(5)`.
+    pub(crate) fn reset_peak_memory(&self) -> Result<()> {
+        let path = format!("/proc/{}/clear_refs", self.0);
+        fs::write(&path, "5").context(path)
+    }
 }
 
 /// The processor time that this process, the load generator, has used so far.

@@ -120,7 +120,10 @@ impl Report {
         for (row, rate) in rows {
             for name in names {
                 let spreads: Vec<_> = self.systems.iter().map(|it| self.spread(*row, *it, table, Some(name))).collect();
-                let cell = |it: &Spread| format!("{} ({}–{})", number(it.median), number(it.least), number(it.most));
+                let cell = |it: &Spread| match it.median.is_nan() {
+                    true => "not available".to_owned(),
+                    false => format!("{} ({}–{})", number(it.median), number(it.least), number(it.most)),
+                };
                 let ratio = |other: &Option<Spread>| {
                     let ratio = spreads[0].as_ref()?.median / other.as_ref()?.median;
                     ratio.is_finite().then(|| format!("{ratio:.2}"))

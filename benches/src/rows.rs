@@ -3,6 +3,8 @@
 use crate::api::Protocol;
 use crate::light::Operation;
 use crate::load;
+use crate::range_stream::Listing;
+use std::time::Duration;
 
 /// Sizes of values in bytes: a small one, one like an object of Kubernetes, and a large one.
 const SMALL: usize = 32;
@@ -30,6 +32,8 @@ pub(crate) enum Work {
     IdleWatchers,
     Leases,
     Pages,
+    /// `RangeStream` beside `Range`.
+    Stream(Listing),
     Memory,
     Failover,
     Disk,
@@ -48,6 +52,10 @@ pub(crate) struct Row {
 
 const fn row(name: &'static str, title: &'static str, work: Work, bytes: usize, clients: usize) -> Row {
     Row { name, title, work, bytes, clients }
+}
+
+const fn stream(keys: u64, reading_seconds: u64) -> Work {
+    Work::Stream(Listing { keys, reading_time: Duration::from_secs(reading_seconds) })
 }
 
 const PUTS: Work = Work::Light(Operation::Put, Nodes::Leader);
@@ -80,7 +88,7 @@ pub(crate) const DEFAULT: [Row; 14] = [
 ];
 
 /// The rows that run only if `--only` names them.
-pub(crate) const OTHERS: [Row; 13] = [
+pub(crate) const OTHERS: [Row; 16] = [
     row("read-local", "local reads", Work::Light(Operation::LocalRead, Nodes::Leader), SMALL, 64),
     row("http-put-1", "puts over HTTP", HTTP_PUTS, SMALL, 1),
     row("http-put-64", "puts over HTTP", HTTP_PUTS, SMALL, 64),
@@ -90,6 +98,9 @@ pub(crate) const OTHERS: [Row; 13] = [
     row("leases", "renewals of 10,000 leases", Work::Leases, 0, 0),
     row("keys", "listings of 100,000 keys", Work::Ordinary(load::Operation::Keys, Protocol::Grpc), SMALL, 1),
     row("pages", "pages of 500 from 100,000 keys", Work::Pages, OBJECT, 1),
+    row("stream", "a stream of 1,000,000 keys", stream(MEMORY_KEYS, 0), SMALL, 0),
+    row("stream-slow", "a stream of 1,000,000 keys, read in 10 s", stream(MEMORY_KEYS, 10), SMALL, 0),
+    row("stream-1k", "a stream of 100,000 keys", stream(LISTED_KEYS, 0), 1024, 0),
     row("failover", "puts", Work::Failover, SMALL, 0),
     row("disk-1", "puts", Work::Disk, SMALL, 1),
     row("disk-64", "puts", Work::Disk, SMALL, 64),

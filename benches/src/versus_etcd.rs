@@ -24,6 +24,7 @@ mod meter;
 mod pages;
 mod plan;
 mod process;
+mod range_stream;
 mod report;
 mod rows;
 mod users;
@@ -84,8 +85,9 @@ struct Arguments {
     /// named like --node. The row `tls` leaves out a build that lacks etcd's users.
     #[arg(long)]
     baseline: Option<PathBuf>,
-    /// The binary of etcd, version 3.5 or later.
-    #[arg(long, default_value_os_t = cached_etcd())]
+    /// The binary of etcd, version 3.5 or later. If ETCD_USERS_ETCD names a directory, the default
+    /// is the `etcd` in it.
+    #[arg(long, default_value_os_t = default_etcd())]
     etcd: PathBuf,
     /// Directory in which the data directories are created.
     #[arg(long, default_value_os_t = std::env::temp_dir())]
@@ -95,8 +97,11 @@ struct Arguments {
     bench: bool,
 }
 
-/// Where the script `benches/versus_etcd` puts etcd.
-fn cached_etcd() -> PathBuf {
+/// The etcd that the script `benches/versus_etcd` would choose, for a run without that script.
+fn default_etcd() -> PathBuf {
+    if let Some(directory) = std::env::var_os("ETCD_USERS_ETCD").filter(|directory| !directory.is_empty()) {
+        return PathBuf::from(directory).join("etcd");
+    }
     let home = || std::env::home_dir().unwrap_or_default().join(".cache");
     std::env::var_os("XDG_CACHE_HOME").map_or_else(home, PathBuf::from).join("etcd-users/etcd-3.5.30/usr/bin/etcd")
 }
