@@ -22,7 +22,8 @@ fn judged_here() -> Judged {
 
 /// A workspace like this one: the model as it is.
 fn copy() -> tempfile::TempDir {
-    let (from, to) = (Path::new(env!("CARGO_MANIFEST_DIR")), tempfile::tempdir().expect("a temporary directory"));
+    let from = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let to = tempfile::tempdir().expect("a temporary directory");
     for (_, directory) in MODEL {
         copy_directory(&from.join(directory), &to.path().join(directory));
     }
@@ -98,9 +99,10 @@ fn each_crate_has_a_digest_of_its_own_and_the_verdict_names_the_one_that_changed
 
 #[test]
 fn the_verdict_counts_the_scopes_of_the_record() {
-    let (root, directory) =
-        (Path::new(env!("CARGO_MANIFEST_DIR")), tempfile::tempdir().expect("a temporary directory"));
-    let (record, digest) = (directory.path().join("record.json"), judged_here().digest);
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let record = directory.path().join("record.json");
+    let digest = judged_here().digest;
     for (larger, says) in [
         (json!([]), "checked, 2 of 5 scopes, 1 of them exhausted, 0 by seeded runs and 1 by lists of cases, "),
         (json!([{}, {}]), "checked, 4 of 5 scopes, 3 of them exhausted, "),
@@ -115,8 +117,8 @@ fn the_verdict_counts_the_scopes_of_the_record() {
 
 #[test]
 fn another_compiler_is_named_and_the_build_stays_checked() {
-    let (root, directory) =
-        (Path::new(env!("CARGO_MANIFEST_DIR")), tempfile::tempdir().expect("a temporary directory"));
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let record = directory.path().join("record.json");
     let packages = MODEL.map(|(name, directory)| (name, root.join(directory)));
     let digest = protocol::protocol(&packages, "rustc of last year").expect("it can be read");

@@ -106,7 +106,8 @@ proptest! {
         commands in proptest::collection::vec(command(), 0..40),
         queries in proptest::collection::vec((key(), key(), 0..10u64), 1..6),
     ) {
-        let (mut kv, mut twin) = (Kv::default(), Twin::default());
+        let mut kv = Kv::default();
+        let mut twin = Twin::default();
         for command in &commands {
             let floor = kv.floor();
             prop_assert_eq!(kv.apply(command), twin.apply(command), "{:?}", command);
@@ -123,7 +124,8 @@ proptest! {
 
     #[test]
     fn equal_commands_give_equal_stores(commands in proptest::collection::vec(command(), 0..40)) {
-        let (mut one, mut other) = (Kv::default(), Kv::default());
+        let mut one = Kv::default();
+        let mut other = Kv::default();
         for command in &commands {
             prop_assert_eq!(one.apply(command), other.apply(command));
         }

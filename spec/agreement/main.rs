@@ -61,7 +61,8 @@ fn main() -> ExitCode {
 /// Searches the default scopes up to the first that fails, and returns the exit status.
 fn check(out: &mut dyn Write) -> io::Result<u8> {
     // To find the steps to a panic, the search causes it several times.
-    let (print_panic, first) = (std::panic::take_hook(), Once::new());
+    let print_panic = std::panic::take_hook();
+    let first = Once::new();
     std::panic::set_hook(Box::new(move |panic| first.call_once(|| print_panic(panic))));
 
     writeln!(out, "{INTRODUCTION}")?;
@@ -86,7 +87,8 @@ fn check(out: &mut dyn Write) -> io::Result<u8> {
                 return writeln!(out, "\nFAILED: there is no run in which {event}, so nothing is shown.").map(|()| 1);
             }
             Verdict::OutOfTime => {
-                let (seconds, longer) = (TIME_LIMIT.as_secs(), format!("cargo run --bin check {name}"));
+                let seconds = TIME_LIMIT.as_secs();
+                let longer = format!("cargo run --bin check {name}");
                 return writeln!(out, "\nINCOMPLETE after {seconds} s. `{longer}` searches for longer.").map(|()| 2);
             }
         }

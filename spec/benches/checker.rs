@@ -44,8 +44,9 @@ impl Measured {
     }
 
     fn print(self, who: &str) {
-        let (generated, unique, rate) =
-            (thousands(self.generated), thousands(self.unique), thousands(self.rate() as u64));
+        let generated = thousands(self.generated);
+        let unique = thousands(self.unique);
+        let rate = thousands(self.rate() as u64);
         println!("  {who:<38} {generated:>10} generated {unique:>10} unique {:>7.2} s {rate:>10}/s", self.seconds);
     }
 }
@@ -72,7 +73,9 @@ fn compare(rounds: usize) -> Result<(), String> {
     let example = build_example(root)?;
     let check = build_check(root)?;
     let threads = Defaults::default().threads;
-    let (mut theirs, mut ours, mut dev) = (Vec::new(), Vec::new(), Vec::new());
+    let mut theirs = Vec::new();
+    let mut ours = Vec::new();
+    let mut dev = Vec::new();
     for round in 1..=rounds {
         println!("round {round} of {rounds}, {threads} threads each");
         theirs.push(run_example(&example)?);

@@ -122,7 +122,8 @@ pub fn handler<A: Actor>(
     handler: &dyn Fn(&mut Cow<'_, A::State>, &mut Out<A>),
 ) {
     let step = || {
-        let (mut after, mut outputs) = (Cow::Borrowed(&**state), Out::new());
+        let mut after = Cow::Borrowed(&**state);
+        let mut outputs = Out::new();
         handler(&mut after, &mut outputs);
         (matches!(after, Cow::Owned(_)).then(|| after.into_owned()), outputs)
     };

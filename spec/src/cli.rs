@@ -49,7 +49,8 @@ pub static SCOPES: &(dyn Catalogue + Sync) = &crate::scopes::run::Scopes;
 /// writes the record if the sources have changed.
 pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
     command_manual::write_if_asked::<Arguments>();
-    let (mut out, mut err) = (std::io::stdout(), std::io::stderr());
+    let mut out = std::io::stdout();
+    let mut err = std::io::stderr();
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut console = Console {
         root: manifest.parent().unwrap_or(manifest),

@@ -240,7 +240,8 @@ pub fn verify(
     let mut what = differences(&record.fingerprint, fingerprint);
     let by_name =
         |scopes: Vec<RecordedScope>| -> BTreeMap<_, _> { scopes.into_iter().map(|s| (s.name.clone(), s)).collect() };
-    let (mut recorded, mut found) = (by_name(record.scopes), by_name(counts(scopes)));
+    let mut recorded = by_name(record.scopes);
+    let mut found = by_name(counts(scopes));
     if let Some(larger) = larger {
         recorded.append(&mut by_name(record.larger));
         found.append(&mut by_name(counts(larger)));

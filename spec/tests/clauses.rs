@@ -53,7 +53,8 @@ fn with<K: Ord + Clone, V: Clone>(map: &BTreeMap<K, V>, key: K, value: Option<V>
 /// `state` itself.
 fn changes(bounds: &Instance, state: &Protocol<u8>, found: &mut HashSet<Protocol<u8>>) {
     let domain = bounds.domain(state);
-    let (slots, ballots) = (|| domain.slots.clone(), || domain.ballots.iter().copied());
+    let slots = || domain.slots.clone();
+    let ballots = || domain.ballots.iter().copied();
     let values = bounds.values();
     let votes: Vec<(Ballot, u8)> =
         ballots().flat_map(|ballot| values.clone().map(move |value| (ballot, value))).collect();
@@ -99,7 +100,8 @@ fn changes(bounds: &Instance, state: &Protocol<u8>, found: &mut HashSet<Protocol
 
 /// Compares the numbers of states for one scope of TLC.
 fn judge(scope: &str) {
-    let (module, scope) = (read("Changes.tla"), read(&format!("scopes/{scope}.cfg")));
+    let module = read("Changes.tla");
+    let scope = read(&format!("scopes/{scope}.cfg"));
     let bounds = Instance::of_scope(&scope).expect("it has all bounds");
     let (_, table) = scope.split_once("Breaks <- ").expect("it says where it is said in how many");
     let table = format!("{} ==", table.lines().next().expect("a name"));

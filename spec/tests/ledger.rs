@@ -111,7 +111,8 @@ fn the_default_scopes_are_those_of_the_record() {
 
 #[test]
 fn every_property_has_its_row_and_every_row_its_property() {
-    let (text, protocol) = (read(GUARANTEES), read("spec/tla/MultiPaxos.tla"));
+    let text = read(GUARANTEES);
+    let protocol = read("spec/tla/MultiPaxos.tla");
     let proof = read("spec/proof/protocol.py") + &read("spec/proof/prove.py");
     let mut named = Vec::new();
     for row in guarantees(&text) {

@@ -112,7 +112,9 @@ pub(super) fn guarded(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
 
 /// The sum of `bytes` over all of `items`. Other tasks run meanwhile.
 pub(super) async fn sum<P: Paged>(items: &P, mut bytes: impl FnMut(&P::Item) -> usize) -> usize {
-    let (mut items, mut sum, mut work) = (items.clone(), 0, 0);
+    let mut items = items.clone();
+    let mut sum = 0;
+    let mut work = 0;
     while let Some(page) = items.next_page() {
         work += TURN_BYTES / 16;
         for item in page.iter().map(Some).chain([None]) {
@@ -191,7 +193,8 @@ impl Body {
     pub(super) fn string(&mut self, bytes: &mvcc::Bytes, is_text: bool) {
         /// Returns how many of the `bytes` it has written.
         fn write_part(bytes: &[u8], is_text: bool, to: &mut Vec<u8>) -> usize {
-            let (part, start) = (&bytes[..bytes.len().min(PART_BYTES)], to.len());
+            let part = &bytes[..bytes.len().min(PART_BYTES)];
+            let start = to.len();
             if !is_text {
                 to.resize(start + part.len().div_ceil(3) * 4, 0);
                 STANDARD.encode_slice(part, &mut to[start..]).expect("there is room");
@@ -209,7 +212,8 @@ impl Body {
         if bytes.len() <= PART_BYTES {
             write_part(bytes, is_text, &mut self.end);
         } else {
-            let (bytes, mut done) = (bytes.clone(), 0);
+            let bytes = bytes.clone();
+            let mut done = 0;
             let write = move |to: &mut Body| {
                 done += write_part(&bytes[done..], is_text, &mut to.end);
                 done < bytes.len()
@@ -227,7 +231,8 @@ impl Body {
         write: impl Fn(&P::Item, &mut Body) + Clone + Send + Sync + 'static,
     ) {
         self.pins = self.pins.max(items.pins());
-        let (mut page, mut before) = (Vec::new().into_iter(), "");
+        let mut page = Vec::new().into_iter();
+        let mut before = "";
         let write_next = move |to: &mut Body| match page.next() {
             Some(item) => {
                 to.text(std::mem::replace(&mut before, between));
@@ -374,7 +379,8 @@ impl Encoded {
         if records.map(mvcc::Record::size).sum::<usize>() > Encoded::BYTES_MAX {
             return None;
         }
-        let (mut body, mut before) = (Body::default(), "");
+        let mut body = Body::default();
+        let mut before = "";
         for event in events {
             body.text(std::mem::replace(&mut before, between));
             write(event, &mut body);
@@ -398,7 +404,8 @@ mod tests {
         let texts: Vec<&str> = texts.into_iter().chain(std::iter::repeat_n("z", 1000)).collect();
         let items = Listed::from(Vec::from_iter(texts.iter().map(|text| mvcc::Bytes::from(*text))));
         for (is_text, bytes) in [(true, 1), (true, CHUNK_BYTES), (false, 1), (false, CHUNK_BYTES)] {
-            let (mut body, mut all) = (Body::from(b"[".to_vec()), Vec::new());
+            let mut body = Body::from(b"[".to_vec());
+            let mut all = Vec::new();
             body.list((items.clone(), 0), ",", move |item, to| to.string(item, is_text));
             body.text("]");
             while !body.is_empty() {

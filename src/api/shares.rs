@@ -324,7 +324,8 @@ mod tests {
     #[tokio::test]
     async fn the_uploads_of_a_connection_wait_for_each_other_and_leave_memory_to_others() {
         let pools = Pools::of(Gauge::new(Some(1 << 30)));
-        let (busy, other) = (Share::new(pools), Share::new(pools));
+        let busy = Share::new(pools);
+        let other = Share::new(pools);
         let first = busy.upload(pools.upload_bytes() / 2).await;
         assert!(busy.upload(1).now_or_never().is_none() && other.upload(1 << 20).now_or_never().is_some());
         drop(first);

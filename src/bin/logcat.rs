@@ -108,7 +108,8 @@ fn print(
     let incarnation = incarnation(durable.incarnation, in_words);
     writeln!(out, "# promised {}, decided below {}, {incarnation}", durable.promised, durable.decided)?;
     let snapshot = &durable.snapshot;
-    let (slot, first) = (snapshot.applied, durable.first());
+    let slot = snapshot.applied;
+    let first = durable.first();
     writeln!(out, "# snapshot of slot {slot}: {}; entries from {first} on", summary(snapshot))?;
     if let Some(Arriving { executor, after }) = &durable.arriving {
         let received = match after {
@@ -143,11 +144,15 @@ fn print(
 
 /// How many keys and sessions an applied state has.
 fn summary(state: &Executor<Mvcc>) -> String {
-    let (mut keys, mut deleted) = (0, 0);
-    let (store, sessions) = (&state.machine, state.sessions.len());
+    let mut keys = 0;
+    let mut deleted = 0;
+    let store = &state.machine;
+    let sessions = state.sessions.len();
     let Some(released) = store.released() else {
-        let (keys, deleted) = (store.records(&KeyRange::all()).count(), store.tombstones());
-        let (leases, revision) = (store.leases().len(), store.revision());
+        let keys = store.records(&KeyRange::all()).count();
+        let deleted = store.tombstones();
+        let leases = store.leases().len();
+        let revision = store.revision();
         return format!("{keys} keys, {deleted} deleted, {sessions} sessions, {leases} leases, revision {revision}");
     };
     for (key, item) in released.items(None) {

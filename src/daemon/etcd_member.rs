@@ -43,7 +43,8 @@ async fn announce(mut phase: watch::Receiver<Phase>, mut status: watch::Receiver
 
 /// Resolves when the process is to end, which for `node` is never. `data` is the data directory.
 pub(super) fn until_removed(server: &Server, data: PathBuf) -> impl Future<Output = ()> + use<> {
-    let (phase, status) = (server.phase.clone(), server.status());
+    let phase = server.phase.clone();
+    let status = server.status();
     async move {
         let Some(mut phase) = phase else { return pending().await };
         let announced = announce(phase.clone(), status, &data);

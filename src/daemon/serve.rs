@@ -151,13 +151,15 @@ pub async fn one_node_until(
     if !sockets.are_on_loopback() {
         refuse_insecure(&config, seat, allowed.insecure)?;
     }
-    let (mut opened_trace, metrics) = (open_trace(trace, &config, seat)?, metrics::install()?);
+    let mut opened_trace = open_trace(trace, &config, seat)?;
+    let metrics = metrics::install()?;
     directory::succeed(&config, (index, seat.number()), check_start(&config, seat, allowed, false)).await?;
     let setup = Setup::of((&config, index), seat.number(), file.filter(|_| matches!(seat, Seat::InFile(_))));
     loop {
         let memory_limit = config.memory.system_limit();
         let serve = async {
-            let (sockets, opened_trace) = (sockets, opened_trace);
+            let sockets = sockets;
+            let opened_trace = opened_trace;
             let store = open_store(&config, seat, allowed.allow_network_disk)?;
             store.1.refused.setup.get_or_init(|| setup.clone());
             // Otherwise the defaults do for `node recover` and `node replace`.

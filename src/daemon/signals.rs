@@ -45,7 +45,8 @@ impl Signals {
                 }
             });
         }
-        let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+        let mut terminate = listen(SignalKind::terminate())?;
+        let mut interrupt = listen(SignalKind::interrupt())?;
         let (ask, asked) = oneshot::channel();
         let serving = Arc::new(AtomicBool::new(false));
         let serves = serving.clone();

@@ -77,7 +77,8 @@ impl Service {
     where
         Link: From<NodeHandle<M>>,
     {
-        let (link, lease_timers) = (Link::from(running.node.clone()), Timers::default());
+        let link = Link::from(running.node.clone());
+        let lease_timers = Timers::default();
         running.spawn(link.machine.maintenance(lease_timers.clone(), config, about.node));
         let node = Node::new(link, about, Deployment::of(running, config, is_exposed), stop);
         let service = Service::of_node(node, lease_timers, metrics, DefaultTimeout::of(config));

@@ -33,7 +33,8 @@ pub(crate) enum Phase {
 
 async fn until_serving(node: &Arc<Node>) {
     seed::until_begun(node).await;
-    let (mut status, mut first_read) = (node.status().clone(), None);
+    let mut status = node.status().clone();
+    let mut first_read = None;
     let labels = node.deployment.serving.labels.iter();
     let own = Vec::from_iter(labels.filter(|it| it.node == node.about.node && it.kind != LabelKind::PeerUrls));
     loop {
@@ -93,7 +94,9 @@ impl Service {
     }
 
     async fn until_removed(&self) {
-        let (node, mut has_logged, mut was_removed) = (&self.node, false, false);
+        let node = &self.node;
+        let mut has_logged = false;
+        let mut was_removed = false;
         loop {
             let is_removed = node.is_removed();
             if is_removed && !was_removed {

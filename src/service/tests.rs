@@ -37,7 +37,8 @@ fn start() -> NodeHandle<Mvcc> {
 }
 
 fn start_among(voters: usize) -> NodeHandle<Mvcc> {
-    let (configuration, options) = (Configuration::of_voters(voters), Options::default());
+    let configuration = Configuration::of_voters(voters);
+    let options = Options::default();
     let settings = Settings { id: Id::from(0), configuration, options, inputs_max: 64 };
     node::start(settings, MemoryStore::of_machine("c", 0), Arc::new(NoPeers), None).expect("it starts").0
 }
@@ -69,7 +70,9 @@ async fn raise(service: &Service, level: u32) {
 
 /// The error of each operation, or `None` if it succeeds. Readiness is left out: it needs no token.
 async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, Option<Error>)> {
-    let (key, how, local) = (Key::new("k").expect("a key"), How::default(), Consistency::Local);
+    let key = Key::new("k").expect("a key");
+    let how = How::default();
+    let local = Consistency::Local;
     let write = Write {
         key: key.clone(),
         val: "v".into(),
@@ -132,7 +135,9 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
     let node = start();
     let (service, _stop) = service_of(node.clone().into());
     let refusals = async {
-        let (number, name, secret) = ("1".into(), "admin".into(), "s".into());
+        let number = "1".into();
+        let name = "admin".into();
+        let secret = "s".into();
         let first = FirstToken { node: 0, number, name, hash: hash("secret").into(), secret, enforce: true };
         while service.gate.add_first_token(first.clone()).await.is_err() {}
         let admin = Caller::new(Credentials::Token("secret".into()));
@@ -172,7 +177,8 @@ async fn a_node_that_has_not_seen_the_raise_submits_again_in_the_new_form() {
     let mut link = Link::from(node.clone());
     link.status = watch::channel(node::Status::default()).1;
     let (late, _stop_late) = service_of(link);
-    let (caller, key) = (Caller::new(Credentials::None), Key::new("k").expect("a key"));
+    let caller = Caller::new(Credentials::None);
+    let key = Key::new("k").expect("a key");
     let write = |text: Option<&'static str>, condition| {
         let idempotency_key = text.map(|text| IdempotencyKey { text, condition: Vec::new() });
         Write { key: key.clone(), val: "v".into(), ver: None, lease: WithLease::None, condition, idempotency_key }
@@ -234,7 +240,8 @@ async fn a_grant_draws_again_if_its_id_is_in_use() {
 
 #[test]
 fn a_default_deadline_follows_the_cluster_and_a_chosen_one_does_not() {
-    let (fast, ms) = (node::Timeouts::default(), Duration::from_millis);
+    let fast = node::Timeouts::default();
+    let ms = Duration::from_millis;
     let slow = node::Timeouts { election: ms(4600), round: ms(1300), ..fast };
     let [default, chosen] = [5000, 400].map(|request_timeout_ms| {
         DefaultTimeout::of(&paxos_runtime::options::Options { request_timeout_ms, ..Default::default() })

@@ -22,7 +22,8 @@ fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
     let network = Network::new(1, false, 1, None).unwrap();
     let node = &program("node");
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap();
-    let (sender, store) = (Sender::default(), network.stores()[0]);
+    let sender = Sender::default();
+    let store = network.stores()[0];
     let put = |val: String| {
         let body = format!("{{\"val\": \"{val}\"}}");
         sender.send(store, ("PUT", "/kvstore/k", &body), &[], TIMEOUT_MS)
@@ -57,7 +58,8 @@ fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
     let network = Network::new(1, false, 1, None).unwrap();
     let node = &program("node");
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
-    let (sender, store) = (Sender::default(), network.stores()[0]);
+    let sender = Sender::default();
+    let store = network.stores()[0];
     let put =
         |val: &str| sender.send(store, ("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS);
     nodes.start(0).unwrap();
@@ -79,12 +81,15 @@ fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
 /// to start while the journal can be read but not synced.
 #[test]
 fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can() {
-    let (error, words, at_start) = (5, "Input/output error", "cannot use the data directory");
+    let error = 5;
+    let words = "Input/output error";
+    let at_start = "cannot use the data directory";
     let directory = tempfile::tempdir().unwrap();
     let network = Network::new(1, false, 1, None).unwrap();
     let node = &program("node");
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
-    let (sender, store) = (Sender::default(), network.stores()[0]);
+    let sender = Sender::default();
+    let store = network.stores()[0];
     let put =
         |val: &str| sender.send(store, ("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS);
     nodes.start(0).unwrap();
@@ -131,7 +136,8 @@ fn a_network_that_was_gone_for_long_is_used_as_soon_as_it_is_back() {
     let network = network.as_ref().expect("the network was made");
     let node = &program("node");
     let mut nodes = Nodes::new(directory.path(), node, network, &[], &["tcp"; 3], None).unwrap();
-    let (sender, store) = (Sender::default(), network.stores()[0]);
+    let sender = Sender::default();
+    let store = network.stores()[0];
     let write =
         || matches!(sender.send(store, ("PUT", "/kvstore/k", "{\"val\": \"v\"}"), &[], 500), Attempt::Answer(200, _));
     (0..3).for_each(|node| nodes.start(node).unwrap());
@@ -153,7 +159,8 @@ fn a_slow_link_has_its_latency_and_its_bandwidth() {
     use std::io::{Read, Write};
     let slow = paxos_faults::proxy::SlowLinks { round_trip_ms: 400, mbit: 8 };
     let network = Network::new(2, false, 1, Some(slow)).unwrap();
-    let (listener, began) = (std::net::TcpListener::bind(network.rpc(1)).unwrap(), Instant::now());
+    let listener = std::net::TcpListener::bind(network.rpc(1)).unwrap();
+    let began = Instant::now();
     let link = network.routes(0)[0][1];
     std::thread::spawn(move || std::net::TcpStream::connect(link).unwrap().write_all(&vec![0; 300_000]));
     assert_eq!(listener.accept().unwrap().0.read_to_end(&mut Vec::new()).unwrap(), 300_000);

@@ -150,7 +150,8 @@ fn a_message_of_a_node_to_itself_comes_as_a_loop_delivers_it_or_shows_nothing() 
         saves: None,
         after: example.replay.steps[place].after.clone(),
     };
-    let (node, src) = (*node, *src);
+    let node = *node;
+    let src = *src;
     example.replay.steps.push(again);
     let repeated = repeat(&example).unwrap();
     assert_eq!((repeated.out_of_turn, repeated.verdict()), (1, Verdict::NotShown), "{repeated}");

@@ -7,7 +7,8 @@ use tokio::runtime::Runtime;
 
 #[test]
 fn a_node_that_is_dropped_ends_and_can_be_started_again() {
-    let (runtime, data) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let runtime = Runtime::new().unwrap();
+    let data = tempfile::tempdir().unwrap();
     let config = Config::new("dropped", ["127.0.0.1:0"]);
     let start = || runtime.block_on(Node::<Kv>::start(&config, 0, data.path()));
     let node = start().unwrap();

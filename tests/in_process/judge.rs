@@ -114,7 +114,8 @@ fn local_reads_may_be_old_but_nothing_else() {
     // The write to `k` is answered, and then the write to `l` begins. A local read at the node sees
     // the write to `l`. So the judge must reject a later local read there that misses the write to
     // `k`.
-    let (first, second) = ([writes[0], local((6, 7), 0, 0)], [put((2, 3), 2, Applied(1)), local((4, 5), 2, 1)]);
+    let first = [writes[0], local((6, 7), 0, 0)];
+    let second = [put((2, 3), 2, Applied(1)), local((4, 5), 2, 1)];
     refuted(&history(&[("k", &first), ("l", &second)]), "went back");
 }
 
@@ -186,7 +187,8 @@ fn random_history(random: &mut Random, floor: bool) -> Vec<Operation> {
             state.ver += random.below(3);
         }
         let time = 20 + number * 10;
-        let (begin, end) = (time - random.below(25), time + random.below(25));
+        let begin = time - random.below(25);
+        let end = time + random.below(25);
         let ver = random.percent(50).then(|| (state.ver + random.below(4)).saturating_sub(1));
         let act = match random.below(10) {
             0..3 => Act::Read,
@@ -232,7 +234,8 @@ fn random_history(random: &mut Random, floor: bool) -> Vec<Operation> {
 
 #[test]
 fn the_judge_agrees_with_every_order_tried() {
-    let (mut holding, mut failing) = (0, 0);
+    let mut holding = 0;
+    let mut failing = 0;
     for seed in 0..60_000 {
         let mut random = Random::new(seed, 7);
         let floor = random.percent(40);

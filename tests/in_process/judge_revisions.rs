@@ -32,7 +32,8 @@ fn answered(revision: Revision, responses: Vec<Response>) -> Outcome {
 }
 
 fn read(revision: Revision, records: &[&Record]) -> Outcome {
-    let (count, records) = (records.len(), records.iter().copied().cloned().collect());
+    let count = records.len();
+    let records = records.iter().copied().cloned().collect();
     answered(revision, vec![Response::Get { records, count }])
 }
 
@@ -50,9 +51,12 @@ fn batch(at: Time, events: &[(&Record, Option<&Record>)], next: Revision) -> Bat
 /// Revision 2 writes `a`; 3 writes it again, without an answer; 4 gives `b` and `c` a lease, which
 /// expires at 5. Watch 0 sees all of it. Watch 1 belongs to a user, and is resumed by watch 2.
 fn sound() -> History {
-    let (a2, a3) = (record("k/a", 1, (2, 2, 1), 0), record("k/a", 2, (2, 3, 2), 0));
-    let (b, c) = (record("k/b", 3, (4, 4, 1), LEASE), record("k/c", 4, (4, 4, 1), LEASE));
-    let (no_b, no_c) = (record("k/b", 0, (0, 5, 0), 0), record("k/c", 0, (0, 5, 0), 0));
+    let a2 = record("k/a", 1, (2, 2, 1), 0);
+    let a3 = record("k/a", 2, (2, 3, 2), 0);
+    let b = record("k/b", 3, (4, 4, 1), LEASE);
+    let c = record("k/c", 4, (4, 4, 1), LEASE);
+    let no_b = record("k/b", 0, (0, 5, 0), 0);
+    let no_c = record("k/c", 0, (0, 5, 0), 0);
     let is_first = Compare { keys: Keys::One("k/a".into()), field: Field::Val, relation: Relation::Equal, operand: 1 };
     let guarded = Txn { compares: vec![is_first], success: vec![put("k/a", 2, 0)], failure: Vec::new() };
     let nested = Txn::of(vec![put("k/b", 3, LEASE), Op::Txn(Txn::of(vec![put("k/c", 4, LEASE)]))]);
@@ -141,11 +145,13 @@ fn transactions_that_are_not_strictly_serializable_are_refused() {
         txn.compares[0].relation = Relation::NotEqual;
     });
     refused(SERIAL, "second time", |it| {
-        let (before, again) = (record("k/a", 2, (2, 3, 2), 0), record("k/a", 2, (2, 6, 3), 0));
+        let before = record("k/a", 2, (2, 3, 2), 0);
+        let again = record("k/a", 2, (2, 6, 3), 0);
         it.watches[0].batches.push(batch(300, &[(&again, Some(&before))], 7));
     });
     let deletion = |it: &mut History| {
-        let (before, deleted) = (record("k/a", 2, (2, 3, 2), 0), record("k/a", 0, (0, 6, 0), 0));
+        let before = record("k/a", 2, (2, 3, 2), 0);
+        let deleted = record("k/a", 0, (0, 6, 0), 0);
         it.watches[0].batches.push(batch(300, &[(&deleted, Some(&before))], 7));
     };
     refused(SERIAL, "neither a request", deletion);

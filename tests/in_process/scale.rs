@@ -50,7 +50,8 @@ fn open(path: &Path) -> DiskStore {
 /// Measures how long a follower takes to vote for `count` entries, learn that they are decided, and
 /// commit its durable state to the store at `path`.
 fn follow(count: u64, path: &Path) -> Duration {
-    let (replica, leader) = (replica(), Id::from(1));
+    let replica = replica();
+    let leader = Id::from(1);
     let ballot = Ballot { round: 1, node: leader };
     let mut store = open(path);
     store.load().unwrap();
@@ -76,7 +77,8 @@ fn step(replica: &Replica<Machine>, state: &mut State<Machine>, src: Id, message
     // Pass the state by value, as a node's event loop does. If the replica only borrowed the state,
     // each step that changes it would make a copy.
     let taken = std::mem::replace(state, replica.on_start(0.into(), &None, &mut Out::new()));
-    let (mut cow, mut out) = (Cow::Owned(taken), Out::new());
+    let mut cow = Cow::Owned(taken);
+    let mut out = Out::new();
     replica.on_msg(0.into(), &mut cow, src, message, &mut out);
     *state = cow.into_owned();
     out.into_iter().filter_map(|output| if let Output::Save(value) = output { Some(value) } else { None }).last()

@@ -31,7 +31,8 @@ fn more_lives_with_faults_keep_every_promise() {
 }
 
 fn keep_every_promise(below_level_2: u64) {
-    let (mut operations, mut counts) = (0, BTreeMap::new());
+    let mut operations = 0;
+    let mut counts = BTreeMap::new();
     let below = (1..).filter(|seed| seed % REVISIONS != 0).take(below_level_2 as usize);
     let raised = (1..=LIVES_AT_LEVEL_2).map(|number| number * REVISIONS);
     let seeds: Vec<u64> = below.chain(raised).chain(RARE).chain(FAILED_ONCE.map(|(seed, _)| seed)).collect();
@@ -47,7 +48,8 @@ fn keep_every_promise(below_level_2: u64) {
         for (what, count) in &lived.counts {
             *counts.entry(*what).or_insert(0) += count;
         }
-        let (seed, lacks) = (lived.seed, OF_RING.into_iter().find(|what| !lived.counts.contains_key(what)));
+        let seed = lived.seed;
+        let lacks = OF_RING.into_iter().find(|what| !lived.counts.contains_key(what));
         if let Some(failure) = lived.failure() {
             panic!("{failure}");
         }
@@ -83,7 +85,8 @@ fn seeds_of_lives_that_failed_mean_the_same_lives() {
 fn a_life_is_a_function_of_its_seed() {
     let mut on_disk = 0;
     for seed in 1..=20 {
-        let (once, again) = (live(seed), live(seed));
+        let once = live(seed);
+        let again = live(seed);
         assert_eq!((once.digest, once.events, once.time), (again.digest, again.events, again.time), "seed {seed}");
         assert_eq!(once.counts, again.counts, "seed {seed}");
         on_disk += once.counts.get(ON_DISK).copied().unwrap_or(0);

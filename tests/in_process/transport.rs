@@ -94,7 +94,8 @@ impl Listener {
         let (node, _) = node::start(settings, store, Arc::new(sent.clone()), None).unwrap();
         let runtime = runtime();
         let addresses = BTreeMap::from([(1, "127.0.0.1:1".to_owned()), (2, "127.0.0.1:1".to_owned())]);
-        let (book, pins) = (book(Hello { store: number, ..hello(0, 0, 0) }, addresses), pins.into());
+        let book = book(Hello { store: number, ..hello(0, 0, 0) }, addresses);
+        let pins = pins.into();
         let (listener, datagrams, address) = listen_for_both();
         listener.set_nonblocking(true).unwrap();
         datagrams.set_nonblocking(true).unwrap();
@@ -371,7 +372,8 @@ impl Sender {
         dropped("nothing");
         let runtime = runtime();
         let addresses = peers.iter().map(|(node, address)| (*node, address.to_string())).collect();
-        let (book, pins) = (book(hello(0, 0, 0), addresses), Arc::new(Pins::open(None, 3, false).unwrap()));
+        let book = book(hello(0, 0, 0), addresses);
+        let pins = Arc::new(Pins::open(None, 3, false).unwrap());
         let network = runtime.block_on(async {
             let datagrams = Arc::new(tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap());
             Network::new(kind, tcp::connect(&book, &pins), udp::connect(&book, &datagrams))
@@ -511,7 +513,8 @@ fn a_peer_that_reads_nothing_and_one_that_is_dead_hold_up_nobody() {
 
 /// Sends more than a queue holds.
 fn send_beside_deaf_and_dead_peers() {
-    let ((deaf, deaf_address), (good, good_address)) = (listen(), listen());
+    let (deaf, deaf_address) = listen();
+    let (good, good_address) = listen();
     let sender = Sender::new(Kind::Tcp, &[(1, deaf_address), (2, good_address), (3, "127.0.0.1:1".parse().unwrap())]);
     let (_kept_open, _) = accept(&deaf, 1);
     let (mut stream, seal) = accept(&good, 2);

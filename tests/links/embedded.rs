@@ -94,9 +94,11 @@ impl Program {
     async fn serve(self: Arc<Self>, client: TcpStream) -> Result<(), Error> {
         client.set_nodelay(true)?;
         let (input, output) = client.into_split();
-        let (mut lines, output) = (BufReader::new(input).lines(), Arc::new(Mutex::new(output)));
+        let mut lines = BufReader::new(input).lines();
+        let output = Arc::new(Mutex::new(output));
         while let Some(line) = lines.next_line().await? {
-            let (program, output) = (self.clone(), output.clone());
+            let program = self.clone();
+            let output = output.clone();
             tokio::spawn(async move {
                 let (id, request) = line.split_once(' ').unwrap_or_default();
                 let answer = match program.answer(request).await {
@@ -116,7 +118,8 @@ async fn main() -> Result<(), Error> {
     let [_, number, address, peers @ ..] = &Vec::from_iter(std::env::args())[..] else {
         return Err("usage: embedded NUMBER CLIENT-ADDRESS PEER-ADDRESS...".into());
     };
-    let (number, config) = (number.parse()?, Config { insecure: true, ..Config::new("links", peers) });
+    let number = number.parse()?;
+    let config = Config { insecure: true, ..Config::new("links", peers) };
     let node = Node::start(&config, number, format!("data{number}")).await?;
     let program = Arc::new(Program { number, node, session: Mutex::default() });
     let listener = TcpListener::bind(address).await?;

@@ -42,7 +42,8 @@ fn libraries() -> BTreeMap<String, PathBuf> {
     let tree = cargo("tree --locked --package paxos-released --edges dev --depth 1 --prefix none");
     let libraries = tree.lines().skip(1).map(|line| {
         let (name, rest) = line.split_once(" v").expect("a name and a version");
-        let (name, version) = (name.replace('-', "_"), rest.split(' ').next().unwrap_or_default());
+        let name = name.replace('-', "_");
+        let version = rest.split(' ').next().unwrap_or_default();
         let built = messages.iter().filter(|message| {
             message["reason"] == "compiler-artifact"
                 && message["target"]["name"] == name

@@ -76,7 +76,8 @@ impl Store {
         let request = self.client.request("GET", &format!("/leases/{id}?keys=true&encoding=base64"), is_lease);
         let body = self.client.read_or_error(request, &["lease_not_found"])?;
         let keys = body["keys"].as_array().into_iter().flatten().filter_map(from_base64).collect();
-        let (ttl, remaining) = (duration(&body["ttl"]), duration(&body["remaining"]));
+        let ttl = duration(&body["ttl"]);
+        let remaining = duration(&body["remaining"]);
         Ok(is_lease(&body).then_some(Lease { id, ttl, remaining, keys }))
     }
 
@@ -94,7 +95,8 @@ impl Store {
         let renewed = Arc::new(Mutex::new(Some(sent)));
         let (stop, stopped) = mpsc::channel();
         let kept = KeptLease { id: lease, ttl, renewed: renewed.clone(), _stop: stop };
-        let (store, period) = (self.clone(), ttl / RENEWALS);
+        let store = self.clone();
+        let period = ttl / RENEWALS;
         let timeout_ms = u32::try_from((ttl / 2).as_millis()).unwrap_or(u32::MAX).min(self.client.timeout_ms).max(1);
         let renew = move || {
             let mut pause = period.saturating_sub(sent.elapsed());

@@ -25,8 +25,10 @@ impl Deletion {
     /// Watches the key that was created at revision `created`. The calling thread is woken.
     fn of(store: &Store, key: &[u8], created: i64) -> Result<Deletion, Error> {
         let happened = Arc::new(AtomicBool::new(false));
-        let (store, keys, flag, waiter) =
-            (store.clone(), Keys::from(key), Arc::downgrade(&happened), thread::current());
+        let store = store.clone();
+        let keys = Keys::from(key);
+        let flag = Arc::downgrade(&happened);
+        let waiter = thread::current();
         let watch = move || {
             let is_wanted = || flag.strong_count() > 0;
             while is_wanted() {

@@ -244,7 +244,9 @@ impl Endpoint {
         if !self.address.starts_with("https:") || self.responds.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let (path, headers, body) = ("/healthz".to_owned(), Vec::new(), String::new());
+        let path = "/healthz".to_owned();
+        let headers = Vec::new();
+        let body = String::new();
         let read = Request { method: "GET", path, released_path: None, headers, body, ..*write };
         self.exchange(&read, &read.path).map(|_| ()).map_err(Failure::without_effect)
     }
@@ -331,7 +333,8 @@ impl Client {
     pub fn new(endpoints: &[String], timeout_ms: u32, Credentials { token, tls }: Credentials) -> Client {
         // A redirect leads to something that is no node.
         let agent = || Agent::config_builder().http_status_as_error(false).max_redirects(0).tls_config(tls.clone());
-        let (direct, proxied) = (not_sent::agent(agent().proxy(None).build()), not_sent::agent(agent().build()));
+        let direct = not_sent::agent(agent().proxy(None).build());
+        let proxied = not_sent::agent(agent().build());
         let authorization = token.map(|token| format!("Bearer {token}"));
         let last_answered = AtomicUsize::new(0);
         let mut client = Client {
@@ -436,7 +439,9 @@ impl Client {
         loop {
             match (order.next(), &sender) {
                 (Some(index), Some(sender)) => {
-                    let (endpoint, attempt, sender) = (self.endpoints[index].clone(), attempt.clone(), sender.clone());
+                    let endpoint = self.endpoints[index].clone();
+                    let attempt = attempt.clone();
+                    let sender = sender.clone();
                     // The thread is detached; it ends at the latest when the request times out. If
                     // the thread cannot be spawned, the endpoint is skipped.
                     let _ = thread::Builder::new().spawn(move || sender.send((index, attempt(&endpoint))));

@@ -39,7 +39,8 @@ fn is_listed(host: &str, list: &str) -> bool {
 
 fn is_in_network(host: &str, network: &str) -> Option<bool> {
     let (first, length) = network.split_once('/')?;
-    let (first, length): (IpAddr, u32) = (first.parse().ok()?, length.parse().ok()?);
+    let first: IpAddr = first.parse().ok()?;
+    let length: u32 = length.parse().ok()?;
     // The bits behind the network's part of an address.
     let behind = |bits: u32| bits.checked_sub(length);
     Some(match (host.parse().ok()?, first) {

@@ -234,8 +234,10 @@ impl Store {
 
     /// Like [`Store::list`], but as the keys were at `revision`. 0 means the present one.
     pub fn list_at(&self, prefix: impl AsRef<[u8]>, revision: i64) -> Result<Listing, HistoryError> {
-        let (mut keys, end) = (Keys::prefix(&prefix), end_of(prefix.as_ref()));
-        let (mut listing, mut limit) = (Listing { revision, records: Vec::new() }, FIRST_PAGE);
+        let mut keys = Keys::prefix(&prefix);
+        let end = end_of(prefix.as_ref());
+        let mut listing = Listing { revision, records: Vec::new() };
+        let mut limit = FIRST_PAGE;
         loop {
             let codes: &[&str] = if limit > 1 { &["compacted", "too_large"] } else { &["compacted"] };
             let body = self.read_range(&keys, (limit, listing.revision), codes)?;

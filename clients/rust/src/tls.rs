@@ -62,7 +62,8 @@ pub fn of_files(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<TlsCon
     };
     let roots = ca.map_or_else(of_system, certificates)?;
     let Some((certificate, key)) = own else { return config(&roots, None) };
-    let (chain, parsed) = (certificates(certificate)?, pem::key(&texts[key]).map_err(|why| wrong(key, why))?);
+    let chain = certificates(certificate)?;
+    let parsed = pem::key(&texts[key]).map_err(|why| wrong(key, why))?;
     // `ureq` would panic on a bad pair.
     check_pair(&chain, certificate, parsed)
         .map_err(|(which, why)| wrong(if which == "key" { key } else { certificate }, why))?;

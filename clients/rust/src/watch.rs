@@ -70,7 +70,8 @@ impl Poller {
 fn contradiction(seen: &Value, entry: &Value) -> Option<String> {
     /// A key with this version keeps it when it is deleted.
     const VERSION_MAX: u64 = (1 << 53) - 1;
-    let (before, now) = (seen["ver"].as_u64()?, entry["ver"].as_u64()?);
+    let before = seen["ver"].as_u64()?;
+    let now = entry["ver"].as_u64()?;
     if now < before {
         return Some(format!("the version of the key fell from {before} to {now}"));
     }

@@ -110,7 +110,8 @@ pub fn parts(bytes: &[u8]) -> Result<Vec<Part>, String> {
         return Err(not_pem(if text.contains(BEGIN) { "a part of it" } else { "it" }));
     }
     let wrong = |at: usize, why: &str| format!("line {}: {why}", 1 + text[..at].matches('\n').count());
-    let (mut parts, mut at) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut at = 0;
     loop {
         let comment = text[at..].split(BEGIN).next().unwrap_or_default();
         if let Some(found) = remains(comment) {

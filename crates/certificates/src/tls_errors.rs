@@ -12,7 +12,8 @@ pub const REVOKED: &str = "it was revoked";
 
 /// The name of an error's variant, as words: `BadDer` is "bad der".
 fn spelled(error: &dyn Debug) -> String {
-    let (mut words, mut in_word) = (String::new(), false);
+    let mut words = String::new();
+    let mut in_word = false;
     for char in format!("{error:?}").chars().take_while(char::is_ascii_alphanumeric) {
         if in_word && char.is_ascii_uppercase() {
             words.push(' ');

@@ -38,7 +38,8 @@ pub fn resolved(lock: &Table, packages: &[Package]) -> Result<String, String> {
 fn locked<'a>(lock: &'a Table, wanted: &str) -> Result<&'a Value, String> {
     let packages = lock.get("package").and_then(Value::as_array).ok_or("Cargo.lock lists no packages")?;
     let mut words = wanted.split(' ');
-    let (name, version) = (words.next().unwrap_or_default(), words.next());
+    let name = words.next().unwrap_or_default();
+    let version = words.next();
     let is_it =
         |package: &&Value| text(package, "name") == name && version.is_none_or(|v| text(package, "version") == v);
     packages.iter().find(is_it).ok_or_else(|| format!("Cargo.lock lacks {wanted}: build first"))

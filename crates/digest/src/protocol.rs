@@ -71,7 +71,8 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
             return Judged { digest: "unknown".into(), checked: false, verdict };
         }
     };
-    let (scopes, record) = (scopes(record), read(record));
+    let scopes = scopes(record);
+    let record = read(record);
     let extent = scopes.map(|Scopes { checked, total }| {
         let methods = record["seeded"].as_u64().zip(record["cases"].as_u64()).map(|(seeded, cases)| {
             let exhausted = (checked as u64).saturating_sub(seeded).saturating_sub(cases);

@@ -29,7 +29,8 @@ impl<M: Hosted> Handle<M> {
     /// [`Handle::state`] does.
     pub async fn backup(&self) -> Result<Backup<M>, Error> {
         loop {
-            let (level, state) = (self.level(), self.state().await?);
+            let level = self.level();
+            let state = self.state().await?;
             if level == self.level() {
                 return Ok(Backup { state, level });
             }
@@ -57,7 +58,8 @@ impl<M: Hosted> Backup<M> {
                 &Executor::default(),
             )
             .map_err(invalid)?;
-            let (mut file, mut sum) = (BufWriter::new(NewFile::of_user(path.as_ref())?), crc32fast::Hasher::new());
+            let mut file = BufWriter::new(NewFile::of_user(path.as_ref())?);
+            let mut sum = crc32fast::Hasher::new();
             let mut write = |bytes: postcard::Result<Vec<u8>>| {
                 let bytes = bytes.map_err(invalid)?;
                 sum.update(&bytes);

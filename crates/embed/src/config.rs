@@ -45,7 +45,10 @@ impl Config {
         key: impl Into<PathBuf>,
         ca: impl Into<PathBuf>,
     ) -> Config {
-        let (certificate, key, ca, mode) = (certificate.into(), key.into(), Some(ca.into()), config::TlsMode::Required);
+        let certificate = certificate.into();
+        let key = key.into();
+        let ca = Some(ca.into());
+        let mode = config::TlsMode::Required;
         self.options.tls = Some(config::TlsOptions {
             certificate,
             key,
@@ -72,7 +75,8 @@ impl Config {
 
     /// The options of the node with this `ticket`. They list no other node.
     pub(crate) fn of_joining<M: Hosted>(&self, ticket: &Ticket, directory: &Path) -> Result<Options, String> {
-        let (group, options) = (self.group::<M>(), Options::from(&self.options));
+        let group = self.group::<M>();
+        let options = Options::from(&self.options);
         ensure_short(&group)?;
         // A recovery cuts a long name.
         let is_related = [&group, &recovered(&group, 0)].iter().any(|name| are_related(&ticket.cluster, name));

@@ -113,7 +113,8 @@ impl<M: Hosted> Handle<M> {
         }
         let level = M::command_level(&command);
         if level > 0 && level > self.level() {
-            let (time, mut status) = (self.timeout.for_request(self.node.timeouts(), 0), self.node.status());
+            let time = self.timeout.for_request(self.node.timeouts(), 0);
+            let mut status = self.node.status();
             if timeout(time, status.wait_for(|it| it.level >= level)).await.is_err() {
                 let remedy = "It rises once all members are up, and run a version that supports it";
                 return Err(Error::NotDone(format!(

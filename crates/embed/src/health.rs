@@ -130,7 +130,8 @@ impl<M: Hosted> Monitor<M> {
     /// A reply that cannot be stored is kept until its session's next write, which a full log
     /// refuses. So this acknowledges the node's own replies, and ends the idle sessions.
     async fn release_replies(&self) -> Infallible {
-        let (node, mut health) = (&self.handle.node, self.health.subscribe());
+        let node = &self.handle.node;
+        let mut health = self.health.subscribe();
         loop {
             let _ = health.wait_for(|it| it.warnings.contains(&Warning::LogFull)).await;
             let applied = node.status().borrow().applied;
@@ -159,7 +160,8 @@ impl<M: Hosted> Monitor<M> {
 
     fn warnings(&self, is_full: bool) -> Vec<Warning> {
         let vitals = self.handle.node.vitals();
-        let (reading, no_snapshot) = (vitals.read(), vitals.no_snapshot.borrow().clone());
+        let reading = vitals.read();
+        let no_snapshot = vitals.no_snapshot.borrow().clone();
         let own = [
             is_full.then_some(Warning::StoreFull),
             no_snapshot.as_ref().map(|it| Warning::NoSnapshot(it.why.clone())),
@@ -172,7 +174,8 @@ impl<M: Hosted> Monitor<M> {
     }
 
     fn publish(&self, health: Health) {
-        let (node, number) = (&self.handle.node, self.handle.number());
+        let node = &self.handle.node;
+        let number = self.handle.number();
         let mut status = node.status().borrow().clone();
         if health.state.has_ended() {
             (status.role, status.leader) = ("follower", None);

@@ -94,7 +94,8 @@ impl<M: Hosted> Handle<M> {
     async fn change(&self, desired: &Desired) -> Result<(Id, Arc<Settings>), Error> {
         // Outdated settings could seem to be as desired.
         self.read(M::probe()).await?;
-        let (time, mut has_begun) = (STEPS * self.timeout.for_admin(self.node.timeouts()), false);
+        let time = STEPS * self.timeout.for_admin(self.node.timeouts());
+        let mut has_begun = false;
         let result = timeout(time, self.take_steps(desired, &mut has_begun)).await;
         let result = result.unwrap_or_else(|_| Err("a change of the members is not complete; repeat the call".into()));
         result.map_err(if has_begun { Error::Unknown } else { Error::NotDone })

@@ -65,7 +65,8 @@ impl<M: Hosted> Node<M> {
         address: &str,
         directory: impl Into<PathBuf>,
     ) -> Result<Node<M>, StartError> {
-        let (survivor, is_in_use) = (survivor.as_ref(), is_in_use(survivor.as_ref()));
+        let survivor = survivor.as_ref();
+        let is_in_use = is_in_use(survivor);
         if !survivor.join(STORE_FILE).exists() {
             return Err(StartError::Storage(format!("{} has no node's data", survivor.display())));
         }

@@ -117,7 +117,8 @@ impl<M: Hosted> Node<M> {
             Some(ticket) => NodeIdentity { number: ticket.number, file: Vec::new(), cluster_id: ticket.cluster_id },
             None => NodeIdentity { number: index as u64, file: founders.collect(), cluster_id: 0 },
         };
-        let (number, name) = (identity.number, Arc::<str>::from(config.group::<M>()));
+        let number = identity.number;
+        let name = Arc::<str>::from(config.group::<M>());
         let _span = tracing::error_span!(parent: None, "paxos", group = &*name, node = number).entered();
         let running = group::within(Some(name.clone()), || {
             let (store, pins) = open_directory::<Shared<M>>(&options, index, (number, ticket.is_some()), false)

@@ -51,7 +51,8 @@ impl<M: Hosted> Handle<M> {
         request: RequestOf<Shared<M>>,
         may_repeat: impl Fn(Option<Uncertainty>) -> bool,
     ) -> Result<OutcomeOf<Shared<M>>, Error> {
-        let (node, time) = (&self.node, self.timeout);
+        let node = &self.node;
+        let time = self.timeout;
         let bytes =
             if let Request::Write { act: Act::Apply(command), .. } = &request { Shared::<M>::size(command) } else { 0 };
         let began = Instant::now();
@@ -153,7 +154,8 @@ impl<M: Hosted> Session<M> {
 
     /// Lets the cluster forget the session. It would do so by itself after a while.
     fn end(&self) {
-        let (node, id) = (self.handle.node.clone(), self.id);
+        let node = self.handle.node.clone();
+        let id = self.id;
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move { submit(&node, Act::ExpireSession(id)).await });
         }

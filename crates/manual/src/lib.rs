@@ -43,7 +43,8 @@ fn write(command: Command, name: &'static str, directory: &Path) -> io::Result<(
 /// The generator for zsh expects a subcommand after the positional arguments. Ours stand in their
 /// place, so the first word is a subcommand or a file.
 fn with_subcommand_first(command: &Command, script: String) -> String {
-    let (name, count) = (command.get_name(), command.get_positionals().count());
+    let name = command.get_name();
+    let count = command.get_positionals().count();
     let Some((head, tail)) = script.split_once(&format!("\n\":: :_{name}_commands\"")).filter(|_| count > 0) else {
         return script;
     };

@@ -173,7 +173,9 @@ fn lines_of(wanted: &str, lines: &[&str]) -> Option<usize> {
     }
     let text = |line: &str| line.trim().trim_end_matches(',').replace([' ', '{', '}'], "");
     let opened = |line: &str| line.matches('{').count().cast_signed() - line.matches('}').count().cast_signed();
-    let (goal, mut found, mut open) = (text(wanted), String::new(), 0);
+    let goal = text(wanted);
+    let mut found = String::new();
+    let mut open = 0;
     for (index, line) in lines.iter().enumerate() {
         found += &text(line);
         open += opened(line);

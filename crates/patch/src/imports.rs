@@ -15,7 +15,8 @@ impl Hunk {
             let lines = self.lines.iter().filter(|(kind, _)| *kind == wanted).map(|(_, line)| imports(line));
             Some(lines.collect::<Option<Vec<_>>>()?.concat())
         };
-        let (removed, mut added) = (of(Kind::Removed)?, of(Kind::Added)?);
+        let removed = of(Kind::Removed)?;
+        let mut added = of(Kind::Added)?;
         let name = |path: &String| path.rsplit("::").next().unwrap_or(path).to_string();
         let known: Vec<String> = text.lines().filter_map(imports).flatten().map(|path| name(&path)).collect();
         added.retain(|path| !removed.contains(path) && !known.contains(&name(path)));

@@ -27,7 +27,8 @@ pub(super) fn mirror(from: &Path, to: &Path, top: bool) -> io::Result<()> {
         remove(&to.join(name))?;
     }
     for name in &wanted {
-        let (source, place) = (from.join(name), to.join(name));
+        let source = from.join(name);
+        let place = to.join(name);
         if source.is_dir() {
             if place.is_file() {
                 remove(&place)?;
@@ -57,7 +58,8 @@ mod tests {
 
     #[test]
     fn the_copy_is_restored_and_what_is_equal_is_not_touched() {
-        let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let from = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
         for file in ["Cargo.toml", "model/src/lib.rs", "target/x", ".git/x", "data/x", "model/target/kept"] {
             let path = from.path().join(file);
             fs::create_dir_all(path.parent().unwrap()).unwrap();

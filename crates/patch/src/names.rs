@@ -143,7 +143,8 @@ fn line_of_two_crates(line: &str, file: &Path) -> String {
     }
     let is_part_of_word = |character: char| character.is_alphanumeric() || character == '_';
     let line = PATHS.iter().fold(with_present_options(line), |line, (old, new)| line.replace(old, new));
-    let (mut present, mut rest) = (String::with_capacity(line.len()), line.as_str());
+    let mut present = String::with_capacity(line.len());
+    let mut rest = line.as_str();
     while let Some(start) = rest.find(is_part_of_word) {
         present += &rest[..start];
         let end = rest[start..].find(|c| !is_part_of_word(c)).map_or(rest.len(), |length| start + length);

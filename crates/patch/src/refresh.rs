@@ -66,7 +66,8 @@ pub(super) fn refreshed(patch: &str, root: &Path) -> Result<Option<String>, Stri
 }
 
 fn unified_diff(Change { file, before, after }: &Change) -> String {
-    let (old, new) = (format!("a/{}", file.display()), format!("b/{}", file.display()));
+    let old = format!("a/{}", file.display());
+    let new = format!("b/{}", file.display());
     let (mode, from, to) = match (before.is_empty(), after.is_empty()) {
         (true, _) => ("new file mode 100644\n", "/dev/null", new.as_str()),
         (_, true) => ("deleted file mode 100644\n", old.as_str(), "/dev/null"),
@@ -96,7 +97,8 @@ fn apply_exactly<'a>(hunk: &'a Hunk, lines: &mut Vec<&'a str>) -> Option<()> {
     let old: Vec<&str> = without(Kind::Added).collect();
     // Git binds a hunk at line 1 to the start of the file, and one without context below to
     // the end.
-    let (at_start, at_end) = (hunk.line <= 1, hunk.lines.last()?.0 != Kind::Kept);
+    let at_start = hunk.line <= 1;
+    let at_end = hunk.lines.last()?.0 != Kind::Kept;
     let fits = |start: &usize| {
         lines[*start..].starts_with(&old) && (!at_start || *start == 0) && (!at_end || start + old.len() == lines.len())
     };

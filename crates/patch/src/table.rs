@@ -175,7 +175,8 @@ fn change(root: &Path, file: &Path, edits: &[&Edit]) -> Result<Change, String> {
     let source = tokens(&before);
     let mut splices = edits.iter().map(|edit| edit.splice(&before, &source)).collect::<Result<Vec<_>, _>>()?;
     splices.sort_by_key(|(bytes, _)| bytes.start);
-    let (mut after, mut done) = (String::new(), 0);
+    let mut after = String::new();
+    let mut done = 0;
     for (bytes, new) in splices {
         if bytes.start < done {
             return Err(format!("two edits change line {} of {}", line_at(&before, bytes.start), file.display()));

@@ -36,7 +36,8 @@ fn sources(texts: &[(&str, &str)]) -> tempfile::TempDir {
 /// The header and one hunk, which begins at `line`, of a patch of a file below `model/src`.
 fn hunk(file: &str, line: usize, lines: &str) -> String {
     let count = |sign: char| lines.lines().filter(|line| !line.starts_with(sign)).count();
-    let (old, new) = (count('+'), count('-'));
+    let old = count('+');
+    let new = count('-');
     format!("--- a/model/src/{file}\n+++ b/model/src/{file}\n@@ -{line},{old} +{line},{new} @@ fn\n{lines}")
 }
 

@@ -20,7 +20,8 @@ impl Token<'_> {
 
 /// The tokens of `text`, without whitespace and comments.
 pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
-    let (mut found, mut start) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut start = 0;
     while start < text.len() {
         let rest = &text[start..];
         let (length, is_token) = match rest.as_bytes() {
@@ -69,7 +70,8 @@ fn word(text: &str) -> usize {
 
 /// The length of the literal at the start of `text`, up to the quote that closes it.
 fn quoted(text: &str) -> usize {
-    let (bytes, mut end) = (text.as_bytes(), 1);
+    let bytes = text.as_bytes();
+    let mut end = 1;
     while end < bytes.len() && bytes[end] != bytes[0] {
         end += if bytes[end] == b'\\' { 2 } else { 1 };
     }
@@ -87,7 +89,8 @@ fn raw_string(text: &str) -> Option<usize> {
 
 /// The length of the comment at the start of `text`. Block comments nest.
 fn block_comment(text: &str) -> usize {
-    let (mut depth, mut end) = (1, 2);
+    let mut depth = 1;
+    let mut end = 2;
     while depth > 0 && end < text.len() {
         (depth, end) = match text.as_bytes()[end..] {
             [b'/', b'*', ..] => (depth + 1, end + 2),

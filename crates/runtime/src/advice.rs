@@ -78,7 +78,8 @@ impl Setup {
 
     /// That of node `node`, whose options are `config.nodes[index]`, and which `file` lists.
     pub fn of((config, index): (&Options, usize), node: u64, file: Option<&Path>) -> Setup {
-        let (own, serving) = (&config.nodes[index], &config.serving);
+        let own = &config.nodes[index];
+        let serving = &config.serving;
         let absolute = |path: &Path| {
             std::path::absolute(path).as_deref().unwrap_or(path).components().as_path().display().to_string()
         };
@@ -167,7 +168,8 @@ impl Setup {
 
     /// The directory moves last, so it stays in place if no quorum agrees.
     fn join(&self, replaces: bool) -> String {
-        let (at, aside) = (word(&self.endpoints), self.move_aside());
+        let at = word(&self.endpoints);
+        let aside = self.move_aside();
         let Some((name, urls)) = &self.etcd else {
             let verb = if replaces { format!("replace {}", self.node) } else { "add".into() };
             let change = format!("`kv --endpoint {at} member {verb} {} --http {}`", word(&self.rpc), word(&self.http));
@@ -187,7 +189,8 @@ impl Setup {
 
     /// Gives this node a new disk without a change of the members.
     pub fn replace_under_its_number(&self) -> String {
-        let (file, node) = (word(self.file.as_deref().unwrap_or("CONFIG")), self.node);
+        let file = word(self.file.as_deref().unwrap_or("CONFIG"));
+        let node = self.node;
         let peers = (0..self.nodes_in_file).filter(|peer| *peer != node);
         let each =
             peers.map(|peer| format!("`node replace {file} {peer} {node}`")).reduce(|all, one| all + ", " + &one);

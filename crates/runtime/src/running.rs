@@ -146,7 +146,8 @@ impl<M: Hosted> Running<M> {
         trace: Option<Trace<M>>,
     ) -> Result<Running<M>, Failure> {
         let NodeIdentity { number, file, cluster_id } = identity;
-        let (store_id, scrub) = (store.identity().store, store.scrub());
+        let store_id = store.identity().store;
+        let scrub = store.scrub();
         let own = &config.nodes[index];
         let serving = config.serving.clone();
         if serving.tls.demands_certificate && config.tls.is_none() {
@@ -187,7 +188,8 @@ impl<M: Hosted> Running<M> {
         // A damaged store must begin no run: its peers judge it by the runs that they know.
         let stored = store.load().map_err(|error| of_load(error.into(), config))?;
         pins.begin_run(number, store_id, cluster_id);
-        let (book, pins) = (Arc::new(AddressBook { me: hello, addresses }), Arc::new(pins));
+        let book = Arc::new(AddressBook { me: hello, addresses });
+        let pins = Arc::new(pins);
         let kind = own.transport.unwrap_or(config.transport);
         let peer_thread = PeerThread::start()?;
         let datagrams = datagrams.into_iter().map(|socket| peer_thread.adopt(&socket)).collect::<Result<Vec<_>, _>>();
@@ -221,7 +223,8 @@ impl<M: Hosted> Running<M> {
             store: store_id.to_string().into(),
             promotion: Promotion::default(),
         };
-        let (refused, counted) = (pins.refused.clone(), node.clone());
+        let refused = pins.refused.clone();
+        let counted = node.clone();
         let mut background = vec![
             spawn(async move { refused.other_clusters.count_keys(counted).await }),
             spawn(transport::follow_store(pins.clone())),

@@ -30,7 +30,8 @@ async fn answer(node: &Handle<WorkQueue>, request: &[&str]) -> Result<String> {
         ["replace", number, address] => node.replace(number.parse()?, address).await?.to_string(),
         ["remove", number] => node.remove(number.parse()?).await.map(|()| "removed".into())?,
         ["backup", file] => {
-            let (backup, file) = (node.backup().await?, file.to_owned());
+            let backup = node.backup().await?;
+            let file = file.to_owned();
             spawn_blocking(move || backup.save(file)).await?.map(|()| "saved".into())?
         }
         _ => return Err(USAGE.into()),
@@ -45,7 +46,9 @@ fn members(node: &Handle<WorkQueue>) -> String {
 
 /// Serves until the node ends, a client says `stop`, or Ctrl-C is pressed.
 pub(crate) async fn serve(node: Node<WorkQueue>, data: &str) -> Result<()> {
-    let (handle, path, mut clients) = (node.handle(), Path::new(data).join(SOCKET), JoinSet::new());
+    let handle = node.handle();
+    let path = Path::new(data).join(SOCKET);
+    let mut clients = JoinSet::new();
     // The node has locked the directory, so a socket there is left from an earlier run.
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(&path)?;

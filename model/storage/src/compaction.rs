@@ -85,7 +85,8 @@ impl<S: StateMachine> Compaction<S> {
         if value.first() > saved.decided {
             return value.clone();
         }
-        let (own, new) = (stored.snapshot.applied, value.snapshot.applied);
+        let own = stored.snapshot.applied;
+        let new = value.snapshot.applied;
         let keeps_own = new < own
             || new > own
                 && match pace {

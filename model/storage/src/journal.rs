@@ -73,10 +73,13 @@ impl Journal {
         sectors: Sectors,
         is_synced: bool,
     ) -> Result<(Journal, Vec<Vec<u8>>), Fault> {
-        let (start, mut file) = (disk.start(), disk.read()?);
+        let start = disk.start();
+        let mut file = disk.read()?;
         let scan = Scan::of(&file, sectors, start, disk.format()).map_err(damaged)?;
         scan.check_rest().map_err(damaged)?;
-        let (end, records, rest) = (scan.end, scan.next_number(), &scan.contents[scan.end..]);
+        let end = scan.end;
+        let records = scan.next_number();
+        let rest = &scan.contents[scan.end..];
         if rest.iter().any(|content| matches!(content, Content::Part(..))) {
             disk.note(Event::Torn);
         }
@@ -114,7 +117,8 @@ impl Journal {
         if self.is_closed || self.held().1 + bytes + spare > self.capacity() || self.records == u32::MAX {
             return Ok(false);
         }
-        let (mut buffer, count) = (Vec::with_capacity(bytes), bytes / self.sectors.bytes);
+        let mut buffer = Vec::with_capacity(bytes);
+        let count = bytes / self.sectors.bytes;
         for (index, payload) in record.chunks(self.sectors.payload()).enumerate() {
             let header =
                 Header { base: self.start.base, record: self.records, index: index as u32, sectors: count as u32 };

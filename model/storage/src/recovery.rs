@@ -116,7 +116,8 @@ impl<'a> Scan<'a> {
 
     /// Fails unless `header`, `offset` sectors after the whole records, belongs to the next record.
     fn check_is_next(&self, offset: usize, header: Header) -> Result<(), String> {
-        let (at, number) = (self.start.index(self.end + offset), self.next_number());
+        let at = self.start.index(self.end + offset);
+        let number = self.next_number();
         if (header.record, header.index as usize) != (number, offset) {
             return Err(format!("sector {at} belongs to record {}, and record {number} is not whole", header.record));
         }
@@ -124,7 +125,8 @@ impl<'a> Scan<'a> {
     }
 
     fn unreadable(&self, offset: usize) -> String {
-        let (at, number) = (self.start.index(self.end + offset), self.next_number());
+        let at = self.start.index(self.end + offset);
+        let number = self.next_number();
         format!(
             "the checksum of sector {at} does not match, so record {number} is not whole and may have been committed"
         )
@@ -151,7 +153,9 @@ pub fn replay<S: StateMachine>(
 
 /// Fails if no replica can have saved `value`.
 pub fn check_value<S: StateMachine>(value: &Durable<S>) -> Result<(), String> {
-    let (applied, decided, first) = (value.snapshot.applied, value.decided, value.first());
+    let applied = value.snapshot.applied;
+    let decided = value.decided;
+    let first = value.first();
     if applied > decided || first > applied {
         return Err(format!(
             "its snapshot is of slot {applied}, and its log begins at {first} and is decided below {decided}"

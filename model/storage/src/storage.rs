@@ -408,7 +408,9 @@ impl<S: StateMachine> Storage<S> {
     /// first needs almost none: it only drops entries that the snapshot already covers. Each later
     /// transaction applies entries up to a byte limit, which doubles after each success.
     fn compact(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
-        let (mut bytes, mut has_failed, mut has_dropped) = (0, false, false);
+        let mut bytes = 0;
+        let mut has_failed = false;
+        let mut has_dropped = false;
         while let (Some(compaction), Some(stored)) = (&self.compaction, self.committed.clone())
             && let Some(next) = compaction.compacted(&stored, bytes)
         {

@@ -183,7 +183,8 @@ mod tests {
         assert_eq!(size_of::<Bytes>(), size_of::<Arc<[u8]>>());
         let texts = ["", "\0", "a", "a\0", "abcdefg", "abcdefgh", "b"];
         for (one, other) in texts.iter().flat_map(|one| texts.map(|other| (*one, other))) {
-            let (inline, shared) = (Bytes::from(one), Bytes::from(Arc::<str>::from(other)));
+            let inline = Bytes::from(one);
+            let shared = Bytes::from(Arc::<str>::from(other));
             assert_eq!(
                 (&*inline, inline.cmp(&shared), inline == shared),
                 (one.as_bytes(), one.cmp(other), one == other)

@@ -75,7 +75,8 @@ impl Chosen<'_> {
 /// The record that a write of `value` with this `ver` makes of `present`.
 pub(super) fn written(present: &Record, value: Bytes, lease: LeaseId, revision: Revision, ver: u64) -> Record {
     let create_revision = if present.exists() { present.create_revision } else { revision };
-    let (key, version) = (present.key.clone(), present.version.saturating_add(1));
+    let key = present.key.clone();
+    let version = present.version.saturating_add(1);
     Record { key, value, create_revision, mod_revision: revision, version, lease, ver }
 }
 
@@ -97,7 +98,8 @@ impl<'a> Draft<'a> {
             Some(_) => (Purpose::WriteAnySize, VISITS_EACH * store.keyspace.keys()),
             None => (Purpose::Write, 0),
         };
-        let (keys_left, bytes) = ((KEYS_MAX + more_keys).into(), (0, REPLY_BYTES_MAX));
+        let keys_left = (KEYS_MAX + more_keys).into();
+        let bytes = (0, REPLY_BYTES_MAX);
         Draft { store, records, written, indexed: 0, added, purpose, keys_left, range_keys_left: Some(KEYS_MAX), bytes }
     }
 
@@ -108,7 +110,8 @@ impl<'a> Draft<'a> {
 
     /// For a read that must end soon.
     pub(super) fn to_read_few(store: &'a Mvcc, visits: usize) -> Draft<'a> {
-        let (keys_left, bytes) = (visits.into(), (0, ANSWER_BYTES_MAX));
+        let keys_left = visits.into();
+        let bytes = (0, ANSWER_BYTES_MAX);
         Draft { purpose: Purpose::Write, keys_left, bytes, ..Draft::to_write(store) }
     }
 
@@ -218,7 +221,8 @@ impl<'a> Draft<'a> {
 
     /// Evaluates a valid transaction. Of several mistakes, it reports the one that etcd does.
     pub(super) fn txn(&mut self, txn: &Txn) -> Result<TxnResponse, Error> {
-        let (chosen, store) = (self.choose(txn)?, self.store);
+        let chosen = self.choose(txn)?;
+        let store = self.store;
         chosen.each(&|operation| match operation {
             Operation::Put(put) if (put.ignore_value || put.ignore_lease) && !store.get(&put.key).exists() => {
                 Err(Error::KeyNotFound)
@@ -234,7 +238,8 @@ impl<'a> Draft<'a> {
     }
 
     fn perform(&mut self, chosen: &Chosen<'_>) -> Result<TxnResponse, Error> {
-        let (mut responses, mut nested) = (Vec::with_capacity(chosen.operations.len()), chosen.nested.iter());
+        let mut responses = Vec::with_capacity(chosen.operations.len());
+        let mut nested = chosen.nested.iter();
         for operation in chosen.operations {
             let unindexed = self.records.iter().enumerate().skip(self.indexed);
             self.written.extend(unindexed.map(|(index, record)| (record.key.clone(), index)));

@@ -138,7 +138,8 @@ impl History {
         let (key, page) = self.page(position)?;
         let index = search(page, position).ok().filter(|index| is_meant(&page[*index]))?;
         let page = Arc::make_mut(self.pages.get_mut(&key)?);
-        let (removed, left) = (page.remove(index), page.len());
+        let removed = page.remove(index);
+        let left = page.len();
         self.len -= 1;
         if left <= page.capacity() / 4 {
             page.shrink_to_fit();
@@ -244,10 +245,14 @@ mod tests {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (seed >> 33) % end
         };
-        let (mut history, mut map, mut end) = (History::default(), BTreeMap::new(), 1);
+        let mut history = History::default();
+        let mut map = BTreeMap::new();
+        let mut end = 1;
         for round in 0..240 {
-            let (history_before, map_before) = (history.clone(), map.clone());
-            let (start, removals) = (below(end), [0, 2, 10, 10][round / 10 % 4]);
+            let history_before = history.clone();
+            let map_before = map.clone();
+            let start = below(end);
+            let removals = [0, 2, 10, 10][round / 10 % 4];
             for step in 0..below(200) {
                 end += u64::from(round % 3 == 0 && removals < 10);
                 let position = at([end, below(end), start.saturating_sub(step)][round % 3]);

@@ -111,7 +111,8 @@ impl equivalent::Comparable<Arc<str>> for Sought<'_> {
 
 /// An entry of the base as a record.
 fn of_base((key, entry): (&Arc<str>, &Versioned)) -> Record {
-    let (key, ver) = (key.clone().into(), entry.ver);
+    let key = key.clone().into();
+    let ver = entry.ver;
     if entry.val.is_empty() {
         return Record { key, ver, ..Record::default() };
     }
@@ -123,7 +124,8 @@ pub(super) fn overlay(
     lower: impl Iterator<Item = Record>,
     upper: impl Iterator<Item = Record>,
 ) -> impl Iterator<Item = Record> {
-    let (mut lower, mut upper) = (lower.peekable(), upper.peekable());
+    let mut lower = lower.peekable();
+    let mut upper = upper.peekable();
     std::iter::from_fn(move || match lower.peek().zip(upper.peek()).map(|(lower, upper)| lower.key.cmp(&upper.key)) {
         Some(Ordering::Less) => lower.next(),
         Some(Ordering::Equal) => lower.next().and(upper.next()),
@@ -177,7 +179,8 @@ impl Keyspace {
     }
 
     fn at(&self, latest: &Latest, until: Position, visit: impl Fn()) -> Record {
-        let (record, position) = (&latest.version.record, latest.version.position());
+        let record = &latest.version.record;
+        let position = latest.version.position();
         if position <= until {
             return record.clone();
         }
@@ -250,7 +253,9 @@ impl Keyspace {
     pub(super) fn commit(&mut self, records: Vec<Record>) {
         for (index, record) in (0..).zip(records) {
             self.marks.revision = record.mod_revision;
-            let (key, ver, exists) = (record.key.clone(), record.ver, record.exists());
+            let key = record.key.clone();
+            let ver = record.ver;
+            let exists = record.exists();
             if !exists {
                 self.marks.history_bytes += weight(&record);
             }
@@ -282,7 +287,8 @@ impl Keyspace {
     /// Adds a record to the history and to its indexes, in any order. Its `position` has its
     /// revision. Returns the record that was the latest of its key and is not any more.
     pub(super) fn insert(&mut self, position: Position, record: Record) -> Option<Shared> {
-        let (key, lease) = (record.key.clone(), record.lease);
+        let key = record.key.clone();
+        let lease = record.lease;
         let exists_since = NonZero::new(position.revision).filter(|_| record.exists());
         let known = self.latest.get_mut(&key);
         let previous = known.as_ref().map(|latest| latest.version.position()).unwrap_or_default();
@@ -396,7 +402,8 @@ impl Keyspace {
     pub(super) fn sweep(&mut self, budget: usize) {
         for _ in 0..budget {
             let Some(version) = self.next_to_sweep() else { return };
-            let (position, record) = (version.position(), &version.record);
+            let position = version.position();
+            let record = &version.record;
             self.compact(position.revision + 1);
             self.marks.swept = Position { index: position.index.saturating_add(1), ..position };
             self.free_before(version.clone());
@@ -465,7 +472,8 @@ impl Keyspace {
     pub(super) fn replace(&mut self, record: &Record) {
         let key = &record.key;
         if let Some(version) = self.latest.get(key).and_then(|it| self.history.get(it.version.position())).cloned() {
-            let (position, latest) = (version.position(), &version.record);
+            let position = version.position();
+            let latest = &version.record;
             self.free_before(version.clone());
             if latest.exists() {
                 self.marks.history_bytes += weight(latest);

@@ -100,7 +100,8 @@ impl LeaseTimers {
         let lag_ms_max = LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()));
         let mut lag_ms = 0;
         for (id, lease) in self.seen.0.clone() {
-            let (own, reported) = (self.remaining_ms(id, lease), report.remaining_ms(lease));
+            let own = self.remaining_ms(id, lease);
+            let reported = report.remaining_ms(lease);
             if reported < own {
                 self.start(id, reported);
             }

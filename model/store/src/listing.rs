@@ -79,7 +79,9 @@ impl Listing {
 impl Stored {
     /// Also returns whether the page is the last.
     fn next_page(&mut self, visits: usize, most: usize) -> Option<(Vec<Record>, bool)> {
-        let (keys, visited, mut page) = (self.range.keys.clone(), Cell::new(0), Vec::new());
+        let keys = self.range.keys.clone();
+        let visited = Cell::new(0);
+        let mut page = Vec::new();
         let visit = || visited.set(visited.get() + 1);
         let mut found = self.keyspace.scan_until(&keys, self.until, visit);
         let mut record = found.next()?;
@@ -139,7 +141,8 @@ impl Expansion<'_> {
             ..=0 => self.until(response.revision, false),
             revision => self.store.check_revision(revision).map(|()| Position::last_of(revision))?,
         };
-        let (keyspace, limit) = (&self.store.keyspace, range.most());
+        let keyspace = &self.store.keyspace;
+        let limit = range.most();
         let count = keyspace.count(&range.keys, until);
         let found = match (range.count_only, range.has_filter()) {
             (true, _) => 0,
@@ -164,7 +167,8 @@ impl Expansion<'_> {
             match step {
                 (Operation::Range(range), OperationResponse::Range(response)) => self.range(range, response)?,
                 (Operation::Put(put), OperationResponse::Put { revision, previous }) => {
-                    let (keys, until) = (KeyRange::one(put.key.clone()), self.until(*revision, true));
+                    let keys = KeyRange::one(put.key.clone());
+                    let until = self.until(*revision, true);
                     let before = put.previous.then(|| self.store.keyspace.scan_until(&keys, until, || ()).next());
                     *previous = before.flatten().filter(Record::exists).map(Box::new);
                     self.writes += 1;
@@ -203,7 +207,8 @@ impl Mvcc {
     /// [`Mvcc::read`] with listings in place of records, and for an answer of any size.
     #[doc(hidden)]
     pub fn read_lazily(&self, caller: &Caller, read: &Read) -> (Returned, Vec<Listing>) {
-        let (mut returned, mut expansion) = (self.answer(caller, read, Draft::to_outline(self)), self.expansion());
+        let mut returned = self.answer(caller, read, Draft::to_outline(self));
+        let mut expansion = self.expansion();
         let expanded = match (read, &mut returned.result) {
             (Read::Range(range), Ok(Response::Range(response))) => expansion.range(range, response),
             (Read::Txn(txn), Ok(Response::Txn(response))) => expansion.txn(txn, response),

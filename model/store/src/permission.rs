@@ -176,7 +176,8 @@ impl Mvcc {
         if matches!(required, Required::Lease(_)) {
             self.users.demand(caller, &Required::WriteAny)?;
         }
-        let ((name, permissions), keys) = (self.users.identify(caller)?, self.keyspace.leased(id));
+        let (name, permissions) = self.users.identify(caller)?;
+        let keys = self.keyspace.leased(id);
         let spans = match self.users.holder_of(caller) {
             Some(holder) if holder.has(ROOT) => return Ok(()),
             Some(holder) => self.users.roles.spans(holder, access, &KeyRange::all()),

@@ -133,7 +133,8 @@ impl Range {
     ) -> Result<RangeResponse, Error> {
         let limit = self.most();
         let wanted = if self.takes_first_keys() { limit.saturating_add(1) } else { usize::MAX };
-        let (mut records, mut count) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut count = 0;
         for record in found {
             let record = record?;
             count += 1;

@@ -200,7 +200,8 @@ impl RevisionJump {
     /// The fields of [`Restore::Begin`] for data of the revision `known`, at the time `clock`.
     pub fn operands(self, known: Revision, clock: i64) -> (Revision, i64) {
         StorePoint::JumpFromFloor.hit_if(self.floor > known);
-        let (known, short) = (known.max(self.floor), Self::short_clock(clock));
+        let known = known.max(self.floor);
+        let short = Self::short_clock(clock);
         // Data may be ahead of the clock, as after `--bump-revision`. An offset of whole gaps keeps
         // the target rising with the time, except when that offset shrinks.
         let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / GAP + 2 };
@@ -333,7 +334,8 @@ impl Mvcc {
     }
 
     fn restore_records(&mut self, records: &[Record]) -> Result<Response, Error> {
-        let (mut lacking, mut added) = (Vec::new(), BTreeMap::<LeaseId, isize>::new());
+        let mut lacking = Vec::new();
+        let mut added = BTreeMap::<LeaseId, isize>::new();
         for record in records.iter().filter(|record| record.lease == 0 || self.lease(record.lease).is_some()) {
             if record.mod_revision >= self.compacted() {
                 return Err(Error::InvalidBackup);
@@ -364,9 +366,11 @@ impl Mvcc {
 
     fn restore_entries(&mut self, entries: &[Entry]) -> Response {
         let revision = self.revision() + 1;
-        let (mut lacking, mut count) = (BTreeMap::<Bytes, Record>::new(), 0);
+        let mut lacking = BTreeMap::<Bytes, Record>::new();
+        let mut count = 0;
         for Entry { key, val, ver } in entries {
-            let (key, value) = (Bytes::from(key.clone()), Bytes::from(val.clone()));
+            let key = Bytes::from(key.clone());
+            let value = Bytes::from(val.clone());
             let stored = self.get(&key);
             let present = lacking.get(&key).unwrap_or(&stored);
             let record = match is_lacking(present, Some(&value).filter(|value| !value.is_empty()), *ver) {

@@ -49,7 +49,8 @@ impl Retention {
 
     /// The trim that is due in `store` under a memory `quota`. It visits the records that go.
     pub fn due(&self, now_ms: u64, store: &Mvcc, quota: u64, is_short: bool) -> Option<Maintenance> {
-        let (bytes, limit) = (store.history_bytes(), store.history_bytes_max());
+        let bytes = store.history_bytes();
+        let limit = store.history_bytes_max();
         let frees = |keep: u64, last: Option<Revision>| {
             Some(store.revision_that_frees(bytes.checked_sub(keep).filter(|excess| *excess > 0)?, last?))
         };

@@ -182,7 +182,8 @@ impl Txn {
     /// recurse, so it is safe before the depth is checked.
     fn nested(&self) -> impl Iterator<Item = (&Txn, usize)> {
         // Most transactions have no nested one, and then this allocates nothing.
-        let (mut first, mut open) = (Some((self, 1)), Vec::new());
+        let mut first = Some((self, 1));
+        let mut open = Vec::new();
         std::iter::from_fn(move || {
             let (txn, depth) = first.take().or_else(|| open.pop())?;
             for operation in txn.success.iter().chain(&txn.failure) {
@@ -315,7 +316,8 @@ impl<'a> Writes<'a> {
         }
         for operation in operations {
             if let Operation::Txn(nested) = operation {
-                let (success, failure) = (Writes::of(&nested.success)?, Writes::of(&nested.failure)?);
+                let success = Writes::of(&nested.success)?;
+                let failure = Writes::of(&nested.failure)?;
                 success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
                 success.deletes.into_values().chain(failure.deletes.into_values()).for_each(|keys| writes.delete(keys));
             }

@@ -405,8 +405,11 @@ impl ReleasedUsers {
         let former = former.into_iter().map(|(owner, token)| {
             user(owner.split('/').next().unwrap_or_default().into(), Vec::new(), token, owner.clone())
         });
-        let (former, first_tokens) = (former.collect(), self.first_tokens.into_iter().collect());
-        let (enforced, secret, roles) = (!users.is_empty(), self.secret, Arc::default());
+        let former = former.collect();
+        let first_tokens = self.first_tokens.into_iter().collect();
+        let enforced = !users.is_empty();
+        let secret = self.secret;
+        let roles = Arc::default();
         Users { version, enforced, secret, last_serial, users, former, first_tokens, roles }
     }
 }

@@ -62,7 +62,8 @@ impl Waiting {
     /// Ends the wait of a watch. Returns its cursor, moved past the revisions that had no event.
     pub fn remove(&mut self, number: u64) -> Option<Cursor> {
         let cursor = self.cursors.remove(&number)?;
-        let (keys, prefix) = (&cursor.keys, prefix_of(&cursor.keys));
+        let keys = &cursor.keys;
+        let prefix = prefix_of(&cursor.keys);
         shrink(&mut self.lengths, &prefix.len(), |count| *count -= 1);
         shrink(&mut self.by_prefix, &prefix, |ranges| shrink(ranges, keys, |numbers| _ = numbers.remove(&number)));
         Some(Cursor { next: cursor.next.max(self.seen + 1), ..cursor })

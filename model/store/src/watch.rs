@@ -74,10 +74,14 @@ impl Mvcc {
             return Err(Error::Compacted(self.compacted()));
         }
         self.check_restored()?;
-        let (mut events, mut bytes, mut last, mut rest) = (Vec::new(), 0, None, None);
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let mut last = None;
+        let mut rest = None;
         let mut next = cursor.next.max(self.revision() + 1);
         // Thousands of watches of one key resume at once when a node is lost.
-        let (first, keys) = (Position::first_of(cursor.next), &cursor.keys);
+        let first = Position::first_of(cursor.next);
+        let keys = &cursor.keys;
         let own = keys.is_one().then(|| self.keyspace.few_since(&keys.key, first)).flatten();
         let all = own.is_none().then(|| self.keyspace.history.since(first));
         for version in own.into_iter().flatten().chain(all.into_iter().flatten()) {

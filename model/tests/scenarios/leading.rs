@@ -171,7 +171,10 @@ fn a_voter_that_has_voted_is_not_asked_again() {
 /// was chosen. So a leader must not announce a slot in which another leader's entry was chosen.
 #[test]
 fn a_deposed_leader_does_not_announce_its_own_proposal_as_decided() {
-    let (l, f, m, c) = (0, 1, 2, 3);
+    let l = 0;
+    let f = 1;
+    let m = 2;
+    let c = 3;
     let mut cluster = Cluster::new(5, options());
     // 1. A client writes at L, which knows no leader and so sends every member a `Fetch` for
     //    decided entries. The `Fetch` to C is delayed.

@@ -179,7 +179,8 @@ fn every_message_round_trips_through_json() {
     let written = paxos_model::kv::Entry { key: "k".into(), val: "v".into(), ver: 1 };
     let keys = Query::Keys { prefix: "p".into(), start: "s".into(), limit: 10 };
     let read = paxos_model::replica::message::ReadId { origin: Id::from(1), incarnation: 2, number: 3 };
-    let (b, slot) = (ballot(u64::MAX, 6), 8);
+    let b = ballot(u64::MAX, 6);
+    let slot = 8;
     let request = |request| Message::Request { number: 1, timeout_ms: 500, request };
     let reply = |outcome| Message::Reply { number: 1, outcome };
     let mut messages: Vec<Msg> = vec![

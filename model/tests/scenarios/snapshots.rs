@@ -44,7 +44,8 @@ fn a_replica_that_was_away_receives_a_snapshot_while_writes_go_on() {
         cluster.timeout(0, Timer::Resend);
         write_many(&mut cluster, number, 1);
     }
-    let (leader, late) = (&cluster.nodes[0], &cluster.nodes[2]);
+    let leader = &cluster.nodes[0];
+    let late = &cluster.nodes[2];
     assert_eq!((late.durable.decided, &late.executor), (leader.durable.decided, &leader.executor));
     assert!(late.durable.first() > 90, "the log of the time when it was away was not sent");
 }

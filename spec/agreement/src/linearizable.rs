@@ -44,7 +44,8 @@ pub type Cluster = ActorModel<RegisterActor<Server>, (), LinearizabilityTester<I
 /// The model, with its properties.
 #[inline]
 pub fn model(bounds: Bounds) -> Cluster {
-    let (options, server_count) = (Options { pre_vote: false, ..Options::default() }, bounds.rivals.len());
+    let options = Options { pre_vote: false, ..Options::default() };
+    let server_count = bounds.rivals.len();
     let replica = Replica::new(Configuration::of_voters(server_count), options).in_mode(Mode::CURRENT);
     ActorModel::new((), LinearizabilityTester::new(Register(EMPTY)))
         .actors(bounds.rivals.iter().map(|_| RegisterActor::Server(Server { replica: replica.clone(), bounds })))

@@ -83,7 +83,8 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
 // Inlined, so that `agreement` does not compile what only `check` runs.
 #[inline]
 pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> Outcome {
-    let (began, in_flight) = (Instant::now(), options.in_flight.iter().cloned());
+    let began = Instant::now();
+    let in_flight = options.in_flight.iter().cloned();
     let in_flight = in_flight.map(|Envelope { src, dst, msg }| Envelope { src, dst, msg: RegisterMsg::Internal(msg) });
     let builder = linearizable::model(bounds).init_network(Network::new_unordered_nonduplicating(in_flight)).checker();
     let builder = builder.finish_when(HasDiscoveries::AnyFailures).threads(options.threads.max(2));
@@ -102,13 +103,15 @@ pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> O
 
 /// The verdict of a search that has ended without a violation.
 fn witnessed<M: Model<State: Clone + PartialEq, Action: Clone + PartialEq>>(checker: &impl Checker<M>) -> Verdict {
-    let (found, properties) = (checker.discoveries(), checker.model().properties());
+    let found = checker.discoveries();
+    let properties = checker.model().properties();
     let missing = properties.iter().find(|it| it.expectation == Expectation::Sometimes && !found.contains_key(it.name));
     missing.map_or(Verdict::Holds, |property| Verdict::NotWitnessed(property.name))
 }
 
 fn outcome<M: Model>(checker: &impl Checker<M>, verdict: Verdict) -> Outcome {
-    let (unique_states, generated_states) = (checker.unique_state_count(), checker.state_count());
+    let unique_states = checker.unique_state_count();
+    let generated_states = checker.state_count();
     Outcome { unique_states, generated_states, depth: checker.max_depth(), verdict }
 }
 
@@ -122,7 +125,8 @@ fn panicked(steps: Option<Vec<String>>) -> Outcome {
 /// keeps the path to the state that it expands last. `None` if that finds no step that panics.
 fn steps_to_panic(cluster: &dyn Fn() -> Cluster, time_limit: Option<Duration>) -> Option<Vec<String>> {
     let last = Arc::new(Mutex::new(None));
-    let (visited, began) = (Arc::clone(&last), Instant::now());
+    let visited = Arc::clone(&last);
+    let began = Instant::now();
     let visitor = move |path: Path| {
         if time_limit.is_some_and(|limit| began.elapsed() >= limit) {
             resume_unwind(Box::new("nothing else stops a single thread"));
@@ -133,7 +137,8 @@ fn steps_to_panic(cluster: &dyn Fn() -> Cluster, time_limit: Option<Duration>) -
     let endless = cluster().property(Expectation::Always, "true", |_, _| true);
     let _ = catch_unwind(AssertUnwindSafe(|| endless.checker().visitor(visitor).spawn_bfs().join()));
     let path = last.lock().expect("no holder panics").take()?;
-    let (cluster, mut next) = (cluster(), Vec::new());
+    let cluster = cluster();
+    let mut next = Vec::new();
     cluster.actions(path.last_state(), &mut next);
     next.retain(|it| catch_unwind(AssertUnwindSafe(|| cluster.next_state(path.last_state(), it.clone()))).is_err());
     Some(path.into_actions().iter().chain([next.first()?]).map(display::step).collect())

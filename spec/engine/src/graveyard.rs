@@ -72,7 +72,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             known.edges.entry(local).or_default().push(step);
             let dead: Vec<u32> =
                 known.graves.get(&local).map(|graves| graves.keys().copied().collect()).unwrap_or_default();
-            let (mut wrong, mut work) = (false, Vec::new());
+            let mut wrong = false;
+            let mut work = Vec::new();
             for message in dead {
                 wrong |= self.carry(known, step, message, &mut work);
             }

@@ -67,10 +67,13 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Runs the handler for an input. `local` is `None` at the node's first start.
     #[inline(never)]
     pub(crate) fn take(&self, node: usize, local: Option<u32>, input: InputNumber) -> Step {
-        let (before, restart) = (local.map(|local| self.local(local)), input == RESTART);
+        let before = local.map(|local| self.local(local));
+        let restart = input == RESTART;
         // A restart loses the actor's state and its timers.
-        let (running, stored) = (before.filter(|_| !restart), before.map_or(&None, |before| &before.stored));
-        let (state, given) = (running.map(|running| &running.state), self.input(input));
+        let running = before.filter(|_| !restart);
+        let stored = before.map_or(&None, |before| &before.stored);
+        let state = running.map(|running| &running.state);
+        let given = self.input(input);
         let mut step = Step { node, input, local: local.unwrap_or_default(), touched: restart, ..Step::default() };
         let variant = variant_of(input);
         let actor = variant.map_or(&self.actors[node], |variant| &self.ghost.variants(node)[variant]);
@@ -92,7 +95,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         };
         step.local = local.unwrap_or(step.next);
 
-        let (after, sent) = (self.local(step.next), step.sends_all.iter().map(|send| self.envelope(*send)));
+        let after = self.local(step.next);
+        let sent = step.sends_all.iter().map(|send| self.envelope(*send));
         let sends: SmallVec<[(Id, &A::Msg); 8]> = sent.map(|envelope| (envelope.dst, &envelope.msg)).collect();
         let view = StepView {
             node,
@@ -112,7 +116,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Notes the outputs of a handler in `step` and in the node's `timers`. Returns what it saved.
     #[inline]
     fn sort_outputs(&self, step: &mut Step, timers: &mut Numbers, outputs: Vec<OutputOf<A>>) -> Option<A::Storage> {
-        let (node, mut saved) = (step.node, None);
+        let node = step.node;
+        let mut saved = None;
         for output in outputs {
             match output {
                 Command::Send(dst, msg) => {

@@ -139,7 +139,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             rules.iter().map(|rule| rule.name).chain(predicates.iter().map(|predicate| predicate.name)).collect();
         names.sort_unstable();
         assert!(names.windows(2).all(|pair| pair[0] != pair[1]), "two properties have one name: {names:?}");
-        let (mut always, mut masks) = (0, [0; 6]);
+        let mut always = 0;
+        let mut masks = [0; 6];
         for (index, predicate) in predicates.iter().enumerate() {
             masks[predicate.depends as usize] |= 1 << index;
             match predicate.expectation {
@@ -338,7 +339,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             _ => None,
         };
         let number = number.unwrap_or_else(|| self.step_number(state, action));
-        let (step, action) = (universe.step(number), action.plain());
+        let step = universe.step(number);
+        let action = action.plain();
         let (ghost, mut broken) = universe.observe(state.ghost, step.effect);
         broken |= step.breaks;
         if step.panicked.is_some() {

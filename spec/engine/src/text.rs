@@ -53,7 +53,8 @@ pub(crate) fn who<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, node: usiz
 
 fn flight<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, message: u32) -> String {
     let envelope = universe.envelope(message);
-    let (src, dst) = (who(universe, envelope.src.into()), who(universe, envelope.dst.into()));
+    let src = who(universe, envelope.src.into());
+    let dst = who(universe, envelope.dst.into());
     format!("{src} → {dst}: {}", universe.ghost.tell_message(&envelope.msg))
 }
 
@@ -72,8 +73,10 @@ pub(crate) fn action<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, action:
 
 /// The changes that a step made, in a few lines.
 pub(crate) fn step<A: Subject, G: Ghost<A>>(system: &System<A, G>, step: &StepRecord<A>) -> String {
-    let (universe, mut text) = (system.universe(), String::new());
-    let (ghost, out) = (&universe.ghost, &mut text);
+    let universe = system.universe();
+    let mut text = String::new();
+    let ghost = &universe.ghost;
+    let out = &mut text;
     for rule in system.rules().iter().filter(|rule| step.broken & rule.bit != 0) {
         let _ = writeln!(out, "BROKEN: {}", rule.name);
     }
@@ -92,7 +95,8 @@ pub(crate) fn step<A: Subject, G: Ghost<A>>(system: &System<A, G>, step: &StepRe
         let _ = writeln!(out, "  sends to {}: {}{note}", who(universe, (*dst).into()), ghost.tell_message(msg));
     }
     for (src, dst, msg) in &step.removed {
-        let (src, dst) = (who(universe, (*src).into()), who(universe, (*dst).into()));
+        let src = who(universe, (*src).into());
+        let dst = who(universe, (*dst).into());
         let _ = writeln!(out, "dead from here on: {src} → {dst}: {}", ghost.tell_message(msg));
     }
     text

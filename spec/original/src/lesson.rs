@@ -9,7 +9,8 @@ const NEEDED: usize = NODES / 2 + 1;
 /// The sentence for a step, and why the paper forbids the value that it proposes, if it does.
 pub(super) fn of(before: &Run, event: Event, after: &Run) -> (String, Option<String>) {
     let node = event.node();
-    let (was, is) = (before.node(node), after.node(node));
+    let was = before.node(node);
+    let is = after.node(node);
     let (lesson, departure) = match (event, was.write, is.write) {
         (_, Write::Preparing { .. }, Write::Accepting { value, .. }) => choice(node, after.answers(node), value),
         (Event::Deliver(_, _, Msg::Prepare { proposal, .. }), ..) => (promise(node, was.log, proposal), None),
@@ -34,7 +35,8 @@ fn newly_chosen(before: &Run, node: usize, after: &Run) -> Option<String> {
     let earlier = before.chosen();
     let vote = after.chosen().into_iter().find(|vote| !earlier.contains(vote))?;
     let voters = nodes((0..NODES).filter(|voter| after.node(*voter).ghost.votes.contains(&vote)));
-    let (at, value) = (ballot(vote.0), vote.1.letter());
+    let at = ballot(vote.0);
+    let value = vote.1.letter();
     let meaning = match earlier.iter().find(|(_, other)| *other != vote.1) {
         Some((_, other)) => {
             format!("{value} is chosen although {} was, which is what Paxos exists to prevent", other.letter())
@@ -57,7 +59,8 @@ fn refusal(node: usize, held: Promise, proposal: u64) -> String {
 
 /// An acceptor that holds `held` handles `prepare`.
 fn promise(node: usize, held: Promise, proposal: u64) -> String {
-    let (new, old) = (ballot(proposal), ballot(held.proposal));
+    let new = ballot(proposal);
+    let old = ballot(held.proposal);
     match held.value.map(Value::letter) {
         _ if !held.prepare(proposal).1 => refusal(node, held, proposal),
         None if held.proposal == INITIAL => {
@@ -76,7 +79,8 @@ fn promise(node: usize, held: Promise, proposal: u64) -> String {
 
 /// An acceptor handles `accept`.
 fn vote(before: &Run, node: usize, (proposal, value): (u64, Value), after: &Run) -> String {
-    let (held, chosen) = (before.node(node).log, after.chosen());
+    let held = before.node(node).log;
+    let chosen = after.chosen();
     let accepts = format!("Node {node} accepts {} at ballot {}", value.letter(), ballot(proposal));
     match chosen.iter().find(|(at, other)| *at < proposal && *other != value) {
         _ if held.proposal > proposal => refusal(node, held, proposal),
@@ -102,7 +106,8 @@ fn commit(src: usize, node: usize, held: Promise, value: Value) -> String {
 fn choice(node: usize, answers: &[Answer], value: Value) -> (String, Option<String>) {
     let promises = || answers.iter().filter(|answer| answer.ok);
     let majority = nodes(promises().map(|answer| answer.acceptor));
-    let (own, proposed) = (Value(node as u8).letter(), value.letter());
+    let own = Value(node as u8).letter();
+    let proposed = value.letter();
     let highest = promises().filter_map(|answer| Some((answer.vote?, answer))).max_by_key(|(vote, _)| *vote);
     // Like the original, `max_by_key` takes the last of equals.
     let winner = answers.iter().max_by_key(|answer| answer.promise.proposal);
@@ -114,7 +119,9 @@ fn choice(node: usize, answers: &[Answer], value: Value) -> (String, Option<Stri
         );
         return (lesson, None);
     };
-    let (at, due, acceptor) = (ballot(at), due.letter(), voter.acceptor);
+    let at = ballot(at);
+    let due = due.letter();
+    let acceptor = voter.acceptor;
     if due == proposed {
         let instead = if due == own { String::new() } else { format!(" and not its own {own}") };
         let lesson = format!(
@@ -141,7 +148,8 @@ fn choice(node: usize, answers: &[Answer], value: Value) -> (String, Option<Stri
 /// A step of a proposer that does not lead from phase 1 to phase 2.
 fn progress(before: &Run, event: Event, after: &Run) -> String {
     let node = event.node();
-    let (was, is) = (before.node(node), after.node(node));
+    let was = before.node(node);
+    let is = after.node(node);
     let own = Value(node as u8);
     let cause = match event {
         Event::Timeout(_, Timer::ClientWrites) => format!("A client asks node {node} to write {}", own.letter()),

@@ -130,7 +130,8 @@ impl Scope {
 /// [`INITIAL`], which every acceptor refuses. So node 0 needs two attempts to reach its first
 /// usable ballot.
 pub const SCOPES: [(Mechanism, Scope); 4] = {
-    let (calls, repair) = (Calls::InTurn, Repair::None);
+    let calls = Calls::InTurn;
+    let repair = Repair::None;
     [
         (Mechanism::Tie, Scope { name: "in-turn-2-ballots", attempts: [0, 1, 1], calls, ties: true, repair }),
         (

@@ -148,7 +148,9 @@ impl Run {
     /// Runs the handler again, since the network does not keep messages that have no effect.
     fn sends(&self, event: Event) -> Vec<(usize, String)> {
         let node = event.node();
-        let (actor, mut state, mut out) = (&self.model.inner.actors[node], Cow::Borrowed(self.node(node)), Out::new());
+        let actor = &self.model.inner.actors[node];
+        let mut state = Cow::Borrowed(self.node(node));
+        let mut out = Out::new();
         match event {
             Event::Deliver(src, _, msg) => actor.on_msg(node.into(), &mut state, src.into(), msg, &mut out),
             Event::Timeout(_, timer) => actor.on_timeout(node.into(), &mut state, &timer, &mut out),

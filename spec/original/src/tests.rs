@@ -76,14 +76,16 @@ fn tally(answers: [Promise; 2], repair: Repair) -> Tally {
 
 #[test]
 fn of_two_answers_with_one_ballot_the_later_wins() {
-    let (with, without) = (holds(1, Some(V1)), holds(1, None));
+    let with = holds(1, Some(V1));
+    let without = holds(1, None);
     assert_eq!(tally([with, without], Repair::None).max_value, None);
     assert_eq!(tally([without, with], Repair::None).max_value, Some(V1));
 }
 
 #[test]
 fn a_bare_promise_outranks_an_accepted_value() {
-    let (accepted, promised) = (holds(1, Some(V1)), holds(2, None));
+    let accepted = holds(1, Some(V1));
+    let promised = holds(2, None);
     assert_eq!(tally([accepted, promised], Repair::None).max_value, None);
     assert_eq!(tally([promised, accepted], Repair::None).max_value, None);
 }
@@ -91,7 +93,9 @@ fn a_bare_promise_outranks_an_accepted_value() {
 #[test]
 fn the_twin_takes_the_value_accepted_at_the_highest_ballot() {
     let answer = |proposal, value, accepted| Promise { proposal, value, accepted };
-    let (low, high, bare) = (answer(5, Some(V1), 1), answer(3, Some(V2), 3), answer(5, None, 0));
+    let low = answer(5, Some(V1), 1);
+    let high = answer(3, Some(V2), 3);
+    let bare = answer(5, None, 0);
     for answers in [[low, high], [high, low], [high, bare], [bare, high]] {
         let tally = tally(answers, Repair::AcceptedBallotKeptApart);
         assert_eq!((tally.max_proposal, tally.max_value), (5, Some(V2)));
@@ -169,7 +173,8 @@ fn the_original_chooses_two_values_in_both_ways() {
             (*mechanism, *scope, *property, steps.len(), *unique_states, *generated_states)
         })
         .collect();
-    let (tie, overwritten) = (Mechanism::Tie.name(), Mechanism::OverwrittenBallot.name());
+    let tie = Mechanism::Tie.name();
+    let overwritten = Mechanism::OverwrittenBallot.name();
     assert_eq!(
         found,
         [
@@ -210,7 +215,8 @@ fn the_repaired_twin_is_clean_in_the_same_scopes() {
 fn both_search_orders_visit_the_same_states() {
     for (_, scope) in &SCOPES[..2] {
         let model = Bounded::new(scope.repaired(), &[AGREEMENT]);
-        let (bfs, dfs) = (model.clone().checker().spawn_bfs().join(), model.checker().spawn_dfs().join());
+        let bfs = model.clone().checker().spawn_bfs().join();
+        let dfs = model.checker().spawn_dfs().join();
         assert_eq!(bfs.unique_state_count(), dfs.unique_state_count());
         assert_eq!(bfs.state_count(), dfs.state_count());
     }
@@ -224,7 +230,8 @@ fn reachable(model: &Bounded) -> (usize, BTreeSet<u64>) {
         value(&mut hasher);
         hasher.finish()
     };
-    let (mut seen, mut nodes) = (BTreeSet::new(), BTreeSet::new());
+    let mut seen = BTreeSet::new();
+    let mut nodes = BTreeSet::new();
     let mut pending = model.init_states();
     while let Some(state) = pending.pop() {
         if model.within_boundary(&state) && seen.insert(hash(&|hasher| state.hash(hasher))) {

@@ -21,7 +21,8 @@ pub(super) fn story(scope: Scope, events: &[Event]) -> Vec<String> {
 
 /// A sentence that says which values were chosen or committed in `state`.
 pub(super) fn verdict(state: &State) -> String {
-    let (mut chosen, committed) = (chosen(state), committed(state));
+    let mut chosen = chosen(state);
+    let committed = committed(state);
     chosen.sort_unstable();
     let mut broken = Vec::new();
     if !one_value(&chosen) {
@@ -128,7 +129,8 @@ impl Answers {
 
     /// Notes an event that has taken its node from `was` to `is`.
     pub(super) fn note(&mut self, event: Event, was: &NodeState, is: &NodeState, calls: Calls) {
-        let (node, last_vote) = (event.node(), was.ghost.votes.last().copied());
+        let node = event.node();
+        let last_vote = was.ghost.votes.last().copied();
         match event {
             Event::Deliver(src, _, Msg::Prepare { attempt, .. }) => {
                 self.votes.insert((src, attempt, node), last_vote);

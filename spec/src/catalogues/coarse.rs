@@ -13,7 +13,8 @@ use std::time::Duration;
 
 impl<W: Described> Catalogue for CoarseScope<W> {
     fn scopes(&self) -> Vec<ScopeInfo> {
-        let (name, description) = (self.name.into(), self.description.into());
+        let name = self.name.into();
+        let description = self.description.into();
         vec![ScopeInfo { name, description, default: self.default, small: false }]
     }
 
@@ -37,7 +38,8 @@ impl<W: Described> Catalogue for CoarseScope<W> {
     }
 
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
-        let (model, walk) = (W::model(self), Some(Box::new(self.clone()) as _));
+        let model = W::model(self);
+        let walk = Some(Box::new(self.clone()) as _);
         Ok(Box::new(BesideStateright { walk, ui: model.ui(), unexercised: Box::new(move || model.unexercised()) }))
     }
 

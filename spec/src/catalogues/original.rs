@@ -17,7 +17,8 @@ impl Catalogue for Original {
     }
 
     fn run(&self, _: &str, _: &RunOptions, _: Observer<'_>) -> ScopeRun {
-        let (start, (found, example)) = (crate::engine::now(), self.refute().unzip());
+        let start = crate::engine::now();
+        let (found, example) = self.refute().unzip();
         let verdict = if found.is_some() { Verdict::Violated } else { Verdict::Holds };
         let found = found.map_or_else(Found::default, |it| {
             let broken = Some(Default::default());

@@ -77,7 +77,8 @@ impl<M: Specified> Catalogue for Single<M> {
 
 impl Catalogue for Alone {
     fn scopes(&self) -> Vec<ScopeInfo> {
-        let (name, description) = (self.name.into(), self.description.into());
+        let name = self.name.into();
+        let description = self.description.into();
         vec![ScopeInfo { name, description, default: self.default, small: false }]
     }
 
@@ -100,7 +101,8 @@ impl Catalogue for Alone {
     }
 
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
-        let (property, what) = (self.property, self.description.trim_end_matches('.'));
+        let property = self.property;
+        let what = self.description.trim_end_matches('.');
         let (ui, model) =
             self.ui().ok_or(format!("it is no search, but checks `{property}` case by case (\"{what}\")"))?;
         let unexercised = Box::new(move || model.iter().flat_map(|model| model.unexercised()).collect());

@@ -89,7 +89,8 @@ pub trait Catalogue: Sync {
         if self.properties(name, reductions).iter().any(|judged| judged == property) {
             return Ok(());
         }
-        let (mut judging, mut known) = (Vec::new(), BTreeSet::new());
+        let mut judging = Vec::new();
+        let mut known = BTreeSet::new();
         for scope in self.scopes() {
             let judged = self.properties(&scope.name, reductions);
             if judged.iter().any(|judged| judged == property) {

@@ -263,7 +263,8 @@ pub(crate) fn find<'a>(scopes: &'a [ScopeInfo], name: &str) -> Result<&'a ScopeI
 fn list_as_json(catalogue: &dyn Catalogue, scopes: &[&ScopeInfo]) -> String {
     let of_store = if catalogue.is_recorded() { paxos_rules::store::scope_names() } else { Vec::new() };
     let entry = |ScopeInfo { name, description, default, .. }: &ScopeInfo| {
-        let (bounds, store) = (catalogue.bounds(name), of_store.contains(&name.as_str()));
+        let bounds = catalogue.bounds(name);
+        let store = of_store.contains(&name.as_str());
         serde_json::json!({
             "name": name, "description": description, "default": default, "bounds": bounds, "store": store,
         })

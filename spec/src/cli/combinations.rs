@@ -18,8 +18,11 @@ const STEPS_SHOWN: usize = 8;
 pub(super) fn run(options: &SimulateOptions, only: Option<u64>, console: &mut Console<'_>) -> Result<u8, String> {
     files::prepare(console.directory)?;
     let SimulateOptions { seconds, seed, threads } = *options;
-    let (began, found) = (engine::now(), AtomicBool::new(false));
-    let (mut runs, mut steps, mut witnessed) = (0, 0, BTreeMap::<&str, u64>::new());
+    let began = engine::now();
+    let found = AtomicBool::new(false);
+    let mut runs = 0;
+    let mut steps = 0;
+    let mut witnessed = BTreeMap::<&str, u64>::new();
     let mut violations = BTreeMap::new();
     let work = |index: usize, ended: &Sender<(u64, Walked)>| {
         if began.elapsed().as_secs() >= seconds || found.load(Ordering::Relaxed) || only.is_some() && index > 0 {

@@ -21,7 +21,8 @@ pub(crate) fn unknown(kind: &str, name: &str, known: &[&str], list_with: &str) -
 }
 
 fn similarity(name: &str, other: &str) -> f64 {
-    let (name, other) = (name.to_lowercase(), other.to_lowercase());
+    let name = name.to_lowercase();
+    let other = other.to_lowercase();
     let part = name.len() >= 3 && (other.contains(&name) || name.contains(&other));
     strsim::jaro_winkler(&name, &other).max(if part { 0.9 } else { 0.0 })
 }

@@ -26,7 +26,8 @@ pub(super) fn run(catalogue: &dyn Catalogue, console: &mut Console<'_>) -> Resul
         let refuted = verdict.is_some_and(|property| property.verdict == Verdict::Violated);
         lines.push(match (refuted, violations.first()) {
             (true, Some(shown)) => {
-                let (steps, files) = (shown.example.steps.len(), shown.files.join(" "));
+                let steps = shown.example.steps.len();
+                let files = shown.files.join(" ");
                 (true, format!("refuted   {} by {}, {steps} steps: {files}", exhibit.claim, exhibit.property))
             }
             (true, None) => (true, format!("refuted   {} by {}", exhibit.claim, exhibit.property)),

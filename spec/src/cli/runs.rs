@@ -134,7 +134,8 @@ pub(crate) fn in_parallel<E: Send, T>(
     work: impl Fn(usize, &Sender<E>) -> Option<()> + Sync,
     take: impl FnOnce(Receiver<E>) -> T,
 ) -> T {
-    let (next, work) = (&AtomicUsize::new(0), &work);
+    let next = &AtomicUsize::new(0);
+    let work = &work;
     let (sender, events) = mpsc::channel();
     thread::scope(|scope| {
         for sender in vec![sender; threads] {
@@ -145,7 +146,8 @@ pub(crate) fn in_parallel<E: Send, T>(
 }
 
 fn outcome(run: &ScopeRun) -> String {
-    let (states, seconds) = (table::thousands(run.report.unique_states), table::duration(run.report.seconds));
+    let states = table::thousands(run.report.unique_states);
+    let seconds = table::duration(run.report.seconds);
     format!("{states} states, {seconds}: {}", table::verdict(&run.report))
 }
 

@@ -111,7 +111,8 @@ pub(crate) fn put(root: &Path, file: &str, content: impl AsRef<[u8]>) {
 
 /// The result of `work`, and what it prints to each stream.
 fn captured<T>(root: &Path, directory: &Path, work: impl FnOnce(&mut Console<'_>) -> T) -> (T, String, String) {
-    let (out, err) = (&mut Vec::new(), &mut Vec::new());
+    let out = &mut Vec::new();
+    let err = &mut Vec::new();
     let result = work(&mut Console { root, directory, out, err, out_is_terminal: false, err_is_terminal: false });
     (result, str::from_utf8(out).unwrap().into(), str::from_utf8(err).unwrap().into())
 }
@@ -357,7 +358,8 @@ fn a_port_in_use_is_refused_and_a_free_one_is_announced() {
 #[test]
 fn a_usual_port_that_is_taken_gives_way_to_a_free_one() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (taken, here) = (listener.local_addr().unwrap().to_string(), Path::new(""));
+    let taken = listener.local_addr().unwrap().to_string();
+    let here = Path::new("");
     let (address, _, err) = captured(here, here, |console| super::explore::usual_or_free(&taken, console));
     assert_eq!(address, "127.0.0.1:0");
     assert!(err.contains(&format!("{taken} is in use")));
@@ -502,7 +504,8 @@ fn scopes_that_share_a_time_say_what_was_not_searched() {
 
 #[test]
 fn counterexamples_go_below_the_working_directory() {
-    let (root, directory) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let root = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let fake = Fake::finding(Verdict::Violated);
     let arguments = ["check", "one-slot"].map(Into::into);
     assert_eq!(captured(root.path(), directory.path(), |console| run(&fake, &arguments, console)).0, 1);
@@ -560,8 +563,10 @@ fn a_record_is_written_after_a_green_run_only_and_verified() {
 
 #[test]
 fn a_record_grows_by_the_larger_scopes_that_pass_on_its_sources() {
-    let (copy, fake) = (sources(), Fake::default());
-    let (root, record) = (copy.path(), copy.path().join("spec/record.json"));
+    let copy = sources();
+    let fake = Fake::default();
+    let root = copy.path();
+    let record = copy.path().join("spec/record.json");
     let counted = || paxos_digest::protocol::scopes(&record).map(|scopes| (scopes.checked, scopes.total));
     let add = || check_in(root, &fake, &["--record", "two-slots-larger"]);
     let (status, _, err) = add();
@@ -589,8 +594,10 @@ fn a_record_grows_by_the_larger_scopes_that_pass_on_its_sources() {
 
 #[test]
 fn a_stale_checker_neither_records_nor_verifies() {
-    let (copy, fake) = (sources(), Fake::default());
-    let (root, record) = (copy.path(), copy.path().join("spec/record.json"));
+    let copy = sources();
+    let fake = Fake::default();
+    let root = copy.path();
+    let record = copy.path().join("spec/record.json");
     assert_eq!(check_in(root, &fake, &["--record"]).0, 0);
     let before = fs::read_to_string(&record).unwrap();
     fs::write(root.join("model/consensus/src/lib.rs"), "fn is_quorum() -> bool { true }").unwrap();

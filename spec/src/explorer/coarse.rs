@@ -119,7 +119,9 @@ impl<W: Described> Taken<W> {
 
 /// Gives a counterexample of the search the steps of the page, and its address there.
 pub(crate) fn elaborate<W: Described>(scope: &CoarseScope<W>, example: &mut Counterexample) {
-    let (mut state, mut path, mut steps) = (scope.beginning().1, Vec::new(), Vec::<StoryStep>::new());
+    let mut state = scope.beginning().1;
+    let mut path = Vec::new();
+    let mut steps = Vec::<StoryStep>::new();
     for step in &example.steps {
         let is_step = |(_, choice): &(usize, Choice<Reached<W>>)| choice.detail.as_ref() == Some(&step.what);
         let Some((index, Choice { next: Ok(next), .. })) = scope.choices(&state).into_iter().enumerate().find(is_step)

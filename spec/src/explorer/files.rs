@@ -19,7 +19,9 @@ pub(crate) fn write_folded<M: Specified>(
 ) -> Result<Violation, String> {
     let data = super::data_of(scope, exact);
     let files = write(directory, exact, Replay::in_mode(scope, exact), data.as_ref())?;
-    let (words, cause, mut example) = (Vocabulary::new(scope), Cause::of(exact), exact.clone());
+    let words = Vocabulary::new(scope);
+    let cause = Cause::of(exact);
+    let mut example = exact.clone();
     example.explanation = words.explain(&exact.explanation);
     let is_exact = cause.needs_exact_messages() || words.needs_ids(&exact.explanation);
     // The page has the steps of the script before these.
@@ -69,8 +71,11 @@ fn diagram(data: &Value) -> String {
     for moment in moments.filter(|moment| !has_search || is_searched(moment)) {
         let Ok(step) = serde_json::from_value::<StoryStep>(moment["step"].clone()) else { continue };
         let arrow = |meet: &Value| {
-            let (src, dst, label) = (lane(&meet["src"]), lane(&meet["dst"]), meet["label"].as_str()?.to_owned());
-            let (actor, kind) = (dst.clone(), StepKind::Deliver { src, dst, label });
+            let src = lane(&meet["src"]);
+            let dst = lane(&meet["dst"]);
+            let label = meet["label"].as_str()?.to_owned();
+            let actor = dst.clone();
+            let kind = StepKind::Deliver { src, dst, label };
             Some(StoryStep { actor, kind, broke: Vec::new(), ..step.clone() })
         };
         let arrows: Vec<StoryStep> = moment["meets"].as_array().into_iter().flatten().filter_map(arrow).collect();

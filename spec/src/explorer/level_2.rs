@@ -19,7 +19,8 @@ fn role(world: &World, host: usize) -> &'static str {
 
 /// The fields of a host. A step lists those that it changes.
 fn fields(world: &World, host: usize) -> Vec<(String, String)> {
-    let (executor, all) = (&world.state(host).executor, KeyRange::all());
+    let executor = &world.state(host).executor;
+    let all = KeyRange::all();
     let store = &executor.machine;
     let fields = [
         ("status", role(world, host).into()),
@@ -49,7 +50,8 @@ impl Described for World {
     }
 
     fn card(&self, host: usize, _: &Seat) -> Value {
-        let (role, revision) = (role(self, host), self.state(host).executor.machine.revision());
+        let role = role(self, host);
+        let revision = self.state(host).executor.machine.revision();
         json!({"role": role, "summary": format!("node {host} at revision {revision}"), "fields": fields(self, host)})
     }
 }

@@ -48,7 +48,8 @@ fn fields(run: &Run, node: usize) -> Vec<(String, String)> {
 impl Reached {
     fn after(&self, event: Event) -> Option<Reached> {
         let (Step { label, sends, lesson, departure, .. }, run) = self.run.after(event)?;
-        let (node, actor) = (event.node(), who(event.node()));
+        let node = event.node();
+        let actor = who(event.node());
         let (what, kind) = match event.sender().map(who) {
             Some(src) => {
                 (format!("{actor} receives {label} from {src}"), StepKind::Deliver { src, dst: actor.clone(), label })
@@ -120,7 +121,9 @@ impl Original {
     /// The checker's shortest run in which two values are chosen, with the index of each choice.
     fn search(&self) -> Option<(Exhibit, Vec<usize>, Vec<StoryStep>)> {
         let (exhibit, events) = find_run(self.scope.0, self.scope.1, AGREEMENT)?;
-        let (mut state, mut path, mut steps) = (self.beginning().1, Vec::new(), Vec::new());
+        let mut state = self.beginning().1;
+        let mut path = Vec::new();
+        let mut steps = Vec::new();
         for event in events {
             path.extend(state.run.events().iter().position(|other| *other == event));
             state = state.after(event).expect("the search has taken this step");

@@ -39,7 +39,8 @@ impl<M: Specified> Script<M> {
 
     /// The steps of `played`, the last of which breaks its properties.
     fn played(scope: &ScopeInMode<M>, played: &Broken<M>, names: &[&str]) -> Option<Self> {
-        let (parties, judge) = (scope.parties(), scope.judge());
+        let parties = scope.parties();
+        let judge = scope.judge();
         let mut now = prefix::play(&parties, &judge, Some(BEGINNING), &[]).ok()?;
         let mut words = Vocabulary::new(scope);
         played.steps.iter().for_each(|step| words.note_state(&step.after.state));
@@ -49,7 +50,8 @@ impl<M: Specified> Script<M> {
             moment["rules"] = badges(names, asked, violated, &words);
             moment
         };
-        let (mut moments, mut asked) = (vec![moment(&now, 0, &[])], 0);
+        let mut moments = vec![moment(&now, 0, &[])];
+        let mut asked = 0;
         for (step, mut exact) in played.steps.iter().zip(story::played(&parties, played)) {
             // Only the script itself changes a disk between two steps.
             let has_new_disk = step.input == Input::Start && step.before.stored != now.seats[step.node].stored;
@@ -58,7 +60,8 @@ impl<M: Specified> Script<M> {
             }
             now.seats[step.node] = step.after.clone();
             let mut violated = if moments.len() == played.steps.len() { played.properties.clone() } else { Vec::new() };
-            let (chosen, has_ended) = (now.record.chosen.clone(), violated.iter().all(|(name, _)| *name != NO_PANIC));
+            let chosen = now.record.chosen.clone();
+            let has_ended = violated.iter().all(|(name, _)| *name != NO_PANIC);
             // The rules cannot judge a step that panicked.
             if let Some(seen) = step.seen().filter(|_| has_ended) {
                 let effect = Effect::of(&seen);
@@ -144,7 +147,8 @@ mod tests {
         let data = super::of_example(&scope.bare(), example).unwrap();
         let moments = data["moments"].as_array().unwrap();
         assert_eq!(moments.len(), example.steps.len() + 1);
-        let (first, last) = (&moments[0], moments.last().unwrap());
+        let first = &moments[0];
+        let last = moments.last().unwrap();
         assert_eq!((&first["nodes"][1]["role"], &last["nodes"][1]["role"]), (&"follower".into(), &"leads".into()));
         assert_eq!(last["chosen"][3]["slot"], 3);
         let rules_with = |moment: &Value, field: &str| -> Vec<Value> {

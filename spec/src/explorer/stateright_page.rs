@@ -50,7 +50,8 @@ impl StaterightServer {
     }
 
     fn ask(self, method: &Method, path: &str) -> io::Result<(u16, String)> {
-        let (begun, mut answer) = (now(), String::new());
+        let begun = now();
+        let mut answer = String::new();
         let mut stream = connect_while(self.0, || begun.elapsed() < PATIENCE)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         write!(stream, "{method} /{path} HTTP/1.0\r\nHost: {}\r\nContent-Length: 0\r\n\r\n", self.0)?;

@@ -60,7 +60,8 @@ impl<S> Choice<S> {
     }
 
     fn action(&self, index: usize) -> Value {
-        let (link, idle) = (self.link(index), self.next.as_ref().err());
+        let link = self.link(index);
+        let idle = self.next.as_ref().err();
         let mut action =
             json!({"link": link, "label": self.label, "detail": self.detail, "does": idle.is_none(), "idle": idle});
         match self.src {
@@ -117,7 +118,8 @@ impl<M: Stepwise> Source for M {
         let mut steps = steps.split('/').filter(|step| !step.is_empty());
         let mut link = None;
         let lost = loop {
-            let (mut moment, mut choices) = (self.moment(&state), self.choices(&state));
+            let mut moment = self.moment(&state);
+            let mut choices = self.choices(&state);
             moment["actions"] = choices.iter().enumerate().map(|(index, choice)| choice.action(index)).collect();
             if let Some(link) = link.take() {
                 moment["link"] = Value::String(link);

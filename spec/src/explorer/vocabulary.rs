@@ -86,7 +86,8 @@ fn difference(before: &Members, after: &Members) -> Vec<String> {
 impl<M: Specified> Vocabulary<M> {
     /// Gives a letter to each command of `scope`, in the order of its clients.
     pub(crate) fn new(scope: &ScopeOf<M>) -> Self {
-        let (mut all, mut scripts) = (Vec::new(), BTreeMap::new());
+        let mut all = Vec::new();
+        let mut scripts = BTreeMap::new();
         for (number, client) in (scope.replicas..).zip(&scope.clients) {
             match client {
                 ClientOf::Script(items) => {

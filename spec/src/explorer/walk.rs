@@ -127,7 +127,8 @@ impl<M: Specified> Walk<M> {
         let mut words = self.script.words.clone();
         records.iter().for_each(|record| words.note_state(&record.after.state));
 
-        let (mut moments, mut asked) = (self.script.moments.clone(), self.script.asked);
+        let mut moments = self.script.moments.clone();
+        let mut asked = self.script.asked;
         let mut first = self.moment(&states[0], &[], asked, &words);
         // The script's last state is the first of the search, which knows what can happen in it.
         if let Some(mut last) = moments.pop().filter(|_| !moments.is_empty()) {
@@ -178,7 +179,8 @@ impl<M: Specified> Walk<M> {
             let (mut shown, node, input) = match *action {
                 Action::Deliver(_) => {
                     let Some(message) = view.messages().nth(plain) else { return Value::Null };
-                    let (src, dst) = (usize::from(message.src), usize::from(message.dst));
+                    let src = usize::from(message.src);
+                    let dst = usize::from(message.dst);
                     let measured = self.system.universe().ghost().tell_variant(dst, action.variant());
                     let label = words.message(message.dst, &message.msg) + &measured;
                     let detail = display::message::<AuditOf<M>>(&message.msg);
@@ -221,9 +223,11 @@ impl<M: Specified> Walk<M> {
         if self.system.rules().iter().fold(state.broken(), |bits, rule| bits & !rule.bit) != 0 {
             return true;
         }
-        let (universe, before) = (self.system.universe(), self.system.view(state).local(node));
+        let universe = self.system.universe();
+        let before = self.system.view(state).local(node);
         let taken = step(&universe.actors()[node], node.into(), Some(&before.state), &before.stored, input);
-        let (mut sends, mut stored) = (Vec::new(), before.stored.clone());
+        let mut sends = Vec::new();
+        let mut stored = before.stored.clone();
         for output in &taken.outputs {
             match output {
                 Command::Send(dst, message) => sends.push((*dst, message)),

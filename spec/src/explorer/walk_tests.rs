@@ -75,7 +75,8 @@ fn a_step_without_effect_is_told_from_one_beyond_the_bounds() {
 #[test]
 fn a_script_comes_first_as_steps_without_links_and_changes_the_members() {
     let data = walk("members-amid-decisions").along("0");
-    let (moments, scripted) = (all(&data, "moments"), data["about"]["scripted"].as_u64().unwrap() as usize);
+    let moments = all(&data, "moments");
+    let scripted = data["about"]["scripted"].as_u64().unwrap() as usize;
     assert_eq!(moments.len(), scripted + 2);
     assert!(moments[..=scripted].iter().all(|moment| moment["scripted"] == true && moment["link"].is_null()));
     assert!(moments[1..].iter().all(|moment| moment["step"]["what"].is_string()));
@@ -89,7 +90,8 @@ fn a_script_comes_first_as_steps_without_links_and_changes_the_members() {
 
 /// A shortest path to a chosen value, as if it broke a property. It is explained by its last step.
 fn example(scope: &Scope) -> Counterexample {
-    let (walk, system) = (walk_of(scope), scope.system(Variation::default()).unwrap());
+    let walk = walk_of(scope);
+    let system = scope.system(Variation::default()).unwrap();
     let path = decode(&system, &walk.witness("sometimes a value is chosen").unwrap()).unwrap();
     let steps = story::steps(&system, &path);
     let explanation = steps.last().unwrap().what.clone();
@@ -100,7 +102,8 @@ fn example(scope: &Scope) -> Counterexample {
 
 #[test]
 fn sessions_and_timers_are_told_only_if_they_bear_on_the_violation() {
-    let (scope, root) = (catalogue::find("one-slot-two-ballots").unwrap(), tempfile::tempdir().unwrap());
+    let scope = catalogue::find("one-slot-two-ballots").unwrap();
+    let root = tempfile::tempdir().unwrap();
     files::prepare(root.path()).unwrap();
     let example = example(&scope);
     for (why, has_ids, has_timers) in [
@@ -122,7 +125,8 @@ fn sessions_and_timers_are_told_only_if_they_bear_on_the_violation() {
 fn a_counterexample_keeps_its_exact_words_and_its_page_has_the_script_and_the_letters() {
     let scope = catalogue::find("hole").unwrap();
     let example = example(&scope);
-    let (data, steps) = (walk_of(&scope).of_example(&example).unwrap(), example.steps.len());
+    let data = walk_of(&scope).of_example(&example).unwrap();
+    let steps = example.steps.len();
     assert_eq!(data["broken"]["why"], last(&data)["step"]["what"]);
     assert!(!data["broken"]["why"].to_string().contains("put"), "{}", data["broken"]);
     assert_eq!((&data["moments"][1]["scripted"], &last(&data)["step"]["number"]), (&true.into(), &steps.into()));

@@ -65,8 +65,8 @@ fn offered<M: Specified>(scope: &ScopeInMode<M>) -> Vec<Witness> {
         let has_it = |client: &ClientOf<M>| matches!(client, ClientOf::Script(items) if items.iter().any(|item| is_it(&item.want)));
         scope.clients.iter().any(has_it)
     };
-    let (has_values, ballots) =
-        (!scope.clients.is_empty(), scope.elections.iter().copied().map(usize::from).sum::<usize>());
+    let has_values = !scope.clients.is_empty();
+    let ballots = scope.elections.iter().copied().map(usize::from).sum::<usize>();
     let all = [
         (Witness::Chosen, has_values),
         (Witness::Recovered, has_values && ballots > 1),

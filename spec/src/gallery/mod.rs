@@ -157,7 +157,8 @@ impl<'a> Gallery<'a> {
             let href = has_walk(&name).then(|| scope_path(&name) + "walk").or(ui.clone());
             json!({"name": name, "description": description, "href": href, "stateright": ui})
         });
-        let (stories, scopes) = (Value::from_iter(stories), Value::from_iter(scopes));
+        let stories = Value::from_iter(stories);
+        let scopes = Value::from_iter(scopes);
         embed(INDEX, &json!({"stories": stories, "scopes": scopes, "static": layout == Layout::Files}))
     }
 }

@@ -243,7 +243,9 @@ impl<M: Specified> OfReplica<'_, M> {
             matches!(self.before.role, Role::Preparing(_)).then(|| "the promises that it had collected".into()),
             (decided > durable.decided).then(|| format!("that it had decided {}", slots(durable.decided, decided))),
         ];
-        let (me, kept, lost) = (&self.me, and(kept.into_iter().flatten()), and(lost.into_iter().flatten()));
+        let me = &self.me;
+        let kept = and(kept.into_iter().flatten());
+        let lost = and(lost.into_iter().flatten());
         match (kept.is_empty(), lost.is_empty()) {
             (true, _) => format!("{me} crashes and starts afresh, which is safe: it has no promise or vote on disk"),
             (false, true) => format!("{me} crashes and restarts, and its disk still has {kept}"),
@@ -287,7 +289,9 @@ impl<M: Specified> OfReplica<'_, M> {
                 quorum.insert(*src);
             }
         }
-        let (me, quorum, proposals) = (&self.me, nodes(quorum), self.proposals());
+        let me = &self.me;
+        let quorum = nodes(quorum);
+        let proposals = self.proposals();
         let (holes, found): (Vec<_>, Vec<_>) = proposals.into_iter().partition(|(_, entry)| **entry == Entry::Noop);
         if found.is_empty() && self.change_under_way().is_some() {
             return Some(format!(
@@ -319,7 +323,8 @@ impl<M: Specified> OfReplica<'_, M> {
 
     /// Whose vote for `entry` the new leader knows of. It does not keep who sent earlier promises.
     fn known_vote(&self, slot: Slot, entry: &EntryOf<M>) -> String {
-        let (value, durable) = (self.step.entry(entry), &self.before.durable);
+        let value = self.step.entry(entry);
+        let durable = &self.before.durable;
         match self.step.input {
             Input::Deliver { src, msg: Message::Promise { votes, .. } }
                 if votes.iter().any(|vote| vote.slot == slot && vote.entry == *entry) =>
@@ -332,7 +337,8 @@ impl<M: Specified> OfReplica<'_, M> {
     }
 
     fn flush(&self) -> String {
-        let (me, proposals) = (&self.me, self.proposals());
+        let me = &self.me;
+        let proposals = self.proposals();
         let ballot = self.after.durable.promised;
         if proposals.values().any(|entry| **entry != Entry::Noop) {
             let proposed = self.in_slots(proposals);
@@ -398,7 +404,8 @@ impl<M: Specified> OfReplica<'_, M> {
 
     /// What the node does because it has decided slots in this step, after a comma.
     fn consequences(&self) -> String {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         let ruling = |state| configurations::<M>(state).map_or(0, |all| all.latest().0);
         if let Some((from, all)) = self.change_under_way().filter(|(from, _)| *from > ruling(before)) {
             let again = if self.led() { ", and it needs their promises too, in a new ballot" } else { "" };
@@ -433,7 +440,8 @@ impl<M: Specified> OfReplica<'_, M> {
     }
 
     fn message(&self, src: Id, message: &MsgOf<M>) -> Option<String> {
-        let (me, from) = (&self.me, display::node(src));
+        let me = &self.me;
+        let from = display::node(src);
         let began = match (&self.before.role, &self.after.role) {
             (Role::Preparing(before), Role::Preparing(after)) if before.ballot == after.ballot => None,
             (_, Role::Preparing(after)) => Some(after.ballot),
@@ -545,7 +553,8 @@ impl<M: Specified> OfReplica<'_, M> {
     }
 
     fn read_slot(&self, slot: Slot) -> String {
-        let (me, applied) = (&self.me, self.after.executor.applied);
+        let me = &self.me;
+        let applied = self.after.executor.applied;
         let waits = self.after.gateway.reads.values().any(|read| matches!(read.stage, ReadStage::From(..)));
         if self.reply().is_some() {
             format!("{me} has applied all that the leader says the read must see, so it answers")
@@ -580,7 +589,9 @@ impl<M: Specified> OfReplica<'_, M> {
 
     fn accept(&self, ballot: Ballot, slot: Slot, entry: &EntryOf<M>) -> Option<String> {
         self.receivers(|message| matches!(message, Message::Accepted { .. }))?;
-        let (me, value, durable) = (&self.me, self.step.entry(entry), &self.before.durable);
+        let me = &self.me;
+        let value = self.step.entry(entry);
+        let durable = &self.before.durable;
         if durable.accepted.get(&slot) == Some(&ballot) {
             return Some(format!("{me} gets the same proposal again, and repeats its vote for {value}"));
         }
@@ -639,7 +650,8 @@ impl<M: Specified> OfReplica<'_, M> {
     }
 
     fn heartbeat(&self, from: &str, ballot: Ballot, decided: Slot, round: u64) -> String {
-        let (me, known) = (&self.me, self.after.durable.decided);
+        let me = &self.me;
+        let known = self.after.durable.decided;
         if ballot < self.before.durable.promised {
             return format!("{me} has promised a ballot above {ballot}, so it does not follow {from}");
         }

@@ -38,7 +38,9 @@ impl Goal {
 /// The steps that lead through `goals`, as the Explorer takes them, and for each the sentence of
 /// the goal that it reaches. The error is one line.
 pub(super) fn path(system: &SystemOf<Kv>, goals: &[Goal]) -> Result<(String, Vec<Option<&'static str>>), String> {
-    let (mut state, mut steps, mut sentences) = (system.start().clone(), Vec::new(), Vec::new());
+    let mut state = system.start().clone();
+    let mut steps = Vec::new();
+    let mut sentences = Vec::new();
     for (number, goal) in (1..).zip(goals) {
         let (indexes, reached) = nearest(system, state, goal).ok_or(format!("no path leads to its goal {number}"))?;
         if indexes.is_empty() {

@@ -42,7 +42,8 @@ impl Bodies {
         if file.extension()? != "rs" {
             return None;
         }
-        let (ours, theirs) = (bodies(&before)?, bodies(&after)?);
+        let ours = bodies(&before)?;
+        let theirs = bodies(&after)?;
         if around(&before, &ours) != around(&after, &theirs) {
             return None;
         }
@@ -64,7 +65,8 @@ pub(super) fn join(
     {
         changed.entry(&change.file).or_default().push((number, change));
     }
-    let (mut files, mut roots) = (BTreeMap::new(), BTreeSet::new());
+    let mut files = BTreeMap::new();
+    let mut roots = BTreeSet::new();
     for (file, changes) in changed {
         let text = joined(&changes).ok_or_else(|| format!("{}: it changed meanwhile", file.display()))?;
         files.insert(file.to_path_buf(), text);
@@ -94,7 +96,8 @@ fn joined(changes: &[(usize, &Bodies)]) -> Option<String> {
     let mut text = String::new();
     let mut done = 0;
     for ((start, end), variants) in variants {
-        let (around, body) = (&original[done..start], &original[start..end]);
+        let around = &original[done..start];
+        let body = &original[start..end];
         text += &format!("{around}{{ match crate::{READER}() {{\n{variants}_ => {body}\n}} }}");
         done = end;
     }
@@ -161,7 +164,8 @@ fn of_item(text: &str, item: &Item, found: &mut Vec<Range<usize>>) {
 }
 
 fn of_function(text: &str, signature: &Signature, body: &Block, found: &mut Vec<Range<usize>>) {
-    let (parameters, braces) = (signature.paren_token.span.close().byte_range(), body.brace_token.span);
+    let parameters = signature.paren_token.span.close().byte_range();
+    let braces = body.brace_token.span;
     let braces = braces.open().byte_range().start..braces.close().byte_range().end;
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
     let opaque = text[parameters.end..braces.start].split(|c| !is_word(c)).any(|word| word == "impl");
@@ -240,7 +244,8 @@ mod inner {
 
     #[test]
     fn each_body_has_the_variants_of_all_mutants_and_its_own() {
-        let (first, second) = ([variant("return 2", "return 9")], [variant("3 }", "7 }")]);
+        let first = [variant("return 2", "return 9")];
+        let second = [variant("3 }", "7 }")];
         let third = [variant("{ 5 }", "{ 6 }")];
         let files = join(&[(1, &first), (2, &second), (3, &third)], read).unwrap();
         let text = &files[Path::new("x/src/a.rs")];

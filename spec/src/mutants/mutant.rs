@@ -45,7 +45,8 @@ impl Mutant {
         };
         let changed: BTreeSet<PathBuf> = entry.edits.iter().map(|edit| edit.file.clone()).collect();
         let Entry { name, bug: description, from, alone, table, .. } = entry.clone();
-        let (file, changed) = (root.join(table), Vec::from_iter(changed));
+        let file = root.join(table);
+        let changed = Vec::from_iter(changed);
         Ok(Mutant { name, description, from, scope, property, alone, file, changed })
     }
 

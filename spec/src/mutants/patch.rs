@@ -48,7 +48,8 @@ fn parse(text: &str, shown: &str, file: &Path, needs_header: bool) -> Result<Mut
         Some(property) => (property.to_string(), true),
         None => (property, false),
     };
-    let (name, changed) = (plain(shown).into(), changed(text));
+    let name = plain(shown).into();
+    let changed = changed(text);
     Ok(Mutant { name, description, from, scope, property, alone, file: file.into(), changed })
 }
 

@@ -11,7 +11,8 @@ fn mutant(name: &str) -> Mutant {
 
 fn report() -> RunReport {
     let scopes = vec![samples::report("one-slot")];
-    let (scope, property) = ("one-slot".into(), "agreement".into());
+    let scope = "one-slot".into();
+    let property = "agreement".into();
     let counterexamples = vec![CounterexampleSummary { scope, property, steps: 6, files: vec![] }];
     RunReport { counterexamples, ..samples::run(scopes, 1) }
 }
@@ -189,10 +190,12 @@ fn a_toy_workspace_goes_through_the_whole_run() {
 
 #[test]
 fn a_patch_is_run_by_its_path_with_or_without_a_header() {
-    let (root, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let root = tempfile::tempdir().unwrap();
+    let elsewhere = tempfile::tempdir().unwrap();
     toy(root.path());
     let patch = |name: &str, header: &str, from: &str, to: &str| {
-        let (old, new) = (RIGHT.replace("true", from), RIGHT.replace("true", to));
+        let old = RIGHT.replace("true", from);
+        let new = RIGHT.replace("true", to);
         let diff = format!("--- a/spec/src/model.rs\n+++ b/spec/src/model.rs\n@@ -1 +1 @@\n-{old}+{new}");
         fs::write(elsewhere.path().join(name), header.to_owned() + &diff).unwrap();
         elsewhere.path().join(name).display().to_string()
@@ -200,7 +203,8 @@ fn a_patch_is_run_by_its_path_with_or_without_a_header() {
     let header = "Mutant: wrong\nFrom: here\nScope: one-slot\nProperty: agreement\n\n";
     // The file counts, not the mutant of the table that has its name and survives.
     let named = patch("idle.patch", header, "true", "false");
-    let (bare, harmless) = (patch("bare.diff", "", "true", "false"), patch("harmless.patch", "", "true", "!false"));
+    let bare = patch("bare.diff", "", "true", "false");
+    let harmless = patch("harmless.patch", "", "true", "!false");
     let (status, out, err) =
         mutants(root.path(), &[&named, &bare, &harmless, &patch("old.patch", "", "1", "2"), "killed"]);
     assert_eq!(status, 1, "{out}{err}");

@@ -34,7 +34,8 @@ pub(crate) fn digests_for(root: &Path, has_overflow_checks: bool) -> Result<Dige
     if !has_overflow_checks {
         return Err("this checker would miss an overflow: build it with `overflow-checks = true`".into());
     }
-    let (built, present) = (digests()?, super::sources(root)?);
+    let built = digests()?;
+    let present = super::sources(root)?;
     // Comparing bytes is much faster than comparing code.
     if present != sources() && Digests::of(&present)?.fingerprint != built.fingerprint {
         return Err("this checker was built from other sources: `cargo run --bin check` rebuilds it".into());

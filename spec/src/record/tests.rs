@@ -86,7 +86,8 @@ fn a_record_matches_its_own_run_and_says_what_differs() {
 fn the_larger_scopes_are_recorded_as_long_as_the_sources_are_the_same() {
     let root = workspace();
     let now = fingerprint(root.path()).unwrap();
-    let (scopes, mut larger) = ([samples::report("one")], [samples::report("large")]);
+    let scopes = [samples::report("one")];
+    let mut larger = [samples::report("large")];
     let differs = |what: &str| Ok(Status::Differs { what: vec![what.into()] });
     write(root.path(), &now, &scopes, None).unwrap();
     assert_eq!(verify(root.path(), &now, &scopes, Some(&larger), true), differs("the counts of large"));

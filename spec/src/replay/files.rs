@@ -111,7 +111,8 @@ impl Lines {
         {
             (self.began, self.format) = (begin.began, begin.format);
             if level_of::<M>(self.format).is_none() {
-                let (path, format) = (self.path.display(), self.format);
+                let path = self.path.display();
+                let format = self.format;
                 return Err(format!(
                     "{path}: the trace has format {format}, and this binary reads either format {FORMAT}, or the formats 2, 3 and {}, at a time",
                     format_of::<Mvcc>()
@@ -248,7 +249,8 @@ fn votes_end<M: Traced>(begin: &Begin<M>) -> Slot {
 fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) -> Result<Option<Slot>, String> {
     parts.sort_by_key(|part| part.number);
     if let Some(pair) = parts.windows(2).find(|pair| pair[0].number == pair[1].number) {
-        let (a, b) = (pair[0].path.display(), pair[1].path.display());
+        let a = pair[0].path.display();
+        let b = pair[1].path.display();
         return Err(format!("{a} and {b} have the same node, incarnation and number"));
     }
     let mut unseen_below = None;

@@ -143,7 +143,8 @@ impl<M: Traced> History<M> {
         }
         if after.snapshot.applied != before.snapshot.applied {
             self.rules_asked.insert(Rule::Prefix.name());
-            let (applied, digest) = (after.snapshot.applied, Digest::of(&after.snapshot));
+            let applied = after.snapshot.applied;
+            let digest = Digest::of(&after.snapshot);
             if *self.snapshots.entry(applied).or_insert(digest) != digest {
                 let why = format!("the state after {applied} slots differs from that of another replica");
                 broken.add(Rule::Prefix.name(), why);

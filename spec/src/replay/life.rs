@@ -97,7 +97,8 @@ impl<M: Traced> Life<M> {
             return Err("it begins with a start of the node".into());
         };
         if (*step, *sent) != (self.step, self.sent) {
-            let (steps, messages) = (self.step, self.sent);
+            let steps = self.step;
+            let messages = self.sent;
             return Err(format!(
                 "it begins after {step} steps and {sent} messages, but {steps} steps and {messages} messages came before"
             ));
@@ -198,7 +199,8 @@ impl<M: Traced> Life<M> {
     /// Records that this many of the messages of this life have left the node.
     pub(super) fn release(&mut self, messages: u64, history: &mut History<M>, broken: &mut Broken) {
         if messages > self.sent || messages < self.released {
-            let (sent, before) = (self.sent, self.released);
+            let sent = self.sent;
+            let before = self.released;
             broken.add(
                 AT_BORDER[0],
                 format!(

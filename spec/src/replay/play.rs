@@ -166,7 +166,8 @@ impl<M: Traced> Play<M> {
     /// message. Each entry has the node's index in `players` and the sender of that message.
     /// Returns at once when a rule is broken.
     fn turn_until(&mut self, until: u64, players: &mut [Player<M>]) -> Result<(bool, Vec<(usize, Id)>), String> {
-        let (mut moved, mut waits) = (false, Vec::new());
+        let mut moved = false;
+        let mut waits = Vec::new();
         for (index, player) in players.iter_mut().enumerate() {
             for _ in 0..TURN {
                 if player.time().is_some_and(|time| time > until) {
@@ -211,7 +212,8 @@ impl<M: Traced> Play<M> {
             }
         }
         let Some(line) = player.next.take() else { return Ok(Followed::Ended) };
-        let (place, before) = (player.place.clone(), self.broken.0.len());
+        let place = player.place.clone();
+        let before = self.broken.0.len();
         let steps_before = self.history.steps;
         match line {
             Line::Begin(begin) => self.begin(player, *begin),
@@ -285,9 +287,11 @@ impl<M: Traced> Play<M> {
 
     fn step(&mut self, player: &mut Player<M>, taken: Taken<M>) -> Result<(), String> {
         let place = player.place.clone();
-        let (began, bytes) = (player.began(), player.bytes());
+        let began = player.began();
+        let bytes = player.bytes();
         let follows = !std::mem::take(&mut player.has_gap);
-        let (mode, measured) = (player.mode, player.measured);
+        let mode = player.mode;
+        let measured = player.measured;
         let life = player.life()?;
         life.replica = life.replica.clone().in_mode(mode);
         life.replica.measure(measured);
@@ -296,7 +300,8 @@ impl<M: Traced> Play<M> {
         let restarts = taken.input == Input::Start;
         let before = life.state.take();
         if restarts != (life.step == 0) || taken.n != life.step {
-            let (number, steps) = (taken.n, life.step);
+            let number = taken.n;
+            let steps = life.step;
             return Err(format!(
                 "{place}: step {number} follows after {steps} steps; the first step of an incarnation is its start"
             ));
@@ -461,7 +466,9 @@ impl<M: Traced> Play<M> {
             told = waiting.iter().collect();
         }
         for (player, n, src, msg) in told {
-            let (place, node, src) = (&player.place, usize::from(player.node), usize::from(*src));
+            let place = &player.place;
+            let node = usize::from(player.node);
+            let src = usize::from(*src);
             let msg = display::message::<M>(msg);
             let why =
                 format!("{place}: in step {n}, node {node} receives a message that node {src} has not sent: {msg}");
@@ -476,7 +483,8 @@ type Sends<M> = Vec<(Id, MessageOf<M>)>;
 
 /// The messages and the last saved value among the outputs of a step.
 fn sorted<M: Traced>(outputs: Vec<OutputOf<Replica<M>>>) -> (Sends<M>, Option<Stored<M>>) {
-    let (mut sends, mut saved) = (Vec::new(), None);
+    let mut sends = Vec::new();
+    let mut saved = None;
     for output in outputs {
         match output {
             Output::Send(dst, message) => sends.push((dst, message)),
@@ -511,14 +519,16 @@ mod tests {
     /// The rules for the steps of a scope hold for the steps of a deployed node, too.
     #[test]
     fn a_step_that_is_none_of_the_abstract_protocol_is_refuted() {
-        let (node, life) = (Id::from(0), life(&[]));
+        let node = Id::from(0);
+        let life = life(&[]);
         let accept = |val: &str| {
             let msg = Message::Accept { ballot: ballot(1, 1), slot: 0, entry: entry(val) };
             Input::Deliver { src: 1.into(), msg }
         };
         let started = Kv::step(&life.replica, node, None, &None, &Input::Start).state.expect("it has a state");
         let step = Kv::step(&life.replica, node, Some(&started), &None, &accept("a"));
-        let (after, (sends, saved)) = (step.state.expect("it votes"), sorted(step.outputs));
+        let after = step.state.expect("it votes");
+        let (sends, saved) = sorted(step.outputs);
         let broken = |input| {
             let mut play = Play { history: history(), ..Play::default() };
             play.judge(&life, &input, (&started, &None), (&after, &saved), &sends);

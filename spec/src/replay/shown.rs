@@ -75,7 +75,8 @@ pub(super) struct Cut {
 
 impl Cut {
     fn store(&self, whole: &Kv) -> Kv {
-        let (mut machine, floor) = (Kv::default(), whole.floor());
+        let mut machine = Kv::default();
+        let floor = whole.floor();
         if floor > 0 {
             machine.put(StoreKey::Floor, Versioned { val: "".into(), ver: floor });
         }
@@ -258,7 +259,8 @@ fn has_text(text: &str, wanted: &str) -> bool {
     let text = text.to_lowercase();
     let is_digit = |c: Option<char>| c.is_some_and(|c| c.is_ascii_digit());
     text.match_indices(wanted).any(|(at, _)| {
-        let (before, after) = (text[..at].chars().next_back(), text[at + wanted.len()..].chars().next());
+        let before = text[..at].chars().next_back();
+        let after = text[at + wanted.len()..].chars().next();
         let is_cut_before = before.is_some_and(char::is_alphanumeric) && is_digit(wanted.chars().next());
         let is_cut_after = is_digit(after) && is_digit(wanted.chars().next_back());
         !is_cut_before && !is_cut_after

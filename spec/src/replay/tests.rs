@@ -69,7 +69,8 @@ fn decided(history: &mut History<Kv>, slot: Slot, entry: Option<&Entry<Command>>
 #[test]
 fn two_values_that_are_chosen_are_refused() {
     let mut history = history();
-    let (low, high) = (ballot(1, 0), ballot(2, 1));
+    let low = ballot(1, 0);
+    let high = ballot(2, 1);
     assert!(
         broken(&mut history, &[(0, 0, low, "a"), (1, 0, low, "a"), (2, 0, high, "a"), (1, 0, high, "a")]).is_empty()
     );
@@ -84,7 +85,8 @@ fn two_values_in_a_ballot_are_refused_before_and_after_one_is_chosen() {
     let chosen_first = [(0, 0, first, "a"), (1, 0, first, "a"), (2, 0, first, "b")];
     assert_eq!(broken(&mut history(), &chosen_first), ["one-value-a-ballot"]);
     // The other value gets a vote in a ballot in which the chosen value has votes but no quorum.
-    let (second, chosen) = (ballot(2, 1), [(0, 0, first, "a"), (1, 0, first, "a")]);
+    let second = ballot(2, 1);
+    let chosen = [(0, 0, first, "a"), (1, 0, first, "a")];
     for votes in [[&[(2, 0, second, "a")], &chosen[..]].concat(), [&chosen[..], &[(2, 0, second, "a")]].concat()] {
         assert_eq!(broken(&mut history(), &[&votes[..], &[(1, 0, second, "b")]].concat()), ["one-value-a-ballot"]);
     }
@@ -140,7 +142,8 @@ fn what_nobody_asked_for_is_refused_where_all_requests_are_known() {
 
 #[test]
 fn one_slot_with_two_states_is_refused() {
-    let (mut history, mut broken) = (history(), Broken::default());
+    let mut history = history();
+    let mut broken = Broken::default();
     let mut stored = Durable::<Kv>::default();
     stored.snapshot.applied = 4;
     history.stored(0.into(), &Durable::default(), &stored, &mut broken);
@@ -193,7 +196,8 @@ pub(super) fn life(saves: &[Durable<Kv>]) -> Life<Kv> {
 #[test]
 fn nothing_leaves_before_what_it_rests_on_is_durable() {
     let saves = [voted(&[(0, ballot(1, 0), "a")]), voted(&[(0, ballot(1, 0), "a"), (1, ballot(1, 0), "b")])];
-    let (mut history, mut broken) = (history(), Broken::default());
+    let mut history = history();
+    let mut broken = Broken::default();
     let mut life = life(&saves);
     assert!(!history.was_sent((0.into(), 1.into(), Digest(7))));
     life.commit(0, &mut history, &mut broken);
@@ -211,7 +215,8 @@ fn nothing_leaves_before_what_it_rests_on_is_durable() {
 fn a_node_starts_from_what_was_durable_or_about_to_be() {
     let saves = [voted(&[(0, ballot(1, 0), "a")]), voted(&[(0, ballot(1, 0), "a"), (1, ballot(1, 0), "b")])];
     let start = |stored: Option<Stored<Kv>>, committed: bool| {
-        let (mut history, mut broken) = (history(), Broken::default());
+        let mut history = history();
+        let mut broken = Broken::default();
         let mut life = life(&saves);
         if committed {
             life.commit(0, &mut history, &mut broken);
@@ -233,7 +238,8 @@ fn a_node_starts_from_what_was_durable_or_about_to_be() {
 /// durable, so its votes count.
 #[test]
 fn what_the_next_life_starts_from_was_voted_for() {
-    let (mut history, mut found) = (history(), Broken::default());
+    let mut history = history();
+    let mut found = Broken::default();
     let stored = voted(&[(0, ballot(1, 0), "a")]);
     Life::begin(&begins(middle(None))).ends_with(&Some(Arc::new(stored)), &mut history, &mut found);
     assert!(found.0.is_empty());
@@ -246,7 +252,8 @@ fn what_the_next_life_starts_from_was_voted_for() {
 fn what_was_saved_before_a_file_is_durable_once_a_message_leaves() {
     let stored = Arc::new(voted(&[(0, ballot(1, 0), "a")]));
     let starts_anew = |leaves: u64| {
-        let (mut history, mut broken) = (history(), Broken::default());
+        let mut history = history();
+        let mut broken = Broken::default();
         let mut life = Life::begin(&begins(middle(Some(stored.clone()))));
         life.put_out(None, [(Id::from(1), Digest(7))].into_iter());
         life.release(leaves, &mut history, &mut broken);
@@ -265,7 +272,8 @@ fn what_was_durable_is_not_lost_where_something_is_missing() {
     };
     let durable = voted(&[(0, ballot(2, 0), "a")]);
     let leads_to = |stored: Option<Durable<Kv>>| {
-        let (mut history, mut broken) = (history(), Broken::default());
+        let mut history = history();
+        let mut broken = Broken::default();
         let mut life = life(std::slice::from_ref(&durable));
         life.commit(0, &mut history, &mut broken);
         life.leads_to(&stored.map(Arc::new), &mut broken);

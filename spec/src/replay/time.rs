@@ -4,7 +4,9 @@ const DAY_MS: u64 = 86_400_000;
 
 /// Formats milliseconds since 1970 as a time of day.
 pub(super) fn time_of_day(ms: u64) -> String {
-    let (seconds, minutes, hours) = (ms / 1000 % 60, ms / 60_000 % 60, ms / 3_600_000 % 24);
+    let seconds = ms / 1000 % 60;
+    let minutes = ms / 60_000 % 60;
+    let hours = ms / 3_600_000 % 24;
     format!("{hours:02}:{minutes:02}:{seconds:02}.{:03}", ms % 1000)
 }
 

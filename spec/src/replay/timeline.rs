@@ -120,10 +120,13 @@ impl Timeline {
 
     /// Takes in the next step. `follows` is false if steps of its node are missing before it.
     pub(super) fn note<M: Traced>(&mut self, shown: &Shown<M>, follows: bool) {
-        let (node, state, starts) = (shown.node, &shown.after.state, shown.input == Input::Start);
+        let node = shown.node;
+        let state = &shown.after.state;
+        let starts = shown.input == Input::Start;
         let mut before = self.latest.remove(&node);
         let origin = self.advance(shown, before.as_ref().filter(|_| follows && !starts));
-        let (now, time) = (self.now, shown.time());
+        let now = self.now;
+        let time = shown.time();
         match &mut before {
             Some(before) => self.note_return(shown, before, follows),
             None if shown.is_first_start() => self.absent(node, 0..now.step, Absence::Down),
@@ -170,7 +173,9 @@ impl Timeline {
 
     fn outage(&mut self, node: Id, last: &Latest, end: u64, absence: Absence, what: &str) {
         let text = format!("node {}{} {what}", usize::from(node), if last.leads { ", the leader," } else { "" });
-        let (from, to, time) = (last.point, self.now, last.time.clone());
+        let from = last.point;
+        let to = self.now;
+        let time = last.time.clone();
         self.add(Event { kind: Kind::Outage, node, from, to, leads_until: None, time, text });
         self.absent(node, last.point.step + 1..end, absence);
     }
@@ -189,7 +194,9 @@ impl Timeline {
             Role::Leading(leader) => (leader.ballot, true),
             Role::Following | Role::Polling { .. } => return None,
         };
-        let (node, number, now) = (shown.node, usize::from(shown.node), self.now);
+        let node = shown.node;
+        let number = usize::from(shown.node);
+        let now = self.now;
         let known = before.and_then(|before| before.election).filter(|known| known.ballot == ballot);
         let goes_on = before.is_some_and(|before| before.leads);
         let election = known.unwrap_or(Election { ballot, step: now.step, goes_on });
@@ -238,7 +245,8 @@ impl Timeline {
         let Some(&(node, _)) = changes.first() else { return };
         let words: Vec<String> =
             changes.iter().map(|(node, what)| format!("node {} {what}", usize::from(*node))).collect();
-        let (text, time) = (format!("{}, from slot {from} on", words.join(" and ")), shown.time());
+        let text = format!("{}, from slot {from} on", words.join(" and "));
+        let time = shown.time();
         self.add(Event { kind: Kind::Members, node, from: self.now, to: self.now, leads_until: None, time, text });
     }
 

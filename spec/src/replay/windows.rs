@@ -108,7 +108,8 @@ impl<'a> Windows<'a> {
             Cut::of(&begins(node).into_iter().chain(after).collect::<Vec<_>>())
         };
         let cuts: Vec<Cut> = self.nodes.iter().map(cut).collect();
-        let (timeline, dropped) = (&self.replayed.timeline, self.replayed.dropped());
+        let timeline = &self.replayed.timeline;
+        let dropped = self.replayed.dropped();
         let absence = |node: Id, number: usize| timeline.absence(node, dropped + number as u64);
         let view = |index: usize, moment: Option<&Moment<M>>, number: usize| {
             let node = self.nodes[index];
@@ -208,7 +209,8 @@ fn show_absent(node: &mut Value, absence: Absence) {
 
 /// How many steps can be looked at.
 fn total_in_words(replayed: &Replayed) -> String {
-    let (kept, all) = (replayed.shown.len(), replayed.steps);
+    let kept = replayed.shown.len();
+    let all = replayed.steps;
     if kept as u64 == all { format!("all {all}") } else { format!("the last {kept} of {all}") }
 }
 

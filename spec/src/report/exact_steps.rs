@@ -169,7 +169,8 @@ impl<M: Specified> Replay<M> {
         {
             return None;
         }
-        let (mut steps, mut beginning) = (Vec::new(), 0);
+        let mut steps = Vec::new();
+        let mut beginning = 0;
         let sought = Some(example.property.as_str());
         match scope.system(Variation { sought, ..Variation::default() }) {
             Err(broken) => steps.extend(broken.steps.into_iter().map(played)),

@@ -32,7 +32,9 @@ fn deliver(src: &str, dst: &'static str, label: &str) -> (&'static str, String, 
 pub(crate) fn counterexample() -> Counterexample {
     let timeout = StepKind::Timeout { node: "node 0".into(), label: "Election".into() };
     let restart = StepKind::Restart { node: "node 1".into() };
-    let (prepare, promise, accept) = ("Prepare{0.0}", "Promise{0.0, nothing}", "Accept{0.0, slot 0, a}");
+    let prepare = "Prepare{0.0}";
+    let promise = "Promise{0.0, nothing}";
+    let accept = "Accept{0.0, slot 0, a}";
     let fires = ("node 0", "node 0: its Election timer fires".into(), timeout);
     let mut steps = Vec::new();
     for ((actor, what, kind), change, sent, receivers) in [
@@ -43,7 +45,8 @@ pub(crate) fn counterexample() -> Counterexample {
         (("node 1", "node 1 restarts".into(), restart), Some("promised: 1.2 → none"), "", &[]),
         (deliver("node 0", "node 1", accept), None, "Accepted{0.0}", &[0]),
     ] {
-        let (number, changes) = (steps.len() + 1, Vec::from_iter(change.map(String::from)));
+        let number = steps.len() + 1;
+        let changes = Vec::from_iter(change.map(String::from));
         let sends = receivers.iter().map(|node| (format!("node {node}"), sent.into())).collect();
         steps.push(StoryStep { number, actor: actor.into(), what, kind, changes, sends, broke: vec![] });
     }

@@ -85,7 +85,9 @@ fn agreement(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     if let Some(scope) =
         ranges::largest_unscripted(&exercising(ended, "agreement", context)).filter(|_| ended.len() > 1)
     {
-        let (name, states, bounds) = (&scope.name, counted(scope.unique_states, "state"), &scope.bounds);
+        let name = &scope.name;
+        let states = counted(scope.unique_states, "state");
+        let bounds = &scope.bounds;
         let largest = format!("The largest scope without a script is `{name}` ({states}): {bounds}.");
         text.say("", &format!("Agreement holds: at most one value is chosen in a slot. {largest}"));
     }
@@ -93,7 +95,8 @@ fn agreement(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
 
 /// The guarantees that the `ended` scopes have exercised, and their bounds.
 fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Context<'_>) {
-    let (searched, coarse) = (exhaustive(ended), Method::CoarseSteps.count(ended.iter().copied()));
+    let searched = exhaustive(ended);
+    let coarse = Method::CoarseSteps.count(ended.iter().copied());
     let mut said = match searched[..] {
         [] => String::new(),
         [scope] => format!("Visited every state of scope `{}`. {}", scope.name, scope.description),
@@ -156,7 +159,8 @@ fn store_on_replicas(text: &mut Text, ended: &[&ScopeReport]) {
     let single = of(messages::scopes().iter().map(|scope| scope.name).collect());
     let coarse = of(level_2::scopes().iter().map(|scope| scope.name).collect());
     if single + coarse > 0 {
-        let (single, coarse) = (thousands(single), thousands(coarse));
+        let single = thousands(single);
+        let coarse = thousands(coarse);
         let words = format!(
             "replicas run the store that ships in {single} states by single messages and {coarse} by coarse steps, \
              with 2 keys, 1 lease and 2 users; elsewhere they run a simpler one"
@@ -187,7 +191,8 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     };
     text.say("- ", &format!("Anything beyond the bounds, which --table shows. {left_out}"));
     let count = |is_so: fn(&ScopeReport) -> bool| ended.iter().filter(|scope| is_so(scope)).count();
-    let (scripted, losing) = (count(ranges::is_scripted), count(ranges::loses_messages));
+    let scripted = count(ranges::is_scripted);
+    let losing = count(ranges::loses_messages);
     let older = count(|scope| scope.bounds.contains(paxos_rules::scopes::OLDER_MODE));
     // The verdict of the whole check has room for only one line on these.
     let is_brief = !context.is_other_machine && scripted.min(losing).min(older) > 1;
@@ -207,7 +212,8 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     }
     if older > 0 && !is_brief {
         let remedy = " For it, return `Mode::CURRENT` from `Checkable::mode_of_scopes`.";
-        let (older, remedy) = (counted(older as u64, "scope"), if context.is_other_machine { remedy } else { "" });
+        let older = counted(older as u64, "scope");
+        let remedy = if context.is_other_machine { remedy } else { "" };
         text.say(
             "- ",
             &format!("The current mode (shortcuts, flow control) in {older} with replicas as of 0.3.0.{remedy}"),
@@ -246,7 +252,8 @@ fn faults(text: &mut Text, run: &RunReport, context: &Context<'_>) {
     text.gap();
     let unfinished = run.scopes.iter().filter(|scope| !scope.exhausted && !is_violated(scope) && !context.is_hurried);
     text.list(unfinished.map(|scope| {
-        let (why, seen) = (scope.why_incomplete.as_deref().unwrap_or("not exhausted"), scope.unique_states);
+        let why = scope.why_incomplete.as_deref().unwrap_or("not exhausted");
+        let seen = scope.unique_states;
         format!("Scope `{}` stopped after {}: {why}", scope.name, counted(seen, "state"))
     }));
     for (scope, hints) in context.hints.iter().filter(|(_, hints)| !hints.is_empty()).take(LISTED_MAX) {

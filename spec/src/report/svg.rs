@@ -70,7 +70,9 @@ pub(crate) fn with_legend(lanes: &[String], steps: &[StoryStep], legend: &[Strin
         );
     }
     for Placed { step, row, .. } in &placed {
-        let (from, to, y) = (plot.x(&step.actor), plot.right() - CHARACTER, plot.y(*row));
+        let from = plot.x(&step.actor);
+        let to = plot.right() - CHARACTER;
+        let y = plot.y(*row);
         let _ = writeln!(svg, "<path d='M {from} {y} H {to}' {GUIDE} />");
     }
     for index in 0..placed.len() {
@@ -78,7 +80,9 @@ pub(crate) fn with_legend(lanes: &[String], steps: &[StoryStep], legend: &[Strin
         write_texts(&mut svg, &plot, &placed[index]);
     }
     for (row, line) in (rows + 1..).zip(legend) {
-        let (x, y, line) = (plot.right(), plot.y(row), escaped(line));
+        let x = plot.right();
+        let y = plot.y(row);
+        let line = escaped(line);
         let _ = writeln!(svg, "<text x='{x}' y='{y}' fill='#667788' {FONT}>{line}</text>");
     }
     svg.push_str("</svg>\n");
@@ -202,7 +206,8 @@ fn is_first_start(step: &StoryStep) -> bool {
 fn shown(rule: &str) -> Vec<String> {
     const COLUMNS: usize = 80;
     const LINES_MAX: usize = 3;
-    let (mut lines, mut rest) = (Vec::new(), rule);
+    let mut lines = Vec::new();
+    let mut rest = rule;
     while let Some((end, _)) = rest.char_indices().nth(COLUMNS) {
         let (line, after) = rest.split_at(rest[..end].rfind(' ').map_or(end, |space| space + 1));
         if lines.len() + 1 == LINES_MAX {
@@ -220,7 +225,8 @@ fn write_texts(svg: &mut String, plot: &Plot<'_>, placed: &Placed<'_>) {
     let Placed { step, row, .. } = placed;
     let colour = if step.broke.is_empty() { "" } else { BROKEN_TEXT };
     let mut write = |x: usize, row: usize, colour: &str, text: &str| {
-        let (y, text) = (plot.y(row) + 4, escaped(text));
+        let y = plot.y(row) + 4;
+        let text = escaped(text);
         let _ =
             writeln!(svg, "<text x='{x}' y='{y}' class='svg-event-label' fill='#203040' {FONT} {colour}>{text}</text>");
     };
@@ -245,13 +251,18 @@ fn draw(svg: &mut String, plot: &Plot<'_>, placed: &[Placed<'_>], index: usize) 
         }
         StepKind::Restart { node } if is_first_start(step) => {
             let form = if is_broken { BROKEN } else { SHAPE };
-            let (x, y) = (plot.x(node), plot.y(*row));
+            let x = plot.x(node);
+            let y = plot.y(*row);
             let _ = writeln!(svg, "<path d='M {} {} h 14 l -7 14 z' {form} />", x - 7, y - 7);
         }
         StepKind::Restart { node } => {
             let line = if is_broken { BROKEN_LINE } else { LINE };
-            let (x, y) = (plot.x(node), plot.y(*row));
-            let (left, right, top, bottom) = (x - 7, x + 7, y - 7, y + 7);
+            let x = plot.x(node);
+            let y = plot.y(*row);
+            let left = x - 7;
+            let right = x + 7;
+            let top = y - 7;
+            let bottom = y + 7;
             let _ = writeln!(
                 svg,
                 "<path d='M {left} {top} L {right} {bottom} M {left} {bottom} L {right} {top}' {line} stroke-width='3' />"
@@ -312,7 +323,8 @@ mod tests {
         let example = samples::counterexample();
         let svg = sequence_diagram(&[], &example.steps);
         // Sent in step 3 by node 0 (first lane), delivered in step 6 to node 1 (second lane).
-        let (x0, x1) = (40 + 50, 40 + 150);
+        let x0 = 40 + 50;
+        let x1 = 40 + 150;
         let wanted = format!("<line x1='{x0}' y1='{}' x2='{x1}' y2='{}'", 40 + 3 * ROW, 40 + 6 * ROW);
         assert!(svg.contains(&wanted), "{wanted} is not in {svg}");
     }
@@ -337,7 +349,8 @@ mod tests {
         example.steps[3].sends = vec![("client 3".into(), "reply(#0, k=a v1)".into())];
         let svg = sequence_diagram(&[], &example.steps);
         let arrow = |(from, from_row): (usize, usize), (to, to_row): (usize, usize)| {
-            let (x1, x2) = (40 + 50 + from * 100, 40 + 50 + to * 100);
+            let x1 = 40 + 50 + from * 100;
+            let x2 = 40 + 50 + to * 100;
             format!("<line x1='{x1}' y1='{}' x2='{x2}' y2='{}'", 40 + from_row * ROW, 40 + to_row * ROW)
         };
         assert!(svg.contains(&arrow((3, 3), (1, 4))), "the request: {svg}");
@@ -358,7 +371,8 @@ mod tests {
         };
         let arrows = svg.lines().filter(|line| line.contains("marker-end"));
         let ends = arrows.flat_map(|line| [numbers(line, ["x1", "y1"]), numbers(line, ["x2", "y2"])]);
-        let (right, top) = (ends.clone().filter_map(|[x, _]| x).max(), ends.filter_map(|[_, y]| y).min());
+        let right = ends.clone().filter_map(|[x, _]| x).max();
+        let top = ends.filter_map(|[_, y]| y).min();
         let texts: Vec<&str> = svg.lines().filter(|line| line.starts_with("<text")).collect();
         assert!(right.is_some() && texts.len() > 6);
         for text in texts {

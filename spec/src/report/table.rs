@@ -124,7 +124,9 @@ fn row(scope: &ScopeReport) -> [String; 7] {
 /// hold.
 pub fn verdict(scope: &ScopeReport) -> String {
     let named = |verdict| Vec::from_iter(having(scope, verdict));
-    let (holds, violated, witnessed) = (named(Verdict::Holds), named(Verdict::Violated), named(Verdict::Witnessed));
+    let holds = named(Verdict::Holds);
+    let violated = named(Verdict::Violated);
+    let witnessed = named(Verdict::Witnessed);
     let mut parts = Vec::new();
     if !violated.is_empty() {
         parts.push(format!("VIOLATED: {}", violated.join(", ")));

@@ -19,7 +19,8 @@ use std::sync::Arc;
 /// Whether the invariant allows node 0 to have `stored` on disk and `memory` in memory. If
 /// `leads` is given, the node is a leader, and `leads` holds its proposal for slot 0, if any.
 fn allowed(stored: &Durable<Audit>, memory: &Durable<Audit>, leads: Option<&[Entry<Tagged>]>) -> bool {
-    let (node, configuration) = (Id::from(0), Configuration::of_voters(NODES));
+    let node = Id::from(0);
+    let configuration = Configuration::of_voters(NODES);
     let replica = Replica::<Audit>::new(configuration.clone(), Options { snapshot_every: 0, ..Options::default() });
     let mut state = replica.on_start(node, &Some(Arc::new(memory.clone())), &mut Out::new());
     if let Some(proposed) = leads {
@@ -70,7 +71,8 @@ fn what_a_replica_shows_by_itself_must_be_allowed() {
 fn what_is_left_out_is_missed() {
     let options = Options { snapshot_every: 0, pre_vote: false, ..Options::default() };
     let replica = Replica::<Audit>::new(Configuration::of_voters(NODES), options);
-    let (node, bounds) = (Id::from(0), Bounds::of(&[(1, 0), (1, 1), (1, 2)]));
+    let node = Id::from(0);
+    let bounds = Bounds::of(&[(1, 0), (1, 1), (1, 2)]);
     let all = locals(&replica, &bounds, node);
     let (state, stored) = all.first().cloned().expect("it begins with nothing");
     let prepare = Message::Prepare { ballot: bounds.ballots[1] };

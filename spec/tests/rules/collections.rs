@@ -23,7 +23,8 @@ macro_rules! alike {
 fn a_map_acts_like_the_standard_one() {
     for keys in insertions() {
         let entries = keys.into_iter().zip(10..);
-        let (mut ours, mut standard) = (VecMap::from_iter(entries.clone()), BTreeMap::from_iter(entries));
+        let mut ours = VecMap::from_iter(entries.clone());
+        let mut standard = BTreeMap::from_iter(entries);
         alike!(ours, standard, |map| (map.len(), map.is_empty(), Vec::from_iter(&map), Vec::from_iter(map.clone())));
         alike!(ours, standard, |map| (Vec::from_iter(map.keys()), Vec::from_iter(map.values())));
         for key in [2, 0, 3, 1] {
@@ -41,7 +42,8 @@ fn a_map_acts_like_the_standard_one() {
 #[test]
 fn a_set_acts_like_the_standard_one() {
     for keys in insertions() {
-        let (ours, standard) = (VecSet::from_iter(keys.clone()), BTreeSet::from_iter(keys));
+        let ours = VecSet::from_iter(keys.clone());
+        let standard = BTreeSet::from_iter(keys);
         assert_eq!(ours, VecSet::from_iter(standard.clone()), "the order of insertion does not matter");
         for key in 0..4 {
             alike!(ours, standard, |set| (set.contains(&key), set.insert(key)));

@@ -8,7 +8,8 @@ use stateright::semantics::SequentialSpec;
 
 #[test]
 fn a_difference_is_seen() {
-    let (mut machine, mut store) = (Kv::default(), Store::default());
+    let mut machine = Kv::default();
+    let mut store = Store::default();
     let commands = commands();
     assert_eq!(carry_out(&mut machine, &mut store, &commands[0]), None);
     store.invoke(&Op::Command(commands[0].clone()));

@@ -61,7 +61,8 @@ fn only_a_full_node_may_take_a_chunk_without_saving_it() {
     // The full node takes each step. The rules see it as that node's, and as another node's.
     for (input, is_for_any) in [(chunk(5), false), (Input::Timeout(Timer::Resend), true), (chunk(9), false)] {
         let taken = step(&full, 0.into(), Some(&before), &None, &input);
-        let (after, (saved, sends)) = (taken.state.unwrap(), cluster::split(taken.outputs, |_, _| {}));
+        let after = taken.state.unwrap();
+        let (saved, sends) = cluster::split(taken.outputs, |_, _| {});
         assert!(saved.is_none() && after.durable.arriving.is_some());
         let seen = Seen {
             node: 0.into(),

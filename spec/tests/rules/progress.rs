@@ -114,7 +114,8 @@ fn what_other_schedules_came_to_changes_no_verdict() {
     let links: Vec<_> = (0..1 << pairs.len())
         .map(|bits: usize| Links::directed((0..).zip(pairs).filter(|(i, _)| bits >> i & 1 == 1).map(|(_, pair)| pair)))
         .collect();
-    let (mut passed, mut failed) = (0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
     for (moment, links) in moments.iter().flat_map(|moment| links.iter().map(move |links| (moment, links))) {
         for first in 0..3 {
             let fresh = Memo::of(memo.replicas().to_vec());

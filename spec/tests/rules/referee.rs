@@ -62,7 +62,8 @@ fn told_with_votes_of(referee: &Referee, local: &Local<Participant>, other: &Loc
 /// relevant to it.
 fn by_topics(referee: &Referee, told: &[&Told], record: &Record) -> Option<&'static str> {
     let mut topics: BTreeMap<Topic, [Vec<&Facts>; 2]> = BTreeMap::new();
-    let (hinges, record) = (referee.hinges(record), referee.facts_of_record(record));
+    let hinges = referee.hinges(record);
+    let record = referee.facts_of_record(record);
     let gives = |topic| record.iter().find(|told| (told.topic, told.part) == (topic, Part::Given));
     let bears = |told: &Told| gives(told.topic).is_none_or(|given| referee.bears(told, &given.facts));
     let is_told = |told: &&&Told| told.hinge.is_none_or(|hinge| hinges.contains(&hinge) && bears(told));
@@ -81,10 +82,12 @@ fn by_topics(referee: &Referee, told: &[&Told], record: &Record) -> Option<&'sta
 #[test]
 #[ignore = "slow without optimisation: `.ci/run slow`"]
 fn topic_by_topic_the_invariant_says_what_it_says_of_all_together() {
-    let (mut broken, mut whole) = (BTreeSet::new(), 0);
+    let mut broken = BTreeSet::new();
+    let mut whole = 0;
     for scope in catalogue::scopes() {
         let referee = Referee::new(scope.clone(), scope.judge());
-        let (states, configuration) = (states(&scope), scope.judge().configuration);
+        let states = states(&scope);
+        let configuration = scope.judge().configuration;
         for (place, (one, other)) in states.iter().zip(states.iter().cycle().skip(3)).enumerate() {
             for mixture in 0..MIXTURES {
                 let takes = |kind: &str, index: usize| digest(&(place, mixture, kind, index)) % 8;

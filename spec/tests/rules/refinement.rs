@@ -62,7 +62,8 @@ fn its_invariant_has_the_clauses_that_are_proved() {
 fn each_clause_can_be_broken_alone() {
     let node = Id::from;
     let (bounds, _) = scope("clauses");
-    let (one, two) = (ballot(1), ballot(2));
+    let one = ballot(1);
+    let two = ballot(2);
     type Change = fn(&mut Protocol<u8>, Ballot, Ballot, fn(usize) -> Id);
     // The valid state that each case below modifies. Nodes 0 and 1 voted for value 7 in slot 0 at
     // ballot `one`, and the slot is decided. Nodes 1 and 2 have since promised ballot `two`. The

@@ -14,7 +14,8 @@ use stateright::actor::{Actor, Id, Out};
 /// A promise reports each vote once, and no slot in which the node did not vote.
 #[test]
 fn a_promise_reports_what_was_voted_for_and_nothing_beside() {
-    let (node, configuration) = (Id::from(0), Configuration::of_voters(3));
+    let node = Id::from(0);
+    let configuration = Configuration::of_voters(3);
     let [low, lower, high] = [(2, 0), (1, 0), (3, 1)].map(|(round, node)| Ballot { round, node: node.into() });
     let domain = Domain::of_quorums(quorums_always(&configuration), Vec::new(), 0..4);
     let mut known = Known::<Kv>::default();

@@ -52,7 +52,8 @@ impl Run {
 fn promises_to_the_lost_store_that_reach_its_successor_break_agreement() {
     let mut seats = Seat::cluster(5, 5, false);
     seats.push(seats[LOST].clone());
-    let (mut run, all) = (Run { cluster: Cluster::new(&seats), violated: BTreeMap::new() }, Vec::from_iter(0..5));
+    let mut run = Run { cluster: Cluster::new(&seats), violated: BTreeMap::new() };
+    let all = Vec::from_iter(0..5);
     run.take(all.iter().map(|host| Step::Coarse(Action::Empty(*host, Founding::Implicit))));
     run.take([Action::Listen, Action::Run(all.clone())].map(Step::Coarse));
     run.take([Step::Raise { horizon: 1, snapshot_every: 0 }, Step::Coarse(Action::Chores(all))]);
@@ -65,7 +66,8 @@ fn promises_to_the_lost_store_that_reach_its_successor_break_agreement() {
     let copies = promises.clone().map(|step| Arc::new(run.cluster.message(&step).expect("it is sent").clone()));
     run.take(promises);
     run.take([Write(LOST), Fire(LOST, Timer::Flush), Deliver(LOST, LAGGING, "Accept")]);
-    let (ballot, slot) = (run.state(LOST).durable.promised, run.state(LAGGING).durable.decided);
+    let ballot = run.state(LOST).durable.promised;
+    let slot = run.state(LAGGING).durable.decided;
     assert_eq!(run.state(LAGGING).durable.accepted.get(&slot), Some(&ballot));
 
     // Three others decide another entry there, and replace the store. The successor learns of its

@@ -5,7 +5,8 @@ use paxos_rules::scopes::run::RunOptions;
 
 #[test]
 fn the_states_depend_on_no_option_but_a_limit() {
-    let (mut scope, plain) = (identity::find("lost-without-witness").unwrap(), RunOptions::default());
+    let mut scope = identity::find("lost-without-witness").unwrap();
+    let plain = RunOptions::default();
     scope.default = false;
     let search = |options| scope.search(&options, None).report;
     let [reduced, shared] = [1, 3].map(|threads| search(RunOptions { threads, ..plain.clone() }));

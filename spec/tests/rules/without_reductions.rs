@@ -37,7 +37,9 @@ fn visit(scope: &ScopeInMode, reduce: bool) -> Seen {
     let system =
         scope.system(Variation { reduce, ..Variation::default() }).unwrap_or_else(|broken| panic!("{}", broken.why()));
     let predicates = system.universe().ghost().predicates();
-    let (mut seen, mut known, mut digests) = (Seen::default(), BTreeSet::new(), BTreeMap::new());
+    let mut seen = Seen::default();
+    let mut known = BTreeSet::new();
+    let mut digests = BTreeMap::new();
     let mut pending = system.init_states();
     while let Some(state) = pending.pop() {
         if !known.insert(digest(&state)) {
@@ -78,7 +80,8 @@ fn the_reductions_hide_nothing_in_small_scopes() {
     let small = |scope: &ScopeInMode| scope.small || ALSO_SMALL.contains(&scope.name);
     let mut reduced_at_all = false;
     for scope in catalogue::in_modes().iter().filter(|scope| small(scope)) {
-        let (whole, reduced) = (visit(scope, false), visit(scope, true));
+        let whole = visit(scope, false);
+        let reduced = visit(scope, true);
         let name = scope.name;
         println!("{name}: {} states, {} reduced, {} projections", whole.states, reduced.states, whole.together.len());
         assert_eq!(whole.violated, reduced.violated, "{name}");

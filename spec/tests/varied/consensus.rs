@@ -109,8 +109,11 @@ fn search(name: &str) {
         step.after.stored.iter().for_each(|stored| fields::note("Durable", || stored));
     }
     let system = scope.system(Variation::default()).unwrap();
-    let (mut visited, mut locals, mut messages) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    let (mut stack, mut random) = (system.init_states(), Random::new(1, 0));
+    let mut visited = BTreeSet::new();
+    let mut locals = BTreeSet::new();
+    let mut messages = BTreeSet::new();
+    let mut stack = system.init_states();
+    let mut random = Random::new(1, 0);
     while !stack.is_empty() && visited.len() < STATES_MAX {
         // Now and then the search goes on elsewhere, or it would see only the ends of one run.
         let index = if random.below(40) == 0 { random.below(stack.len()) } else { stack.len() - 1 };

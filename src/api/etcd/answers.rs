@@ -361,7 +361,8 @@ pub(super) struct WithKeys(pub(super) LeaseTimeToLiveResponse, pub(super) Vec<mv
 
 impl Answer for WithKeys {
     async fn encode(self, form: Form) -> Body {
-        let (mut body, keys) = (Body::default(), measured(Listed::from(self.1)).await);
+        let mut body = Body::default();
+        let keys = measured(Listed::from(self.1)).await;
         let mut fields = Fields::after(&self.0, form, &mut body);
         fields.list((5, "keys"), keys);
         fields.end();
@@ -443,7 +444,8 @@ mod tests {
         store.raise_level(LEVEL);
         store.apply(&Call::new(Caller::Anonymous, Request::Grant { id: -5, ttl: 9 }).into());
         for (bytes, lease) in [(1, 0), (127, -5), (0, 0), (100, -5), (70_000, 0)] {
-            let (key, value) = ("k".into(), vec![0; bytes].into());
+            let key = "k".into();
+            let value = vec![0; bytes].into();
             let write = Write { key, value, lease: WithLease::Existing(lease), ..Write::default() };
             store.apply(&Call::new(Caller::Anonymous, Request::Write(write)).into());
         }
@@ -451,7 +453,8 @@ mod tests {
     }
 
     fn assert_same(form: Form, body: Body, wanted: &impl Message) {
-        let (length, wanted) = (body.len(), form.encode(wanted).end);
+        let length = body.len();
+        let wanted = form.encode(wanted).end;
         assert!(body.into_vec() == wanted && (form == Form::Json || length == wanted.len()), "{form:?}");
     }
 
@@ -479,7 +482,8 @@ mod tests {
     #[tokio::test]
     async fn transactions_are_what_prost_would_have_encoded() {
         let records = Vec::from_iter(events().into_iter().map(|event| event.record).cycle().take(300));
-        let (kvs, last) = (Vec::from_iter(records.iter().cloned().map(KeyValue::from)), records[4].clone());
+        let kvs = Vec::from_iter(records.iter().cloned().map(KeyValue::from));
+        let last = records[4].clone();
         let txn = |succeeded, responses| OperationResponse::Txn(mvcc::TxnResponse { succeeded, responses });
         let responses = vec![
             OperationResponse::Range(mvcc::RangeResponse {

@@ -86,7 +86,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
                     let before = buffer.filled().len();
                     ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
                     let read = &buffer.filled()[before..];
-                    let (is_end, passed) = (read.is_empty(), transcoder.receive(read));
+                    let is_end = read.is_empty();
+                    let passed = transcoder.receive(read);
                     buffer.set_filled(before + passed);
                     if is_end || passed > 0 {
                         return Poll::Ready(Ok(()));
@@ -168,7 +169,9 @@ impl Transcoder {
 
     /// Encodes each field as a literal. Returns `None` if the block is malformed or abusive.
     fn transcode(&mut self, mut fields: &[u8]) -> Option<Vec<u8>> {
-        let (mut literals, mut field, mut decoded) = (Vec::new(), Vec::new(), 0);
+        let mut literals = Vec::new();
+        let mut field = Vec::new();
+        let mut decoded = 0;
         // The decoder gets one field at a time, since its callback cannot stop it at the limit.
         while !fields.is_empty() {
             take_field(&mut fields, &mut field)?;
@@ -217,7 +220,9 @@ struct FrameHead {
 impl FrameHead {
     fn parse(bytes: &[u8]) -> Option<FrameHead> {
         let mut head = bytes.get(..FRAME_HEAD_BYTES)?;
-        let (length, kind, flags) = (head.get_uint(3) as usize, head.get_u8(), head.get_u8());
+        let length = head.get_uint(3) as usize;
+        let kind = head.get_u8();
+        let flags = head.get_u8();
         Some(FrameHead { length, kind, flags, stream: head.get_u32() & 0x7fff_ffff })
     }
 }
@@ -240,7 +245,8 @@ impl Block {
     /// Copies nothing until the block is complete, since this runs again after each read.
     fn parse(input: &[u8]) -> Result<Block, Stop> {
         let first = FrameHead::parse(input).ok_or(Stop::Incomplete)?;
-        let (mut rest, mut payloads) = (input, [&[][..]; BLOCK_FRAMES_MAX]);
+        let mut rest = input;
+        let mut payloads = [&[][..]; BLOCK_FRAMES_MAX];
         for index in 0..BLOCK_FRAMES_MAX {
             let head = FrameHead::parse(rest).ok_or(Stop::Incomplete)?;
             if head.length > PAYLOAD_MAX || head.stream != first.stream || (index > 0 && head.kind != CONTINUATION) {
@@ -259,7 +265,9 @@ impl Block {
     fn frames_with(&self, fields: &[u8]) -> BytesMut {
         let payloads = [&self.priority, fields].concat();
         let mut frames = BytesMut::with_capacity(payloads.len() + BLOCK_FRAMES_MAX * FRAME_HEAD_BYTES);
-        let (mut rest, mut kind, mut flags) = (&payloads[..], HEADERS, self.first.flags & (END_STREAM | PRIORITY));
+        let mut rest = &payloads[..];
+        let mut kind = HEADERS;
+        let mut flags = self.first.flags & (END_STREAM | PRIORITY);
         while rest.len() > PAYLOAD_MAX {
             put_frame(&mut frames, kind, flags, self.first.stream, &rest[..PAYLOAD_MAX]);
             (rest, kind, flags) = (&rest[PAYLOAD_MAX..], CONTINUATION, 0);
@@ -293,7 +301,8 @@ fn take_field(fields: &mut &[u8], field: &mut Vec<u8>) -> Option<()> {
     for _ in 0..strings {
         let is_huffman = fields.first()? & 0x80 != 0;
         let length = take_integer(fields, 7)?;
-        let (string, mut plain) = (fields.split_off(..length)?, Vec::new());
+        let string = fields.split_off(..length)?;
+        let mut plain = Vec::new();
         if is_huffman {
             httlib_huffman::decode(string, &mut plain, DecoderSpeed::FourBits).ok()?;
         }

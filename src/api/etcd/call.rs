@@ -148,7 +148,8 @@ impl Call {
     /// For one operation of the service. It waits for as long as the node's requests advance. So
     /// a node that is cut off answers soon enough for the client to ask another.
     pub(super) fn context(&self) -> Context<'_> {
-        let (context, now) = (self.context_without_deadline(), Instant::now());
+        let context = self.context_without_deadline();
+        let now = Instant::now();
         let within_own = |end: Instant| self.deadline.map_or(end, |own| own.min(end));
         let waiter = match context.waiter {
             Waiter::Patient => Waiter::Persistent(SlidingDeadline {
@@ -234,7 +235,8 @@ impl Call {
             self.note_authorized();
         }
         let service = self.service();
-        let (cluster_id, member_id) = (service.monitor.cluster_id().unwrap_or(0), member_id(service.monitor.number()));
+        let cluster_id = service.monitor.cluster_id().unwrap_or(0);
+        let member_id = member_id(service.monitor.number());
         Some(Header { cluster_id, member_id, revision, raft_term: service.leader.term() })
     }
 
@@ -263,7 +265,8 @@ impl Call {
 
     /// Answers the call, and counts it. Returns whether the client must connect again.
     pub(super) async fn run(&self, method: &Method, inbox: &mut Inbox, outbox: Outbox) -> bool {
-        let (begun, calls) = (Instant::now(), Calls::of(method));
+        let begun = Instant::now();
+        let calls = Calls::of(method);
         calls.started.increment(1);
         self.activity.load.count_request();
         let result = tokio::select! {

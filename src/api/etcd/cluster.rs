@@ -39,7 +39,8 @@ fn node_of(id: u64) -> Id {
 fn to_member(call: &Call, ListedMember { node, standing, addresses, store, labels }: ListedMember) -> Member {
     let url = |is_https, address: &str| format!("{}://{address}", if is_https { "https" } else { "http" });
     let list = |urls: Arc<str>| Vec::from_iter(urls.split(',').map(str::to_owned));
-    let ([name, peer_urls, client_urls], is_learner) = (labels, standing != Standing::Voter);
+    let [name, peer_urls, client_urls] = labels;
+    let is_learner = standing != Standing::Voter;
     // `kv member set-address` changes the address alone.
     let is_current = |urls: &Vec<String>| match address(urls) {
         Ok(address) => address == addresses.rpc || addresses.rpc.is_empty(),

@@ -44,8 +44,8 @@ async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Stat
 
 /// Waits until one of `keys` changes after `revision`, or a compaction hides whether one has.
 async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
-    let (mut group, confirmed) =
-        (call.service().watches.group(), call.service().watches.confirm(&call.context()).await?);
+    let mut group = call.service().watches.group();
+    let confirmed = call.service().watches.confirm(&call.context()).await?;
     group.add(&call.context(), confirmed, (keys, revision + 1), false).await?;
     match group.next().await.1 {
         Ok(_) | Err(Error::Store(mvcc::Error::Compacted(_))) => Ok(()),
@@ -118,7 +118,8 @@ async fn withdraw(call: &Call, name: &[u8], own: &Record) {
 }
 
 async fn win(call: &Call, request: CampaignRequest) -> Won {
-    let ((answer, answered), _lasting) = (oneshot::channel(), call.lasting()?);
+    let (answer, answered) = oneshot::channel();
+    let _lasting = call.lasting()?;
     // A task of its own, which goes on when the client gives up.
     tokio::spawn(contend(call.clone(), request, answer));
     answered.await.unwrap_or(Err(OUTCOME_UNKNOWN))
@@ -175,7 +176,8 @@ pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<Leader
 
 /// Sends each leader, and each value that it proclaims.
 pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
-    let (LeaderRequest { name }, mut shown) = (inbox.only().await?, None);
+    let LeaderRequest { name } = inbox.only().await?;
+    let mut shown = None;
     loop {
         // After a compaction, a slow observer goes on with the present leader.
         match Box::pin(show_leaders(call, &name, &mut shown, outbox)).await {
@@ -186,13 +188,15 @@ pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> 
 }
 
 async fn show_leaders(call: &Call, name: &[u8], shown: &mut Option<Record>, outbox: &Outbox) -> Result<(), Status> {
-    let (mut group, confirmed) = (call.service().watches.group(), confirm(call).await?);
+    let mut group = call.service().watches.group();
+    let confirmed = confirm(call).await?;
     let mut revision = group.add(&call.context(), confirmed, (lock::contenders(name), 0), false).await?.revision;
     let mut leader = call.despite_faults(|| true, || leader_at(call, name, revision)).await?.0;
     call.note_authorized();
     let _lasting = call.lasting()?;
     outbox.open()?;
-    let (mut pages, mut events) = (None::<Events>, Vec::new().into_iter());
+    let mut pages = None::<Events>;
+    let mut events = Vec::new().into_iter();
     loop {
         if leader.is_some() && leader != *shown {
             outbox.send(LeaderResponse { header: call.header(revision), kv: leader.clone().map(Into::into) }).await?;

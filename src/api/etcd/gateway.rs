@@ -45,7 +45,8 @@ fn as_json(mut response: HttpResponse) -> HttpResponse {
 
 /// The body of an error, or in a stream its last line.
 fn error_text(Status { code, message }: &Status, is_stream: bool) -> String {
-    let (number, http) = (*code as u16, code.http());
+    let number = *code as u16;
+    let http = code.http();
     if !is_stream {
         return json!({"error": message, "code": number, "message": message}).to_string();
     }
@@ -80,11 +81,13 @@ fn in_chunks(
     // HTTP's library would take some hundred KiB for a client that reads nothing.
     let turns = Arc::new(Semaphore::new(1));
     unfold((lines, Body::default(), (share, turns)), |(mut lines, mut line, kept)| async move {
-        let (share, turn) = (&kept.0, kept.1.clone().acquire_owned().await.ok()?);
+        let share = &kept.0;
+        let turn = kept.1.clone().acquire_owned().await.ok()?;
         if line.is_empty() {
             line = lines.next().await?;
         }
-        let (mut chunk, mut held) = (Vec::new(), share.hold(0));
+        let mut chunk = Vec::new();
+        let mut held = share.hold(0);
         while !line.is_empty() && chunk.len() < LINE_BYTES {
             let part = line.next_chunk(CHUNK_BYTES);
             chunk.extend_from_slice(&part);

@@ -75,7 +75,8 @@ pub(in crate::api) async fn serve(
         return;
     }
     let mut stop = service.stop().clone();
-    let (socket, backlog) = (PacedSocket::new(AnyAuthority::new(stream)), Arc::new(Backlog::new(client.share.pools)));
+    let socket = PacedSocket::new(AnyAuthority::new(stream));
+    let backlog = Arc::new(Backlog::new(client.share.pools));
     let mut windows = Windows::new(service.memory());
     let handshake = Builder::new()
         .max_header_list_size(HEAD_MAX as u32)
@@ -99,10 +100,13 @@ pub(in crate::api) async fn serve(
         () = stopped(&mut stop) => return,
     };
     let mut calls = FuturesUnordered::new();
-    let (mut stopped, mut gives_way) = (pin!(stopped(&mut stop)), pin!(activity.gives_way()));
-    let (mut idle, mut is_closing) = (pin!(sleep(idle_timeout)), false);
+    let mut stopped = pin!(stopped(&mut stop));
+    let mut gives_way = pin!(activity.gives_way());
+    let mut idle = pin!(sleep(idle_timeout));
+    let mut is_closing = false;
     loop {
-        let (was_idle, was_closing) = (calls.is_empty(), is_closing);
+        let was_idle = calls.is_empty();
+        let was_closing = is_closing;
         let accept = poll_fn(|cx| {
             windows.adapt(cx, &mut connection, &client.share);
             let accepted = connection.poll_accept(cx);
@@ -203,7 +207,8 @@ async fn answer_plain(route: &Route<'_>, held: Held, request: Request<RecvStream
         head.headers.entry(HOST).or_insert(host);
     }
     let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    let (body, wants_body) = (RequestBody::new(body, held, length), head.method != Method::HEAD);
+    let body = RequestBody::new(body, held, length);
+    let wants_body = head.method != Method::HEAD;
     let answered = async {
         let (mut head, mut content) = route(Request::from_parts(head, BodyExt::boxed(body.clone()))).await.into_parts();
         head.headers.remove(CONNECTION);

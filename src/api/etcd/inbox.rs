@@ -91,7 +91,8 @@ fn stated_length(compressed: &[u8]) -> usize {
 }
 
 fn decompress(compressed: &[u8]) -> Result<Bytes, Status> {
-    let (length, mut message) = (stated_length(compressed), Vec::new());
+    let length = stated_length(compressed);
+    let mut message = Vec::new();
     // The decoder checks the length, if it gets that far.
     match GzDecoder::new(compressed).take(length as u64 + 1).read_to_end(&mut message) {
         Ok(read) if read == length => Ok(message.into()),
@@ -142,11 +143,14 @@ impl Inbox {
         bytes: impl FnOnce(&Inbox) -> usize,
         turn: impl Future<Output = T>,
     ) -> Result<T, Status> {
-        let (inbox, mut since) = (&*self, None);
+        let inbox = &*self;
+        let mut since = None;
         let end = || {
-            let (now, queued) = (*since.insert(Instant::now()), inbox.service.write_queues().enter(bytes(inbox)));
+            let now = *since.insert(Instant::now());
+            let queued = inbox.service.write_queues().enter(bytes(inbox));
             async move {
-                let (_queued, most) = (queued, now + CALL_TIME_MAX);
+                let _queued = queued;
+                let most = now + CALL_TIME_MAX;
                 let _ = timeout_at(inbox.deadline.map_or(most, |own| own.min(most)), inbox.service.leader.leaderless())
                     .await;
                 inbox.service.write_queues().note_refusal();
@@ -250,7 +254,9 @@ impl Inbox {
     }
 
     fn take<M: Message>(&mut self) -> Result<Option<M>, Status> {
-        let (prefix, most, fields) = (self.prefix(), self.message_max(), encoding::fields_max(self.limits));
+        let prefix = self.prefix();
+        let most = self.message_max();
+        let fields = encoding::fields_max(self.limits);
         match &mut self.source {
             Source::Grpc { .. } => {
                 let Some((is_compressed, length)) = prefix.filter(|(_, length)| self.buffer.len() >= PREFIX + length)

@@ -52,7 +52,8 @@ pub(super) fn to_range(request: &RangeRequest) -> Result<Range, Status> {
 }
 
 fn to_put(PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease }: PutRequest) -> Operation {
-    let (key, value) = (key[..].into(), value[..].into());
+    let key = key[..].into();
+    let value = value[..].into();
     Operation::Put(Put { key, value, lease, previous: prev_kv, ignore_value, ignore_lease })
 }
 
@@ -96,7 +97,8 @@ fn to_txn(request: TxnRequest, in_place_of_empty: &mut Option<Operation>) -> Res
 }
 
 fn done<T>(call: &Call, done: AtRevision<(T, Stored)>, as_operation: impl FnOnce(T) -> OperationResponse) -> Done {
-    let (header, (response, stored)) = (call.header(done.revision).unwrap_or_default(), done.value);
+    let header = call.header(done.revision).unwrap_or_default();
+    let (response, stored) = done.value;
     Done { header, response: as_operation(response), stored }
 }
 

@@ -33,7 +33,9 @@ pub(super) async fn revoke(call: &Call, request: LeaseId) -> Result<HeaderRespon
 
 pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     outbox.open()?;
-    let (mut ended, mut refusal, mut lasting) = (None, None, None);
+    let mut ended = None;
+    let mut refusal = None;
+    let mut lasting = None;
     while ended.is_none() {
         // A refusal ends the stream, but only after the renewals that have arrived with it.
         let next = if refusal.is_some() { inbox.receive().now_or_never() } else { Some(inbox.receive().await) };
@@ -93,7 +95,8 @@ async fn renew(call: &Call, ids: &[i64], form: Form) -> Result<(Vec<Body>, Optio
         return Ok((together?, None));
     }
     // A read could tell which are allowed, but it would wait for this node's backlog.
-    let (mut denied, mut allowed) = (vec![(0, ids)], BTreeMap::new());
+    let mut denied = vec![(0, ids)];
+    let mut allowed = BTreeMap::new();
     while !denied.is_empty() {
         let parts = denied.drain(..).filter(|(_, ids)| ids.len() > 1).flat_map(|(first, ids)| {
             let length = ids.len().div_ceil(PARTS);

@@ -27,10 +27,12 @@ const BLOCK_BYTES: usize = 512;
 const BLOB_BYTES: usize = 32 << 10;
 
 pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Status> {
-    let (service, own) = (call.service(), call.service().monitor.number());
+    let service = call.service();
+    let own = call.service().monitor.number();
     let summary = service.monitor.summary(&call.context()).await?;
     let members = members(call, Consistency::Local).await?;
-    let (replica, size) = (summary.replica, summary.size);
+    let replica = summary.replica;
+    let size = summary.size;
     let in_words = |alarm: Alarm| format!("memberID:{} alarm:{} ", alarm.member, ALARMS[alarm.kind as usize].2);
     let alarm = alarms(call).await?.1.into_iter().map(in_words);
     let no_leader = replica.leader.is_none().then(|| "etcdserver: no leader".to_owned());
@@ -76,8 +78,8 @@ pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmRes
     if request.action == GET {
         alarms.retain(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
     } else {
-        let (named, is_raised) =
-            (kind.map(|kind| Alarm { member: request.member_id, kind }), request.action == ACTIVATE);
+        let named = kind.map(|kind| Alarm { member: request.member_id, kind });
+        let is_raised = request.action == ACTIVATE;
         // Below feature level 3 none was raised.
         if let Some(alarm) = named.filter(|_| is_raised || call.service().request_limits().is_some()) {
             call.service().monitor.set_alarm(&call.context(), alarm, is_raised).await?;
@@ -106,7 +108,8 @@ pub(super) async fn hash_kv(call: &Call, request: RevisionRequest) -> Result<Has
 }
 
 pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Result<Empty, Status> {
-    let (service, context) = (call.service(), call.context());
+    let service = call.service();
+    let context = call.context();
     service.users.check_administrator(&context).await?;
     if service.monitor.summary(&context).await?.replica.role != "leader" {
         return Err(Code::FailedPrecondition.of("etcdserver: not leader"));
@@ -141,8 +144,8 @@ async fn send_blob(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes:
 }
 
 async fn etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> {
-    let ((mut remaining_bytes, mut parts), mut sum) =
-        (call.service().backups.etcd_snapshot(&call.context()).await?, Sha256::new());
+    let (mut remaining_bytes, mut parts) = call.service().backups.etcd_snapshot(&call.context()).await?;
+    let mut sum = Sha256::new();
     while remaining_bytes > 0 {
         let part = parts.recv().await.ok_or(STOPPED)?;
         sum.update(&part);
@@ -161,7 +164,8 @@ pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) ->
     if call.service().has_etcd_snapshots() {
         return etcd_snapshot(call, outbox).await;
     }
-    let (mut length, mut sum) = (0, Sha256::new());
+    let mut length = 0;
+    let mut sum = Sha256::new();
     // The size is not known ahead. Clients that look at this number stop at 0.
     let send = |blob: &[u8], remaining_bytes| send_blob(call, outbox, blob.to_vec(), remaining_bytes);
     for part in call.service().backups.backup(&call.context(), BackupFormat::Whole, Default::default()).await? {

@@ -68,7 +68,8 @@ pub(in crate::api) fn append_to(text: &mut String, figures: &Figures) {
         added.extend(text.lines().filter_map(|line| copy_of(line, (theirs, ours), figures)));
     }
     let (minor, _) = VERSION.rsplit_once('.').expect("a version has three parts");
-    let (id, none) = (member_id(figures.node), String::new);
+    let id = member_id(figures.node);
+    let none = String::new;
     let keys = figures.keys.map(|keys| ("etcd_debugging_mvcc_keys_total", "the keys that exist", none(), keys));
     for (name, help, labels, value) in [
         ("etcd_server_has_leader", "1 if the node knows a leader", none(), figures.has_leader.into()),
@@ -122,7 +123,8 @@ impl Calls {
             _ => "unary",
         };
         let labels = vec![("grpc_method", name), ("grpc_service", service), ("grpc_type", kind)];
-        let (started, succeeded) = (counter!("grpc_server_started_total", &labels), handled(&labels, "OK".into()));
+        let started = counter!("grpc_server_started_total", &labels);
+        let succeeded = handled(&labels, "OK".into());
         let of_histogram = labels.clone();
         let seconds = LazyLock::new(Box::new(move || histogram!("grpc_server_handling_seconds", &of_histogram)) as _);
         Calls { labels, started, succeeded, seconds }

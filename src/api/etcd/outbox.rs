@@ -95,7 +95,8 @@ impl Outbox {
                 return Err(Code::ResourceExhausted.because(why));
             }
             // Those that follow are about as long.
-            let (each, count) = (PREFIX + message.end.len(), 1 + messages.size_hint().0);
+            let each = PREFIX + message.end.len();
+            let count = 1 + messages.size_hint().0;
             all.end.reserve(if all.is_empty() { each.saturating_mul(count).min(CHUNK_BYTES + each) } else { each });
             append_framed(message, &mut all);
             if all.len() >= CHUNK_BYTES || messages.peek().is_none() {

@@ -17,7 +17,8 @@ fn random_txn(random: &mut StdRng, depth: usize) -> TxnRequest {
     let bytes = |random: &mut StdRng| (0..random.random_range(0..5)).map(|_| random.random::<u8>()).collect::<Bytes>();
     let number = |random: &mut StdRng| random.random::<i64>() >> random.random_range(0..64);
     let operation = |random: &mut StdRng| {
-        let (key, mut operation) = (bytes(random), RequestOp::default());
+        let key = bytes(random);
+        let mut operation = RequestOp::default();
         match random.random_range(0..3) {
             0 if depth < 3 => operation.request_txn = Some(random_txn(random, depth + 1).into()),
             1 => operation.request_put = Some(PutRequest { key, lease: number(random), ..Default::default() }.into()),
@@ -76,7 +77,8 @@ fn messages_come_back_as_they_were_and_damaged_ones_are_read_as_the_libraries_do
     for seed in first..first + cases {
         let random = &mut StdRng::seed_from_u64(seed);
         let txn = random_txn(random, 0);
-        let (protobuf, json) = (txn.encode_to_vec(), json_of(&txn));
+        let protobuf = txn.encode_to_vec();
+        let json = json_of(&txn);
         assert_eq!(from_protobuf(protobuf.clone().into(), FIELDS_MAX).as_ref(), Ok(&txn), "seed {seed}");
         assert_eq!(read_json(&json, 7), Ok(Some(txn)), "seed {seed}");
 

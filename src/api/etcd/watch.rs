@@ -112,13 +112,17 @@ struct Stream<'a> {
 
 pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     outbox.open()?;
-    let (group, every) = (call.service().watches.group(), call.service().watches.progress_interval());
+    let group = call.service().watches.group();
+    let every = call.service().watches.progress_interval();
     let mut stream =
         Stream { call, outbox, group, watches: BTreeMap::new(), numbers: BTreeMap::new(), next_id: 0, lasting: None };
     let mut ticks = interval_at(Instant::now() + every, every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut requests, mut has_requests, mut expiring) = (Requests::new(call, inbox), true, None);
-    let (mut unused, mut was_used) = (None, false);
+    let mut requests = Requests::new(call, inbox);
+    let mut has_requests = true;
+    let mut expiring = None;
+    let mut unused = None;
+    let mut was_used = false;
     // Watches go on after the last request, and a stream after its last watch. Java's client ends a
     // stream by ending both, and waits for the node to end it, too.
     while has_requests || !stream.watches.is_empty() || outbox.form() == Form::Json && was_used {
@@ -274,7 +278,8 @@ impl Stream<'_> {
                 return Ok(());
             }
         };
-        let (form, mut ids) = (self.outbox.form(), Vec::new());
+        let form = self.outbox.form();
+        let mut ids = Vec::new();
         for number in &numbers {
             if let Some(watch) = self.watches.get_mut(number) {
                 watch.note_events(whole.batch.events.last().map(|event| event.record.mod_revision));
@@ -282,7 +287,8 @@ impl Stream<'_> {
             }
         }
         let is_in_past = numbers.iter().all(|number| self.is_in_past(*number, &whole));
-        let (head, events) = (self.head(NO_ID, is_in_past, &whole), Events::of(form, whole.batch.events));
+        let head = self.head(NO_ID, is_in_past, &whole);
+        let events = Events::of(form, whole.batch.events);
         let message = move |watch_id| events.message(form, &WatchResponse { watch_id, ..head.clone() });
         self.outbox.send_each(ids.into_iter().map(message)).await
     }
@@ -339,7 +345,8 @@ impl Stream<'_> {
     async fn send_as_one(&mut self, number: u64, events: service::Events) -> Result<(), Status> {
         let Watch { id, wants, takes_fragments, .. } = self.watches[&number];
         let shown = events.batch.events.iter().rfind(|it| wants[kind(it) as usize]).map(|it| it.record.mod_revision);
-        let (form, head) = (self.outbox.form(), self.head(id, self.is_in_past(number, &events), &events));
+        let form = self.outbox.form();
+        let head = self.head(id, self.is_in_past(number, &events), &events);
         let mut wanted = Wanted(events, wants);
         let last = if takes_fragments {
             let events = Box::pin(self.send_fragments(wanted, &head)).await?;
@@ -357,8 +364,11 @@ impl Stream<'_> {
 
     /// Sends all fragments but the last, and returns the events of that.
     async fn send_fragments(&self, mut wanted: Wanted, head: &WatchResponse) -> Result<Vec<Event>, Status> {
-        let (form, head) = (self.outbox.form(), WatchResponse { fragment: true, ..head.clone() });
-        let (mut events, mut bytes, mut _copied) = (Vec::new(), 0, None);
+        let form = self.outbox.form();
+        let head = WatchResponse { fragment: true, ..head.clone() };
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let mut _copied = None;
         let mut outdated =
             (wanted.pins() != Pins::Nothing).then(|| Box::pin(until_outdated(self.call.service(), || false)));
         while let Some(page) = wanted.next_page() {

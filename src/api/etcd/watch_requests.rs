@@ -103,7 +103,8 @@ impl<'a> Requests<'a> {
 
     /// Queues `first`, and all requests that have arrived behind it.
     fn read_batch(&mut self, first: Result<Option<WatchRequest>, Status>) {
-        let (before, mut first_creation) = (self.waiting.len(), None);
+        let before = self.waiting.len();
+        let mut first_creation = None;
         for received in
             [first].into_iter().chain(std::iter::from_fn(|| self.inbox.receive().now_or_never())).take(BATCH_MAX)
         {
@@ -126,7 +127,8 @@ impl<'a> Requests<'a> {
             self.call.extend_login();
         }
         if let Some(index) = first_creation {
-            let (mut task, call) = (JoinSet::new(), self.call.clone());
+            let mut task = JoinSet::new();
+            let call = self.call.clone();
             task.spawn(async move { confirm(&call).await });
             self.waiting.insert(index, Waiting::Barrier(task));
         }

@@ -62,7 +62,8 @@ impl Windows {
             }
             end.as_mut().poll(cx).is_ready()
         });
-        let (unread, wide) = (share.unread(), self.wide as usize);
+        let unread = share.unread();
+        let wide = self.wide as usize;
         let is_wide = self.permit.is_some() && unread <= if self.is_wide { wide / 2 } else { wide / 8 };
         let of_streams = if is_wide { self.wide } else { self.narrow };
         // This fails until the client has acknowledged the previous size.

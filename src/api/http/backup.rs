@@ -90,7 +90,8 @@ pub(super) async fn restore_status(service: &Service, request: &HttpRequest, _: 
 pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     let form = r#"{"entries": [{"key", "val", "ver"}, …]}, {"floor"}, {"begin"}, {"leases"}, {"records"} or {"end"}"#;
-    let (body, context) = (request.json(form)?, request.context_in_session()?);
+    let body = request.json(form)?;
+    let context = request.context_in_session()?;
     let answer = match body {
         RestoreBody::Entries(entries) => {
             let entry = |Object(RestoredEntry { key, val, ver })| Entry { key, val, ver };

@@ -22,7 +22,8 @@ pub(in crate::api) fn refuse_foreign_page(
     headers: &HeaderMap,
     members: impl FnOnce() -> BTreeMap<u64, Member>,
 ) -> Result<(), HttpError> {
-    let (site, origin) = (header(headers, "sec-fetch-site")?, header(headers, "origin")?);
+    let site = header(headers, "sec-fetch-site")?;
+    let origin = header(headers, "origin")?;
     let own = match (site, origin) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),
         (None, Some(origin)) => is_own(origin, header(headers, "host")?.unwrap_or(""), members),

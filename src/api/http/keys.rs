@@ -21,7 +21,8 @@ struct Entry<'a> {
 
 impl Entry<'_> {
     fn body(&self) -> Body {
-        let (Entry { record, encoding, shows_lease }, mut body) = (self, Body::from(Vec::with_capacity(128)));
+        let Entry { record, encoding, shows_lease } = self;
+        let mut body = Body::from(Vec::with_capacity(128));
         body.text("{");
         write_field(*encoding, "key", &record.key, &mut body);
         body.text(",");
@@ -44,7 +45,9 @@ fn at(revision: Option<Revision>, response: HttpResponse) -> HttpResponse {
 /// `GET /kvstore/`: lists the keys in order.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["prefix", "start", "limit", "consistency", "encoding"])?;
-    let (prefix, start, encoding) = (request.bytes("prefix")?, request.bytes("start")?, Encoding::of(request)?);
+    let prefix = request.bytes("prefix")?;
+    let start = request.bytes("start")?;
+    let encoding = Encoding::of(request)?;
     let limit = request.number("limit")?.unwrap_or(u64::MAX);
     let (keys, revision) =
         service.store.list(&request.context(), (&prefix, &start), limit, request.consistency()?).await?;
@@ -60,7 +63,9 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     request.allow_parameters(&["consistency", "wait_ver_gt", "encoding"])?;
     let encoding = Encoding::of(request)?;
     let condition = conditions::of(request)?.unwrap_or_default();
-    let (context, above, consistency) = (request.context(), request.number("wait_ver_gt")?, request.consistency()?);
+    let context = request.context();
+    let above = request.number("wait_ver_gt")?;
+    let consistency = request.consistency()?;
     let Found { record, revision, .. } = match above {
         None => service.store.get(&context, &key, consistency).await?,
         // Boxed, so that the future of a plain read stays small.
@@ -123,7 +128,8 @@ async fn write(
     (val, lease): (Bytes, WithLease),
     ver: Option<u64>,
 ) -> Handled {
-    let (idempotency_key, condition) = (idempotency_key(request)?, conditions::of(request)?);
+    let idempotency_key = idempotency_key(request)?;
+    let condition = conditions::of(request)?;
     let encoding = Encoding::of(request)?;
     let write = Write { key, val, ver, lease, idempotency_key, condition };
     let Answered { record, is_conflict, repeated, revision } =

@@ -74,7 +74,9 @@ pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str)
 /// `GET /leases/{id}`: the time that a lease has left, and perhaps its keys.
 pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
     request.allow_parameters(&["keys", "consistency", "encoding"])?;
-    let (id, wants_keys, encoding) = (parse_id(rest)?, request.flag("keys")?, Encoding::of(request)?);
+    let id = parse_id(rest)?;
+    let wants_keys = request.flag("keys")?;
+    let encoding = Encoding::of(request)?;
     let mut found = service.store.lease(&request.context(), id, wants_keys, request.consistency()?).await?;
     let lease = found.value.take().ok_or_else(not_found)?;
     let mut body =

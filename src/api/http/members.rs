@@ -81,7 +81,9 @@ pub(super) async fn add(service: &Service, request: &HttpRequest, _: &str) -> Ha
 
 /// `PUT /members/N`: node N shall have this role, or these addresses.
 pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str) -> Handled {
-    let (how, node, context) = (how(request)?, node_of(node)?, request.context());
+    let how = how(request)?;
+    let node = node_of(node)?;
+    let context = request.context();
     let Object(Changes { role, rpc, http }) =
         request.json(r#"{"role": "voter" or "learner"}, or {"rpc": "HOST:PORT"}"#)?;
     let bad_body = |why: &str| HttpError::new(ErrorCode::BadBody, why);
@@ -96,7 +98,8 @@ pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str)
 
 /// `DELETE /members/N`: node N shall be no member.
 pub(super) async fn remove(service: &Service, request: &HttpRequest, node: &str) -> Handled {
-    let (how, node) = (how(request)?, node_of(node)?);
+    let how = how(request)?;
+    let node = node_of(node)?;
     Ok(to_response(service.cluster.remove_member(&request.context(), node, how).await?))
 }
 

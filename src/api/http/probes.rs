@@ -55,7 +55,8 @@ fn text(status: u16, text: String) -> HttpResponse {
 
 /// Runs the `checks` that the request does not exclude. As in etcd, other parameters don't matter.
 async fn run(service: &Service, request: &HttpRequest, checks: &[&str]) -> Handled {
-    let (mut lines, mut has_failed) = (String::new(), false);
+    let mut lines = String::new();
+    let mut has_failed = false;
     for check in checks.iter().filter(|check| !request.all_values("exclude").any(|name| name == **check)) {
         let failure = match *check {
             "data_corruption" if service.monitor.has_alarm(AlarmKind::Corrupt) => {

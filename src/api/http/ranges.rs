@@ -123,7 +123,8 @@ pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> 
     let range = Get::of_parameters(request)?.parse(encoding);
     let range = range.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
     let mut found = service.store.range(&request.context(), range, request.consistency()?).await?;
-    let ((range, stored), mut body) = (&mut found.value, Body::default());
+    let (range, stored) = &mut found.value;
+    let mut body = Body::default();
     let records = stored.next_or(std::mem::take(&mut range.records));
     check_records(encoding, &records).await?;
     write_found(encoding, range, records, &mut body);

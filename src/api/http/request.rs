@@ -125,7 +125,8 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let path = path.as_str().to_owned();
             let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY));
             let names_key = matches!(path.as_str(), "/kvstore" | "/kvstore/") && has_key();
-            let (raw_query, query) = (query.clone(), parse_query(&query));
+            let raw_query = query.clone();
+            let query = parse_query(&query);
             let timeout = query.as_ref().map_err(Clone::clone).and_then(parse_timeout);
             let own_time = timeout.as_ref().ok().copied().flatten();
             let is_admin = method != Method::GET && ADMIN_PATHS.iter().any(|start| path.starts_with(start));
@@ -235,7 +236,8 @@ async fn read_body<B: Buf, E: Display>(
     deadline: Instant,
 ) -> Result<Body, HttpError> {
     let mut arriving = std::pin::pin!(arriving);
-    let (mut body, mut length) = (Body::default(), 0);
+    let mut body = Body::default();
+    let mut length = 0;
     loop {
         let in_the_way = body.upload.as_ref().map(|upload| Box::pin(upload.is_in_the_way(length)));
         let chunk = tokio::select! {
@@ -496,7 +498,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_large_body_takes_memory_of_the_uploads_and_a_longer_one_is_refused() {
-        let (share, most) = (Share::new(Pools::of(Default::default())), 20_000);
+        let share = Share::new(Pools::of(Default::default()));
+        let most = 20_000;
         let end = Instant::now() + Duration::from_secs(60);
         let small = read_body(chunks(&[300, 300]), (None, most), &share, end).await.expect("it fits");
         assert!(small.bytes.len() == 600 && small.upload.is_none());

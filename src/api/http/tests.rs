@@ -45,7 +45,8 @@ async fn exchange(node: &FakeLoop, head: Builder, body: &str) -> (u16, Value) {
     let request = head.body(body.to_owned()).expect("a request");
     let response = service.call(request).await.expect("a response");
     let status = response.status().as_u16();
-    let (mut body, mut bytes) = (pin!(response.into_body()), Vec::new());
+    let mut body = pin!(response.into_body());
+    let mut bytes = Vec::new();
     while let Some(frame) = poll_fn(|cx| body.as_mut().poll_frame(cx)).await {
         bytes.extend_from_slice(&frame.expect("the body is complete").into_data().expect("there are no trailers"));
     }

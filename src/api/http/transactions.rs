@@ -139,7 +139,9 @@ impl OperationBody {
 /// Refuses JSON with more objects, or deeper ones, than a transaction can have. Parsed, it would
 /// take many times its size. Each operation is two objects, and the transaction is one.
 fn check_shape(json: &str, limits: RequestLimits) -> Result<(), mvcc::Error> {
-    let (mut objects, mut depth, mut is_in_string) = (0, 0_usize, false);
+    let mut objects = 0;
+    let mut depth = 0_usize;
+    let mut is_in_string = false;
     let mut bytes = json.bytes();
     while let Some(byte) = bytes.next() {
         match (byte, is_in_string) {
@@ -210,7 +212,8 @@ fn write_txn(
 /// `POST /txn`: performs a transaction.
 pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["consistency", "encoding"])?;
-    let (encoding, consistency) = (Encoding::of(request)?, request.consistency()?);
+    let encoding = Encoding::of(request)?;
+    let consistency = request.consistency()?;
     let txn = parse(request, encoding, service.request_limits().unwrap_or_default())?;
     let is_read = txn.is_read_only();
     if consistency == Consistency::Local && !is_read {
@@ -219,7 +222,8 @@ pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) 
     let mut done =
         service.store.transact(&request.context_in_session()?, txn, consistency, idempotency_key(request)?).await?;
     let (txn, mut stored) = std::mem::take(&mut done.value);
-    let (mut body, mut found) = (Body::from(format!(r#"{{"revision":{},"#, done.revision).into_bytes()), Vec::new());
+    let mut body = Body::from(format!(r#"{{"revision":{},"#, done.revision).into_bytes());
+    let mut found = Vec::new();
     write_txn(encoding, (txn, &mut stored), &mut found, &mut body)?;
     for records in found.iter().filter(|_| is_read) {
         check_records(encoding, records).await?;

@@ -22,9 +22,12 @@ const REQUEST_BYTES: u64 = 4096;
 /// `GET /usage`: the keys and bytes below a prefix, and its largest folders and keys.
 pub(super) async fn space(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["prefix", "encoding", "consistency"])?;
-    let (encoding, prefix) = (Encoding::of(request)?, request.bytes("prefix")?);
+    let encoding = Encoding::of(request)?;
+    let prefix = request.bytes("prefix")?;
     let found = service.store.usage(&request.context(), prefix, request.consistency()?).await?;
-    let (usage, revision, mut body) = (&found.value, found.revision, Body::default());
+    let usage = &found.value;
+    let revision = found.revision;
+    let mut body = Body::default();
     body.text(&format!(r#"{{"revision":{revision},"keys":{},"bytes":{},"largest":["#, usage.keys, usage.bytes));
     for (index, part) in usage.largest.iter().enumerate() {
         body.text(if index == 0 { "{" } else { ",{" });
@@ -40,9 +43,11 @@ pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -
     request.allow_parameters(&[])?;
     let context = request.context();
     let sample = || request.connection.as_ref().map(|own| own.load_of_all_clients()).unwrap_or_default();
-    let (before, begun) = (sample(), Instant::now());
+    let before = sample();
+    let begun = Instant::now();
     sleep(SAMPLE_TIME.min(context.deadline.saturating_duration_since(begun) / 2)).await;
-    let (after, seconds) = (sample(), begun.elapsed().as_secs_f64().max(1e-3));
+    let after = sample();
+    let seconds = begun.elapsed().as_secs_f64().max(1e-3);
     service.users.local_users(&context, &Required::Admin).await?;
     let mut clients = Vec::from_iter(after.into_iter().map(|(client, now)| {
         let earlier = before.get(&client).copied().unwrap_or_default();

@@ -115,8 +115,8 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
         Progress::Done => {}
         Progress::Pending => answer["pending"] = true.into(),
         Progress::Unknown(error) => {
-            let (code, why) =
-                (ErrorCode::OutcomeUnknown, format!("{error}. If the change is made, the token is {token}"));
+            let code = ErrorCode::OutcomeUnknown;
+            let why = format!("{error}. If the change is made, the token is {token}");
             return Ok(json_of(code.status(), &json!({"error": why, "code": code.name(), "token": token})));
         }
     }

@@ -44,12 +44,13 @@ fn progress(next: Revision) -> Body {
 
 fn line(encoding: Encoding, events: Events) -> Body {
     static ENCODED: [Encoded; 2] = [Encoded::new(), Encoded::new()];
-    let (batch, next) = (&events.batch, events.batch.cursor.next);
+    let batch = &events.batch;
+    let next = events.batch.cursor.next;
     if batch.events.is_empty() {
         return progress(next);
     }
-    let (mut body, write) =
-        (Body::from(br#"{"events":["#.to_vec()), move |event: &_, to: &mut _| write_event(encoding, event, to));
+    let mut body = Body::from(br#"{"events":["#.to_vec());
+    let write = move |event: &_, to: &mut _| write_event(encoding, event, to);
     match batch.rest.is_none().then(|| ENCODED[encoding as usize].of(&batch.events, ",", write)).flatten() {
         Some(bytes) => body.end.extend_from_slice(&bytes),
         None => body.list((events, 0), ",", write),
@@ -70,7 +71,8 @@ async fn next_line(encoding: Encoding, watcher: Option<Watcher>) -> Option<(Body
 /// `GET /watch`: streams the changes of a range of keys, until an error ends the watch.
 pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["key", "prefix", "end", "revision", "previous", "encoding"])?;
-    let (encoding, wants_previous) = (Encoding::of(request)?, request.flag("previous")?);
+    let encoding = Encoding::of(request)?;
+    let wants_previous = request.flag("previous")?;
     let named = [request.parameter("key")?, request.parameter("prefix")?, request.parameter("end")?];
     let keys = key_range(encoding, named).map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
     let mut begun =

@@ -56,7 +56,8 @@ impl ConnectionActivity {
     pub(in crate::api) fn load_of_all_clients(&self) -> BTreeMap<ClientName, Totals> {
         let Some(all) = self.all.upgrade() else { return BTreeMap::new() };
         let table = all.table();
-        let (mut clients, open) = (table.closed.totals(), Vec::from_iter(table.open.values().cloned()));
+        let mut clients = table.closed.totals();
+        let open = Vec::from_iter(table.open.values().cloned());
         drop(table);
         for activity in open {
             let totals = clients.entry(activity.load.client()).or_default();
@@ -268,7 +269,8 @@ impl OpenConnections {
         let least = Rank::Stalled(usize::from(!all && !self.pools.are_nearly_used()));
         ranked.retain(|(rank, number)| *rank >= least && table.open[number].stalls.is_of_etcd());
         let count_below = |rank| ranked.partition_point(|(other, _)| *other < rank);
-        let (authorized, stalled) = (count_below(Rank::Unauthorized), count_below(Rank::Unused(0)));
+        let authorized = count_below(Rank::Unauthorized);
+        let stalled = count_below(Rank::Unused(0));
         let spared = match () {
             // Unused connections alone are not worth closing: their clients would come back.
             () if stalled == 0 => return,

@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn a_client_that_keeps_coming_back_is_remembered_among_any_number_of_others() {
-        let (mut closed, busy) = (Closed::default(), Load::new([10, 0, 0, 1].into()));
+        let mut closed = Closed::default();
+        let busy = Load::new([10, 0, 0, 1].into());
         busy.count_request();
         for other in 0..1000_u32 {
             closed.add(&busy);

@@ -15,7 +15,8 @@ use std::time::Duration;
 /// nodes with the same number apart.
 fn ask_everybody(client: &Client) -> Vec<Answer> {
     let mut places: BTreeMap<_, _> = client.endpoints.iter().map(|it| (it.address.clone(), None)).collect();
-    let (mut answers, mut allowance) = (Vec::new(), Duration::ZERO);
+    let mut answers = Vec::new();
+    let mut allowance = Duration::ZERO;
     // An endpoint that lags may not know all members. Each round asks all, so that the answers
     // are equally fresh.
     for _ in 0..3 {

@@ -83,7 +83,9 @@ impl Etcd {
 
     /// The first keys of `range` at `revision`, and whether it has more.
     pub(super) fn page(&mut self, range: &KeyRange, revision: Revision) -> Result<(Vec<Record>, bool), Exit> {
-        let (key, end, at) = (to_base64(&range.key), to_base64(&range.end), revision.to_string());
+        let key = to_base64(&range.key);
+        let end = to_base64(&range.end);
+        let at = revision.to_string();
         let answer =
             self.call("/v3/kv/range", |limit| json!({"key": key, "range_end": end, "revision": at, "limit": limit}))?;
         let records: Vec<Record> = list(&answer["kvs"], record).ok_or_else(|| self.malformed())?;
@@ -114,7 +116,8 @@ impl Etcd {
 
     /// The users and the roles. etcd shows no hash of a password.
     pub(super) fn roles(&mut self) -> Result<Roles, Exit> {
-        let (mut all, text) = (Roles::default(), |name: &Value| name.as_str().map(Arc::<str>::from));
+        let mut all = Roles::default();
+        let text = |name: &Value| name.as_str().map(Arc::<str>::from);
         for name in
             list(&self.call("/v3/auth/role/list", |_| json!({}))?["roles"], text).ok_or_else(|| self.malformed())?
         {

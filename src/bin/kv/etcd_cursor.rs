@@ -43,7 +43,8 @@ impl Cursor {
             let bits = common_bits(&first.key, &last.key).saturating_sub(SPARE_BITS);
             return Some(Cursor { start: [&last.key[..], &[0]].concat(), bits, widening: 1 });
         }
-        let (start, bits) = (self.range().end.to_vec(), self.bits.saturating_sub(self.widening));
+        let start = self.range().end.to_vec();
+        let bits = self.bits.saturating_sub(self.widening);
         (start != [0]).then_some(Cursor { start, bits, widening: 2 * self.widening })
     }
 }
@@ -63,7 +64,10 @@ mod tests {
         keys.sort();
         keys.dedup();
         let records: Vec<_> = keys.into_iter().map(|key| Record { key: key.into(), ..Record::default() }).collect();
-        let (mut next, mut read, mut requests, mut counted) = (Some(Cursor::new()), Vec::new(), 0, 0);
+        let mut next = Some(Cursor::new());
+        let mut read = Vec::new();
+        let mut requests = 0;
+        let mut counted = 0;
         while let Some(cursor) = next {
             let range = cursor.range();
             let rest = &records[records.partition_point(|record| record.key < range.key)..];

@@ -156,7 +156,9 @@ impl Copying<'_> {
         }
         let bytes_max = RequestLimits::CEILING.bytes;
         if key.len() > KEY_BYTES_MAX || key.len() + value.len() > bytes_max {
-            let (name, key, value) = (format!("{key:?}"), key.len(), value.len());
+            let name = format!("{key:?}");
+            let key = key.len();
+            let value = value.len();
             let limits = format!("A key may have {KEY_BYTES_MAX} bytes, and {bytes_max} together with its value");
             return Err(Exit::new(2, format!("the key {name:.120} has {key} bytes, and its value {value}. {limits}")));
         }

@@ -72,7 +72,8 @@ pub(crate) fn run(store: &Store, task: &LockTask) -> Result<(), Exit> {
 
 /// Waits for the lock. A signal ends the wait, and takes this contender out of the queue.
 fn acquire(store: &Store, task: &LockTask, signals: &Receiver<c_int>) -> Result<Lock, Exit> {
-    let (began, name) = (Instant::now(), &task.name);
+    let began = Instant::now();
+    let name = &task.name;
     let next_signal = || signals.try_iter().find(|signal| *signal != SIGCHLD);
     let mut signal = None;
     let lock = store.lock_unless(name, Duration::from_secs(task.ttl), || {
@@ -95,7 +96,8 @@ fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> i
             process.pass_on(signal);
         }
     };
-    let (mut exited_at, mut has_noted) = (None, false);
+    let mut exited_at = None;
+    let mut has_noted = false;
     loop {
         if let Some(status) = process.status()? {
             return Ok(Some(status));

@@ -59,7 +59,8 @@ impl Needs {
     }
 
     fn lacking_space(&self, status: &Value) -> Option<String> {
-        let (node, limit) = (&status["node"], status["sizes"]["store_limit_bytes"].as_u64()? / 10 * 9);
+        let node = &status["node"];
+        let limit = status["sizes"]["store_limit_bytes"].as_u64()? / 10 * 9;
         let why = format!(
             "the keys take at least {} MiB, and node {node} has space for {} MiB. Raise its `store_max_mib`, or free space on \
              its file system",
@@ -78,7 +79,8 @@ impl Needs {
             let sharing = statuses.iter().filter(|other| other["file_system"]["id"] == disk["id"]);
             // An interrupted restore has written a part already.
             let written = sharing.clone().filter_map(|it| it["sizes"]["store_bytes"].as_u64()?.checked_sub(EMPTY_BYTES));
-            let (nodes, free) = (sharing.count() as u64, disk["free_bytes"].as_u64()?.saturating_add(written.sum()));
+            let nodes = sharing.count() as u64;
+            let free = disk["free_bytes"].as_u64()?.saturating_add(written.sum());
             let usable = free - (free / 10).min(MARGIN_MAX);
             (nodes > 1 && nodes * self.bytes >= usable).then(|| {
                 format!(

@@ -37,7 +37,8 @@ pub(crate) fn signals() -> io::Result<Receiver<c_int>> {
     let (sender, receiver) = mpsc::sync_channel(64);
     for number in PASSED_ON.into_iter().filter(|number| !is_ignored(*number)).chain([SIGCHLD]) {
         let _entered = runtime.enter();
-        let (mut arrivals, sender) = (signal(SignalKind::from_raw(number))?, sender.clone());
+        let mut arrivals = signal(SignalKind::from_raw(number))?;
+        let sender = sender.clone();
         runtime.spawn(async move { while arrivals.recv().await.is_some() && sender.send(number).is_ok() {} });
     }
     thread::Builder::new().spawn(move || runtime.block_on(future::pending::<()>()))?;

@@ -91,7 +91,9 @@ pub(super) fn load(
     (resume, next): (Option<Origin>, &str),
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
-    let (mut users, mut stages, mut needs) = (Vec::new(), BTreeSet::new(), Needs::default());
+    let mut users = Vec::new();
+    let mut stages = BTreeSet::new();
+    let mut needs = Needs::default();
     let (head, state) = read_all(&mut input, &bad_file, |line| {
         needs.add(&line);
         match stage_of(&line) {
@@ -241,7 +243,8 @@ fn read_stage(
     mut each: impl FnMut(&[Line]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let changed = |why| Failure::Refused(format!("the file changed during the restore: it {why}"));
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     read_all(input, changed, |line| {
         let Some((_, size)) = stage_of(&line).filter(|(of_line, _)| *of_line == stage) else { return Ok(()) };
         if batch.len() >= count_max || !batch.is_empty() && bytes + size > REQUEST_BYTES {

@@ -61,7 +61,8 @@ impl<R: BufRead, F: Fn(String) -> Failure> Keys<R, F> {
                 Line::Key(key) => return Ok(Some(key.record().clone())),
                 Line::Entry(entry) => {
                     let version = i64::from(!entry.val.is_empty());
-                    let (key, value) = (entry.key.into(), entry.val.into());
+                    let key = entry.key.into();
+                    let value = entry.val.into();
                     return Ok(Some(Record { key, value, ver: entry.ver, version, ..Record::default() }));
                 }
                 Line::Lease(lease) => drop(self.leases.insert(<(LeaseId, i64)>::from(lease).0)),
@@ -102,10 +103,13 @@ pub(super) fn check(
     let is_raised = cluster.revision() >= Some(RAISED_REVISION);
     let may_have_ended_leases = origin == Origin::Etcd && is_raised;
     // The first value without a lease that the cluster lacks, and its keys that the input lacks.
-    let (mut lacking, mut leased_extras) = (None, Vec::<Record>::new());
-    let (mut keys, mut next_present) = (0, cluster.next()?);
+    let mut lacking = None;
+    let mut leased_extras = Vec::<Record>::new();
+    let mut keys = 0;
+    let mut next_present = cluster.next()?;
     let floor = cluster.reader.head.floor;
-    let (is_empty, mut has_all) = (next_present.is_none() && floor == 0, floor >= input.reader.head.floor);
+    let is_empty = next_present.is_none() && floor == 0;
+    let mut has_all = floor >= input.reader.head.floor;
     loop {
         let wanted = input.next()?;
         while let Some(extra) = next_present.take_if(|it| wanted.as_ref().is_none_or(|wanted| it.key < wanted.key)) {

@@ -65,7 +65,8 @@ impl Saved {
         if length % BLOCK_BYTES != HASH_BYTES as u64 || !beginning.starts_with(b"{\"") {
             return Ok(file.into());
         }
-        let (text_bytes, mut end) = (length - HASH_BYTES as u64, [0; HASH_BYTES]);
+        let text_bytes = length - HASH_BYTES as u64;
+        let mut end = [0; HASH_BYTES];
         file.read_exact_at(&mut end, text_bytes).map_err(unreadable)?;
         if hash(&file, text_bytes).map_err(unreadable)? == end {
             Ok(Saved { file, text_bytes })
@@ -86,7 +87,8 @@ impl Saved {
                     .into(),
             );
         }
-        let (length, mut end) = (length - HASH_BYTES as u64, [0; HASH_BYTES]);
+        let length = length - HASH_BYTES as u64;
+        let mut end = [0; HASH_BYTES];
         file.read_exact_at(&mut end, length).map_err(unreadable)?;
         if hash(&file, length).map_err(unreadable)? != end {
             return Err(
@@ -138,7 +140,9 @@ fn keep(mut input: impl Read) -> io::Result<File> {
 /// The SHA-256 of the first `length` bytes.
 fn hash(mut file: &File, length: u64) -> io::Result<[u8; HASH_BYTES]> {
     file.rewind()?;
-    let (mut input, mut hasher, mut buffer) = (file.take(length), Sha256::new(), vec![0; 64 << 10]);
+    let mut input = file.take(length);
+    let mut hasher = Sha256::new();
+    let mut buffer = vec![0; 64 << 10];
     loop {
         match input.read(&mut buffer)? {
             0 => return Ok(hasher.finalize().into()),

@@ -53,7 +53,9 @@ pub(crate) fn remembered(store: &Path, flags: &Flags) -> Result<Option<Bootstrap
         // `node recover` and `node join` make such stores.
         Err(_) if has_joined_in(store)? => {
             let identity = identity_in(store).map_err(|error| error.to_string())?;
-            let (cluster, node, peer_urls) = (identity.cluster, identity.node, urls::joined(&own_urls(flags)?));
+            let cluster = identity.cluster;
+            let node = identity.node;
+            let peer_urls = urls::joined(&own_urls(flags)?);
             Ok(Some(Bootstrap { cluster, node, peer_urls, ..Bootstrap::default() }))
         }
         Err(error) => Err(unusable(error.to_string())),

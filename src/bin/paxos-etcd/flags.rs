@@ -41,7 +41,8 @@ pub(crate) fn parse(
 ) -> Result<Parsed, String> {
     let words: Result<Vec<String>, _> = words.map(OsString::into_string).collect();
     let mut words = words.map_err(|word| format!("the argument {word:?} is not UTF-8"))?.into_iter();
-    let (mut values, mut notes) = (Values::new(), Vec::new());
+    let mut values = Values::new();
+    let mut notes = Vec::new();
     while let Some(word) = words.next() {
         let Some(given) = word.strip_prefix("--").or(word.strip_prefix('-')) else {
             return Err(format!("{word:?} is not a valid flag. There are no commands, and a switch takes `=false`"));

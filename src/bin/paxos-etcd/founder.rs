@@ -39,7 +39,8 @@ pub(crate) fn of(
         ("memory-max-mib", footprint.quota_needed(), quota),
     ] {
         if needed >= most {
-            let (needed, most) = (needed.div_ceil(1 << 20), most >> 20);
+            let needed = needed.div_ceil(1 << 20);
+            let most = most >> 20;
             return Err(unusable(format!("needs more than {needed} MiB, and --{flag} allows {most} MiB: raise it")));
         }
     }

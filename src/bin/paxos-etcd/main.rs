@@ -47,7 +47,8 @@ fn main() -> ExitCode {
         Ok(Parsed::Flags(flags)) => flags,
         Ok(Parsed::Help) => return print(table::help()),
         Ok(Parsed::Version) => {
-            let (api, own) = (paxos::ETCD_VERSION, checked_build::VERSION);
+            let api = paxos::ETCD_VERSION;
+            let own = checked_build::VERSION;
             return print(format!("etcd Version: {api}\nThis is paxos-etcd, which serves that API.\npaxos {own}\n"));
         }
         Err(why) => {
@@ -69,7 +70,9 @@ fn main() -> ExitCode {
 
 /// Sends the log where `--log-outputs` says.
 fn start_output(flags: &mut Flags) -> io::Result<()> {
-    let (mut files, mut has_stdout, mut has_stderr) = (Vec::new(), false, false);
+    let mut files = Vec::new();
+    let mut has_stdout = false;
+    let mut has_stderr = false;
     for target in flags.list("log-outputs") {
         match &*target {
             "stdout" | "/dev/stdout" => has_stdout = true,

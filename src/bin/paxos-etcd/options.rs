@@ -46,8 +46,8 @@ fn kept(flags: &Flags) -> Result<Option<Kept>, String> {
 
 /// Sets the options that are the same for all nodes. Returns the quota, if one was given.
 fn tune(flags: &Flags, config: &mut Options) -> Result<Option<u64>, String> {
-    let (heartbeat, election) =
-        (flags.time("heartbeat-interval", MILLISECONDS)?, flags.time("election-timeout", MILLISECONDS)?);
+    let heartbeat = flags.time("heartbeat-interval", MILLISECONDS)?;
+    let election = flags.time("election-timeout", MILLISECONDS)?;
     if heartbeat == 0 || election > 50_000 || election / 5 < heartbeat {
         return Err("--election-timeout must be at least 5 times --heartbeat-interval, and at most 50000 ms".into());
     }
@@ -179,13 +179,16 @@ pub(crate) struct Translation<'a> {
 impl<'a> Translation<'a> {
     /// Reads all flags but those of TLS.
     pub(crate) fn read(flags: &'a Flags, memory: Gauge) -> Result<Translation<'a>, String> {
-        let (name, mut config) = (flags.text("name"), Options { memory, ..Options::default() });
+        let name = flags.text("name");
+        let mut config = Options { memory, ..Options::default() };
         if name.len() > LABEL_BYTES_MAX {
             return Err(flags.wrong("name", &format!("at most {LABEL_BYTES_MAX} bytes long")));
         }
         let advertises = flags.given("advertise-client-urls").is_some();
         let client_urls = urls::of(flags, if advertises { "advertise-client-urls" } else { "listen-client-urls" })?;
-        let (quota_bytes, kept, ports) = (tune(flags, &mut config)?, kept(flags)?, urls::ports(flags)?);
+        let quota_bytes = tune(flags, &mut config)?;
+        let kept = kept(flags)?;
+        let ports = urls::ports(flags)?;
         config.own_limits = OwnLimits {
             operations: limit(flags, "max-txn-ops", RequestLimits::CEILING.operations)?,
             bytes: limit(flags, "max-request-bytes", RequestLimits::CEILING.bytes)?,
@@ -243,8 +246,10 @@ impl<'a> Translation<'a> {
         has_store: bool,
     ) -> Result<(Options, Seat), String> {
         let Translation { flags, ref client_urls, ref peer_urls, .. } = *self;
-        let (config, mut serving) = (self.config.clone(), self.config.serving.clone());
-        let (name, data) = (flags.text("name"), directory.path.join(BELOW_ETCD));
+        let config = self.config.clone();
+        let mut serving = self.config.serving.clone();
+        let name = flags.text("name");
+        let data = directory.path.join(BELOW_ETCD);
         // Only a first start knows that it has peers, which will check its certificate.
         if let Some((_, rules)) = &mut serving.peer_tls {
             rules.starts_untrusted = bootstrap.others.is_empty() || has_store;
@@ -282,7 +287,8 @@ impl<'a> Translation<'a> {
             let config = config.and_then(|config| config.with_peer_hosts(bootstrap.hosts.clone()));
             (config.map_err(|error| error.to_string())?, Seat::Joins(bootstrap.node, bootstrap.cluster_id))
         } else {
-            let (cluster, nodes) = (bootstrap.cluster.clone(), founders(flags, bootstrap, &own)?);
+            let cluster = bootstrap.cluster.clone();
+            let nodes = founders(flags, bootstrap, &own)?;
             (Options { cluster, nodes, ..config }, Seat::InFile(bootstrap.node as usize))
         };
         let config = Options { serving, ..config };

@@ -78,7 +78,8 @@ fn self_signed(flags: &Flags, (directory, hosts): SelfSigned<'_>) -> Result<[Pat
 /// Copies the self-signed certificates to where etcd has them, and scripts read them.
 pub(crate) fn publish_self_signed(directory: &EtcdDirectory) {
     for side in ["fixtures/client", "fixtures/peer"] {
-        let (from, to) = (directory.member.join(side), directory.path.join(side));
+        let from = directory.member.join(side);
+        let to = directory.path.join(side);
         let publish = || {
             let [certificate, key, ca] = SELF_SIGNED.map(|file| fs::read(from.join(file)));
             files::create_folder(&to)?;

@@ -14,11 +14,14 @@ use paxos_runtime::options::Options;
 
 /// The configuration of the node, and which node it is. A new member first asks its cluster.
 pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> Result<(Options, Seat), String> {
-    let (directory, mut options) = (directory::open(flags)?, Translation::read(flags, memory)?);
-    let (paths, forces) = (Paths::from(directory.clone()), flags.is_set("force-new-cluster"));
+    let directory = directory::open(flags)?;
+    let mut options = Translation::read(flags, memory)?;
+    let paths = Paths::from(directory.clone());
+    let forces = flags.is_set("force-new-cluster");
     let missing_marker = bootstrap_marker::missing(flags)?;
     spare_bootstrap::restore(&paths.store);
-    let (has_store, known) = (has_store(&paths.store), remembered(&paths.store, flags)?);
+    let has_store = has_store(&paths.store);
+    let known = remembered(&paths.store, flags)?;
     if has_store && known.is_none() && directory.seed().file.exists() {
         return Err(format!(
             "{} has files but no store, and a restore is waiting to begin. Move that folder aside, and start again",
@@ -26,7 +29,9 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
         ));
     }
     let old = known.clone().unwrap_or_default();
-    let (config, founders, uses_seed) = (options.config(), old.founders.len(), old.snapshot.is_some());
+    let config = options.config();
+    let founders = old.founders.len();
+    let uses_seed = old.snapshot.is_some();
     let settings = Settings { jump: config.serving.revision_jump, config, founders, uses_seed };
     let mut found = inspect(Request::Start { forces }, paths, &settings)?;
     let plan = found.plan()?;
@@ -37,7 +42,9 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
     let trial = (signs_itself && may_refuse).then(|| tempfile::tempdir().ok()).flatten();
     options.secure(trial.as_ref().map_or(&directory.member, |it| it.path()))?;
 
-    let (mut new, mut left_out, mut seed_bytes) = (None, Vec::new(), 0);
+    let mut new = None;
+    let mut left_out = Vec::new();
+    let mut seed_bytes = 0;
     let bootstrap = match (plan.result, known) {
         (Outcome::Unchanged, Some(known)) => {
             if found.old.is_some() {

@@ -86,7 +86,8 @@ pub(crate) fn of(flags: &Flags, name: &str) -> Result<Vec<Url>, String> {
 /// Where the node listens.
 pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
     let mut ports = Vec::new();
-    let (is_shared, gateway) = (flags.given("listen-client-http-urls").is_none(), flags.is_set("enable-grpc-gateway"));
+    let is_shared = flags.given("listen-client-http-urls").is_none();
+    let gateway = flags.is_set("enable-grpc-gateway");
     let allows_no_host = flags.is_blank("host-whitelist");
     if allows_no_host {
         tracing::warn!("--host-whitelist is empty, so URLs with http:// serve keys only by gRPC");

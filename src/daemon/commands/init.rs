@@ -37,7 +37,8 @@ pub fn unfence(from: &Path) -> Result<(), String> {
         return Err(in_data("this directory holds no store, so nothing in it is fenced".into()));
     }
     let identity = identity_in(&data).map_err(|error| in_data(error.to_string()))?;
-    let (node, cluster) = (identity.node, identity.cluster);
+    let node = identity.node;
+    let cluster = identity.cluster;
     if unfence_in(&data).map_err(in_data)? {
         print_line(format_args!("node {node} of cluster {cluster:?} is ready to start"));
     } else {

@@ -117,7 +117,9 @@ impl Recovery {
         else {
             return Err("the new cluster has no settings".into());
         };
-        let (name, cluster_id, node) = (name.clone(), members.cluster_id, old.identity.node);
+        let name = name.clone();
+        let cluster_id = members.cluster_id;
+        let node = old.identity.node;
         let all =
             members.registered.iter().map(|(id, it)| (usize::from(*id) as u64, [it.rpc.clone(), it.http.clone()]));
         let others: Vec<(u64, Addresses)> = all.filter(|(other, _)| *other != node).collect();
@@ -156,7 +158,9 @@ impl Recovery {
 
 /// Prints what the survivor has, and what a recovery from it loses.
 fn describe(old: &OldStore, found: &Found) -> Result<(), String> {
-    let (node, cluster, stored) = (old.identity.node, &old.identity.cluster, &old.stored);
+    let node = old.identity.node;
+    let cluster = &old.identity.cluster;
+    let stored = &old.stored;
     print_line(format_args!(
         "node {node} of cluster {cluster:?} has everything that was decided in the first {} slots, and {} {} that it voted for and \
              does not know to be decided",

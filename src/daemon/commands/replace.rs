@@ -54,7 +54,8 @@ pub fn replace(
     let own = config.node(seat.index()).map_err(|error| {
         format!("{error}. If node {index} has joined later, name its data directory in place of the file")
     })?;
-    let (data, field) = (&own.data, config.field(seat.index(), "data"));
+    let data = &own.data;
+    let field = config.field(seat.index(), "data");
     let in_file = match has_joined {
         true => Err(format!("node {index} knows no member {peer}")),
         false => config.node(peer).map(drop).map_err(|error| error.to_string()),

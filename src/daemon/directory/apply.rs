@@ -119,11 +119,14 @@ impl Operation<'_> {
                     Some(new) => (new.state.snapshot.machine.present_bytes(), self.discarded_bytes()),
                     None => (self.inputs.seed_bytes, self.etcd().1.freed_bytes(self.etcd().0)),
                 };
-                let (needed, free) = (space_for(bytes), free_bytes(existing(self.folder())).saturating_add(freed));
+                let needed = space_for(bytes);
+                let free = free_bytes(existing(self.folder())).saturating_add(freed);
                 if needed >= free {
                     let most = self.inputs.new.as_ref().map(|_| space_for(3 * bytes).div_ceil(1 << 20));
                     let most = most.map(|mib| format!(". It may need up to {mib} MiB")).unwrap_or_default();
-                    let (needed, folder, free) = (needed.div_ceil(1 << 20), self.folder().display(), free >> 20);
+                    let needed = needed.div_ceil(1 << 20);
+                    let folder = self.folder().display();
+                    let free = free >> 20;
                     return Err(format!(
                         "nothing was changed: the new store needs more than {needed} MiB, and the file system of {folder} has \
                          {free} MiB of free space{most}"
@@ -210,7 +213,8 @@ impl Operation<'_> {
     }
 
     fn set_new_aside(&self) -> io::Result<()> {
-        let (new, aside) = (&self.found.paths.new, files::unused_name(self.folder(), ABANDONED));
+        let new = &self.found.paths.new;
+        let aside = files::unused_name(self.folder(), ABANDONED);
         if self.found.paths.etcd.is_some() {
             files::rename(new, &aside)?;
         } else {
@@ -226,7 +230,8 @@ impl Operation<'_> {
     }
 
     fn begin_new(&mut self) -> Result<(), Box<dyn Error>> {
-        let (data, new) = (&self.found.paths.new, self.inputs.new.as_mut().expect("the plan is a recovery"));
+        let data = &self.found.paths.new;
+        let new = self.inputs.new.as_mut().expect("the plan is a recovery");
         new.config.limit_store(1)?;
         let store = DiskStore::of_machine(data, &new.name, new.node, new.config.store_max_mib << 20)?;
         self.building.insert(store).load()?;

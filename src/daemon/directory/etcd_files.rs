@@ -133,7 +133,8 @@ impl EtcdDirectory {
                 return Err(refuse(format!("{} is not where a member with these flags has files", folder.display())));
             }
         }
-        let (snap, db) = (member.join("snap"), member.join("snap/db"));
+        let snap = member.join("snap");
+        let db = member.join("snap/db");
         let is_blocked = snap.is_file() || placeholders::is_placeholder(&db);
         let without_data = if is_blocked { EtcdFiles::Blocked } else { EtcdFiles::Absent };
         if has_store {
@@ -211,7 +212,8 @@ mod tests {
     #[test]
     fn a_wal_on_another_file_system_frees_no_space_for_the_store() {
         let wal = tempfile::tempdir().unwrap();
-        let (wal, db) = (wal.path(), wal.path().join("0.wal"));
+        let wal = wal.path();
+        let db = wal.join("0.wal");
         fs::write(&db, [1; 8192]).unwrap();
         let _lock = File::open(&db).unwrap();
         let data = EtcdData { cluster: RestoredCluster::default(), db, origin: Origin::Restore, _lock };

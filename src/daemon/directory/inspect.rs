@@ -108,17 +108,21 @@ pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Fo
 }
 
 fn new_store(paths: &Paths, has_store: bool, settings: &Settings) -> Result<(NewStore, Option<Built>), String> {
-    let (new, is_forced) = (&paths.new, paths.etcd.is_some());
+    let new = &paths.new;
+    let is_forced = paths.etcd.is_some();
     if !new.exists() || !is_forced && is_free_for_store(new) {
         return Ok((NewStore::Absent, None));
     }
-    let (disk, origin) = (PredecessorFile::open(new).get().disks().first().copied(), Origin::read(new));
-    let (used, unfinished) = (Ok((NewStore::Used { from: disk }, None)), Ok((NewStore::Unfinished, None)));
+    let disk = PredecessorFile::open(new).get().disks().first().copied();
+    let origin = Origin::read(new);
+    let used = Ok((NewStore::Used { from: disk }, None));
+    let unfinished = Ok((NewStore::Unfinished, None));
     // `--force-new-cluster` writes this file last.
     if is_forced && !new.join(BOOTSTRAP_FILE).exists() {
         return unfinished;
     }
-    let (has_run, has_source) = (has_run_in(new) != Ok(false), origin.as_ref().is_some_and(|it| it.source.is_some()));
+    let has_run = has_run_in(new) != Ok(false);
+    let has_source = origin.as_ref().is_some_and(|it| it.source.is_some());
     // Beside a store, it matters only that there is data.
     if is_forced && has_store || is_in_use(new) || has_run && !has_source {
         return used;

@@ -14,7 +14,8 @@ impl Found {
     }
 
     fn explain(&self, refusal: Refusal) -> String {
-        let (store, new) = (self.paths.store.display(), self.paths.new.display());
+        let store = self.paths.store.display();
+        let new = self.paths.new.display();
         match refusal {
             Refusal::InUse => OpenError::InUse(self.paths.store.clone()).to_string(),
             Refusal::NoData => format!("{store} has no data to make a new cluster of: use a member that has served"),

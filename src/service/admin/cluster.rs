@@ -59,7 +59,8 @@ impl Cluster {
     }
 
     fn with_file(&self, in_log: Option<Arc<Settings>>, store: &Mvcc) -> ClusterSettings {
-        let (in_force, file) = (self.gate.settings(in_log), self.node.deployment.file.clone());
+        let in_force = self.gate.settings(in_log);
+        let file = self.node.deployment.file.clone();
         ClusterSettings {
             node: self.node.about.node,
             level: in_force.level,

@@ -285,7 +285,8 @@ impl Cluster {
 
     /// Waits until the latest change is complete. Returns this node if it was removed as `desired`.
     async fn until_complete(&self, context: &Context<'_>, desired: &Desired) -> Result<Option<Id>, Error> {
-        let (mut changes, mut status) = (self.node.common().clone(), self.node.status().clone());
+        let mut changes = self.node.common().clone();
+        let mut status = self.node.status().clone();
         let complete = async {
             tokio::select! {
                 _ = changes.wait_for(|common| common.is_complete) => {}
@@ -399,7 +400,9 @@ impl Cluster {
     /// The command that starts a new node. `None` once it has registered its store, and so runs.
     fn command_to_start(&self, node: Id, settings: &Settings) -> Option<String> {
         let registration = settings.registration(node).filter(|registration| registration.store.is_empty())?;
-        let (number, rpc, http) = (usize::from(node) as u64, &registration.rpc, &registration.http);
+        let number = usize::from(node) as u64;
+        let rpc = &registration.rpc;
+        let http = &registration.http;
         let cluster = (&*self.node.about.cluster, settings.cluster_id);
         let option = match &self.node.deployment.tls {
             // A configuration file has the options for TLS.

@@ -46,8 +46,8 @@ impl UserAdmin {
         let root_has_password = state.machine.users().roles().holder(ROOT).is_some_and(|it| it.password.is_some());
         let root_needs_certificate = change == RoleChange::Enforce(true) && !root_has_password;
         drop(state);
-        let (audited, node) =
-            (self.audit.begin(context.caller, "change users", in_words(&change)), &self.node.deployment);
+        let audited = self.audit.begin(context.caller, "change users", in_words(&change));
+        let node = &self.node.deployment;
         // Tools prepare users without TLS, and then restart the member with client certificates.
         let is_open = node.serving.is_auth_open;
         let takes_certificates = node.takes_certificates || is_open;
@@ -88,7 +88,8 @@ impl UserAdmin {
         password: String,
     ) -> Result<AtRevision<Login>, Error> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
-        let (revision, users) = (state.machine.revision(), self.auth.users_of(&state.machine.permissions()));
+        let revision = state.machine.revision();
+        let users = self.auth.users_of(&state.machine.permissions());
         drop(state);
         let holder = users.roles().holder(name);
         let value = if users.user_of(&Caller::Token(hash(&password).into())).is_some_and(|user| *user.name == *name) {

@@ -37,7 +37,8 @@ async fn applied(node: &Node) -> Option<State> {
 
 /// Resolves when the node takes clients. Earlier ones would be refused: see [`Mvcc::check_begun`].
 pub(crate) async fn until_begun(node: &Node) {
-    let (mut status, mut begun) = (node.status().clone(), None);
+    let mut status = node.status().clone();
+    let mut begun = None;
     while node.deployment.serving.seed.is_some() && node.fenced().is_none() && !*node.stop.borrow() {
         if let Some(state) = applied(node).await
             && (state.machine.is_seeded()
@@ -92,7 +93,9 @@ fn send_records(
     parts: &mpsc::Sender<Restore>,
 ) -> Result<(), String> {
     let send = |records| parts.blocking_send(Restore::Records(records)).map_err(|_| "a part was refused".to_owned());
-    let (mut batch, mut bytes, mut deleted) = (Vec::new(), 0, Vec::new());
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    let mut deleted = Vec::new();
     let mut add = |record: Record| {
         bytes += record.size();
         if batch.len() == RESTORE_BATCH_MAX || bytes > bytes_max && !batch.is_empty() {
@@ -115,7 +118,8 @@ fn send_records(
 }
 
 async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<File>) -> Result<(), String> {
-    let (node, caller) = (&cluster.node, Caller::new(Credentials::Founder));
+    let node = &cluster.node;
+    let caller = Caller::new(Credentials::Founder);
     let context = || Context {
         caller: &caller,
         deadline: node.deadline_after(PART_TIME),
@@ -124,7 +128,8 @@ async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<Fil
     };
     let (length, file) = file.and_then(|file| Ok((file.metadata()?.len(), file))).map_err(|error| error.to_string())?;
     let snapshot = spawn_blocking(move || Snapshot::open(file, length)).await.map_err(|error| error.to_string())??;
-    let (beginning, leases) = (snapshot.beginning.clone(), Vec::from_iter(snapshot.leases.clone()));
+    let beginning = snapshot.beginning.clone();
+    let leases = Vec::from_iter(snapshot.leases.clone());
     let write = async |part| match &cluster.store.call(&context(), Request::Restore(part), None).await {
         _ if node.status().borrow().role != "leader" => Err("another node leads, and goes on".to_owned()),
         Ok(returned) if matches!(returned.result, Ok(Response::Conflict(_))) => Err("the store has other keys".into()),
@@ -148,7 +153,8 @@ async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<Fil
             tracing::warn!(%error, name = setting.0, "a setting of the snapshot was not restored");
         }
     }
-    let (users, enforced) = ((beginning.accounts, beginning.roles), beginning.enforced);
+    let users = (beginning.accounts, beginning.roles);
+    let enforced = beginning.enforced;
     backups.end_restore(&context(), users, enforced).await.map_err(|error| error.to_string())?;
     tracing::info!(revision = beginning.revision, "the snapshot is restored");
     Ok(())

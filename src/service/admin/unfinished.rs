@@ -114,7 +114,8 @@ impl Drop for Unfinished {
 impl Change {
     /// Notes the member's URLs. The node loop does that even if this future is dropped.
     async fn label(&mut self, member: Id) {
-        let (own, node) = (&self.cluster.node, usize::from(member) as u64);
+        let own = &self.cluster.node;
+        let node = usize::from(member) as u64;
         let Some(urls) = self.peer_urls.take().filter(|_| own.request_limits().is_some()) else { return };
         let label = Maintenance::Label(vec![Label { node, kind: LabelKind::PeerUrls, text: urls.into() }]);
         // An error would deny the change, which is made. The list then shows the first URL alone.

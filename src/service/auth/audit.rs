@@ -82,7 +82,9 @@ impl Audited {
 impl Drop for Audited {
     fn drop(&mut self) {
         let Audited { this_node, user, from, action, detail, outcome: Some(outcome) } = &*self else { return };
-        let (user, from, detail) = (user.as_deref(), from.map(display), detail.as_str());
+        let user = user.as_deref();
+        let from = from.map(display);
+        let detail = detail.as_str();
         tracing::info!(target: TARGET, this_node, user, from, action, detail, outcome, "audit");
     }
 }
@@ -124,14 +126,16 @@ impl Audit {
     /// Counts and logs a denied request. `request` names its route, without the caller's text.
     pub(crate) fn note_denied(&self, caller: &Caller, request: &str, why: &str) {
         metrics::counter!("paxos_http_denied_total").increment(1);
-        let (this_node, user) = (self.node.about.node, self.name_of(caller));
+        let this_node = self.node.about.node;
+        let user = self.name_of(caller);
         let mut window = self.denials.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_first = window.logged.is_empty();
         let kind = (user.clone(), caller.address.map(|from| from.ip()), request.to_owned());
         let alike = || window.logged.iter().filter(|(other, ..)| other.is_some() == user.is_some());
         let own = alike().filter(|(other, host, _)| (other, host) == (&kind.0, &kind.1)).count();
         if own < OF_CALLER_MAX && alike().count() < DENIALS_MAX && window.logged.insert(kind) {
-            let (user, from) = (user.as_deref(), caller.address.map(display));
+            let user = user.as_deref();
+            let from = caller.address.map(display);
             tracing::warn!(target: TARGET, this_node, user, from, action = request, detail = why, outcome = "denied", "audit");
         } else {
             window.left_out += 1;

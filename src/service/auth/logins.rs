@@ -93,8 +93,9 @@ pub(super) fn is_of_login(token: &str) -> bool {
 fn read<'a>(token: &str, users: &'a Users) -> Option<(&'a Holder, u64, u64)> {
     let mut parts = token.strip_prefix(PREFIX)?.split('.');
     let name = String::from_utf8(URL_SAFE_NO_PAD.decode(parts.next()?).ok()?).ok()?;
-    let (holder, time, number) =
-        (users.roles().holder(&name)?, parts.nth(1)?.parse().ok()?, parts.next()?.parse().ok()?);
+    let holder = users.roles().holder(&name)?;
+    let time = parts.nth(1)?.parse().ok()?;
+    let number = parts.next()?.parse().ok()?;
     // Hashes are compared, so that the time says nothing about the signature.
     (hash(&signed(users, holder, time, number)?) == hash(token)).then_some((holder, time, number))
 }
@@ -138,8 +139,10 @@ impl Logins {
         let Some((holder, time, number)) = token.and_then(|token| read(token, users)) else {
             return;
         };
-        let (slot, key) = (slot_in(node, number), (time, number));
-        let (mut used, now) = (self.used.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let slot = slot_in(node, number);
+        let key = (time, number);
+        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
         let since = |last: &Instant| Some((now - *last).as_millis() as u64);
         let by_wall_clocks = now_ms().saturating_sub(time);
         let age = slot.map_or(by_wall_clocks, |slot| used.ages.age(self.uptime_ms(), slot, by_wall_clocks));

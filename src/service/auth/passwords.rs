@@ -110,7 +110,8 @@ impl Passwords {
                 None => break turn,
             }
         };
-        let (cost, forgiven) = (self.cost, self.forgiven.clone());
+        let cost = self.cost;
+        let forgiven = self.forgiven.clone();
         in_turn(turn, move || {
             let is_right = match own.as_ref().and_then(|hash| hash.reveal().as_text()) {
                 Some(hash) => bcrypt::verify(password, hash).unwrap_or(false),
@@ -119,7 +120,8 @@ impl Passwords {
             };
             // It counts here, since its caller may have hung up.
             if !is_right {
-                let (mut all, now) = (lock(&forgiven), Instant::now());
+                let mut all = lock(&forgiven);
+                let now = Instant::now();
                 all.retain(|_, at| *at > now);
                 *all.entry(guesser).or_insert(now) += GUESS_TIME;
             }

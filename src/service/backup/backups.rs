@@ -141,10 +141,13 @@ impl Backups {
             );
         }
         let audited = self.audit.begin(context.caller, "take backup", format!("the state at slot {}", state.applied));
-        let ((tell, length), (sender, parts)) = (oneshot::channel(), mpsc::channel(2));
-        let (store, settings) = (state.machine.clone(), settings(&state));
+        let (tell, length) = oneshot::channel();
+        let (sender, parts) = mpsc::channel(2);
+        let store = state.machine.clone();
+        let settings = settings(&state);
         spawn_blocking(move || {
-            let (_permit, export) = (permit, Export::of(store, settings)?);
+            let _permit = permit;
+            let export = Export::of(store, settings)?;
             let _ = tell.send(export.bytes());
             // It fails only if nobody takes the parts any more.
             let mut output = BufWriter::with_capacity(PART_BYTES, Sending(sender));
@@ -180,8 +183,9 @@ impl Backups {
         if !source.may_be_unfinished {
             state.machine.check_restored()?;
         }
-        let (cluster, caller, stop) =
-            (self.node.about.cluster.clone(), context.caller.for_store(), self.node.stop.clone());
+        let cluster = self.node.about.cluster.clone();
+        let caller = context.caller.for_store();
+        let stop = self.node.stop.clone();
         let slot = state.applied;
         // Before its first byte, format 1 looks at every key, and format 2 at every lease.
         let begun = spawn_blocking(move || {
@@ -210,7 +214,8 @@ pub fn of_directory(data: &Path) -> Result<(Parts, usize), String> {
     let (identity, stored) = peek_of::<Mvcc>(data).map_err(|error| error.to_string())?;
     let stored = stored.filter(|stored| History::of_stored(stored) != History::Blank);
     let stored = stored.ok_or_else(|| format!("{} has no data", data.display()))?;
-    let (votes, replica) = (stored.accepted.len(), Replica::new(Configuration::of_voters(0), Options::default()));
+    let votes = stored.accepted.len();
+    let replica = Replica::new(Configuration::of_voters(0), Options::default());
     let state = replica.with_votes((identity.node as usize).into(), stored);
     state.machine.check_restored().map_err(|error| error.to_string())?;
     let format = if fits_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Whole };

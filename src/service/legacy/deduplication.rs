@@ -218,7 +218,10 @@ impl Table {
         let mut open: Vec<_> = clients.filter_map(|(id, session)| Some((ticket(session, number)?, *id))).collect();
         open.sort_unstable();
         open.into_iter().find_map(|(ticket, session)| {
-            let (next, below, rows, records) = (FIRST_ROW, FIRST_ROW, BTreeMap::new(), BTreeMap::new());
+            let next = FIRST_ROW;
+            let below = FIRST_ROW;
+            let rows = BTreeMap::new();
+            let records = BTreeMap::new();
             let mut table = Table { number, session, ticket, next, below, rows, records };
             table.read(executor).then_some(table)
         })

@@ -69,7 +69,8 @@ impl Legacy {
         let record = self.auth.published_permissions(context).await?;
         let required = Required::Write(KeyRange::one(write.key.clone()));
         self.auth.authorize_against(context, &required, &record)?;
-        let (users, caller) = (self.auth.users_of(&record), context.caller.for_store());
+        let users = self.auth.users_of(&record);
+        let caller = context.caller.for_store();
         let owner = owner_of(&users, &caller);
         let former_name = match owner {
             Some(_) => Some(name_of(None, key.text)),
@@ -138,7 +139,8 @@ impl HashedKey {
             let why = "another request had the same idempotency key; this one was not carried out";
             return Err(Rejection::IdempotencyKeyReused.because(why));
         }
-        let (key, value) = (write.key.clone(), write.value.clone());
+        let key = write.key.clone();
+        let value = write.value.clone();
         let record = mvcc::Record { key, value, ver: record.ver, ..mvcc::Record::default() };
         Ok(Answered { record, is_conflict: false, repeated: true, revision: None })
     }

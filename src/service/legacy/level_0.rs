@@ -25,7 +25,8 @@ impl Legacy {
     /// Returns true if the cluster is above level 0. Otherwise it tries to raise the level, since a
     /// cluster at level 0 may have nodes that would not enforce permissions.
     pub(crate) async fn leave_level_0(&self) -> Attempt<bool> {
-        let (about, Deployment { versions, file, .. }) = (&self.node.about, &self.node.deployment);
+        let about = &self.node.about;
+        let Deployment { versions, file, .. } = &self.node.deployment;
         // A node that joins a cluster has no members in its file. It learns the level from others.
         if self.node.status().borrow().level > 0 || about.members.is_empty() {
             return Ok(true);

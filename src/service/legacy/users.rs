@@ -77,7 +77,8 @@ impl Legacy {
                     Error::invalid(format!("all users with their permissions may take {VALUE_MAX} bytes")).into()
                 );
             }
-            let (revokes, time_to_spread) = (users.revoke_any_of(&before), self.time_to_spread());
+            let revokes = users.revoke_any_of(&before);
+            let time_to_spread = self.time_to_spread();
             if revokes && !time_to_spread.is_zero() && Instant::now() + time_to_spread > answer_by {
                 return Err(Rejection::TooLittleTime.because(
                     "revoking a token or a permission takes more than a second, and the request has less time left: \

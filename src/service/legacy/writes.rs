@@ -21,7 +21,8 @@ use tokio::time::Instant;
 
 /// `write` without its condition, if a legacy command can express it.
 fn as_put(write: &Write) -> Option<Put> {
-    let (key, val) = (write.key.as_text()?.into(), write.value.as_text()?.into());
+    let key = write.key.as_text()?.into();
+    let val = write.value.as_text()?.into();
     (write.lease == WithLease::None).then_some(Put { key, val, ver: write.ver })
 }
 

@@ -46,13 +46,15 @@ impl Sampler {
         if self.node.status().borrow().role == "leader" {
             self.node.start_barrier(self.node.deadline_after(PROBE_TIMEOUT));
         }
-        let (vitals, about) = (self.node.vitals().clone(), self.node.about.clone());
+        let vitals = self.node.vitals().clone();
+        let about = self.node.about.clone();
         // The samples report a probe that is late.
         let _ = timeout(PROBE_TIMEOUT, spawn_blocking(move || vitals.probe_if_idle(&about.data))).await;
     }
 
     pub(super) fn set_link_gauges(&self, members: impl Iterator<Item = u64>) {
-        let (own, contacts) = (self.node.about.node, self.node.vitals().read().peers);
+        let own = self.node.about.node;
+        let contacts = self.node.vitals().read().peers;
         let mut peers = self.ever_members.lock().unwrap_or_else(PoisonError::into_inner);
         peers.extend(members);
         for peer in peers.iter().filter(|peer| **peer != own) {

@@ -206,7 +206,8 @@ impl Monitor {
         let data = &self.node.about.data;
         let (store_bytes, file_system, revisions, probed) =
             tokio::join!(bytes_on_disk(data), file_system(data), self.revisions(), probe);
-        let (is_loop_late, revisions) = (revisions.is_err(), revisions.ok().flatten());
+        let is_loop_late = revisions.is_err();
+        let revisions = revisions.ok().flatten();
         move || {
             // A statement of its own ends the borrow. A second one would wait behind the node loop,
             // which waits for the first.
@@ -292,7 +293,8 @@ impl Monitor {
     }
 
     fn set_quorum_gauges(&self, replica: &Status, voters: &[u64]) {
-        let (own, peers) = (self.node.about.node, self.node.vitals().read().peers);
+        let own = self.node.about.node;
+        let peers = self.node.vitals().read().peers;
         let is_heard = |voter: &&u64| **voter == own || peers.iter().any(|peer| peer.node == **voter && !peer.silent);
         let tolerated = match replica.leader {
             _ if self.is_excluded() => -1.0,
@@ -426,7 +428,8 @@ async fn file_system(directory: &Path) -> Option<FileSystem> {
     let directory = directory.to_owned();
     ask_disk(&PERMIT, DISK_TIMEOUT, move || {
         let host = paxos_runtime::platform::boot_id()?;
-        let (device, status) = (directory.metadata().ok()?.dev(), rustix::fs::statvfs(&directory).ok()?);
+        let device = directory.metadata().ok()?.dev();
+        let status = rustix::fs::statvfs(&directory).ok()?;
         let id = crc32fast::hash(format!("{host}{device}").as_bytes());
         Some(FileSystem { id, free_bytes: status.f_bavail.saturating_mul(status.f_frsize) })
     })
@@ -460,7 +463,8 @@ mod tests {
     #[tokio::test]
     async fn a_disk_that_hangs_holds_up_one_thread_and_no_request() {
         static PERMIT: Semaphore = Semaphore::const_new(1);
-        let (soon, late) = (Duration::from_millis(20), Duration::from_secs(20));
+        let soon = Duration::from_millis(20);
+        let late = Duration::from_secs(20);
         let (goes_on, hangs) = channel::<()>();
         assert_eq!(ask_disk(&PERMIT, soon, move || hangs.recv().ok()).await, None);
         assert_eq!(ask_disk(&PERMIT, soon, || Some(1)).await, None, "the first question is still open");

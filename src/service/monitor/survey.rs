@@ -51,12 +51,14 @@ impl Monitor {
         // It sends an invalid token, so that those peers don't admit it by its certificate.
         let users = self.auth.local_users().filter(|users| users.are_enforced());
         let token = Some(users.map_or("none".into(), |users| token_of_nodes(users.secret())));
-        let (mut members, mut asked) = (self.node.members.all(), Vec::new());
+        let mut members = self.node.members.all();
+        let mut asked = Vec::new();
         let address = members.remove(&self.node.about.node).map_or("this address".into(), |own| own.store);
         let asker = Asker { tls: self.node.deployment.tls.clone(), token, allowance };
         // A fenced or removed node is nobody to its peers.
         for (node, member) in members.into_iter().filter(|_| !self.is_excluded()) {
-            let (asker, address) = (asker.clone(), member.store.clone());
+            let asker = asker.clone();
+            let address = member.store.clone();
             let status = spawn_blocking(move || diagnosis::ask(|path| questions::ask(&address, path, &asker)));
             asked.push((node, member.store, status));
         }

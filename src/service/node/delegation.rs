@@ -33,7 +33,8 @@ impl Node {
     /// Performs a renewal. It waits for no other write.
     pub(super) async fn renew(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         let late = self.late_time().min(context.deadline.saturating_duration_since(Instant::now()) / 2);
-        let (is_behind, mut has_delegated) = (self.link.handle.is_behind_leader(), false);
+        let is_behind = self.link.handle.is_behind_leader();
+        let mut has_delegated = false;
         let own = async {
             if is_behind {
                 sleep(late).await;

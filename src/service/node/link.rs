@@ -116,8 +116,10 @@ impl MachineHandle for NodeHandle<Mvcc> {
     }
 
     fn maintenance(&self, timers: Timers, config: &Options, number: u64) -> BoxFuture<'static, ()> {
-        let (node, limits, own, labels) =
-            (self.clone(), config.limits(), config.own_limits, config.serving.labels.clone());
+        let node = self.clone();
+        let limits = config.limits();
+        let own = config.own_limits;
+        let labels = config.serving.labels.clone();
         let policy = history::Policy::new(Some(number), config.serving.kept, (config.store_max_mib as u64) << 20);
         Box::pin(async move {
             let declarations = join(quotas::run(&node, number, own), labels::run(node.clone(), number, labels));

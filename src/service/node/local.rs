@@ -102,7 +102,8 @@ impl Default for Deployment {
 impl Deployment {
     /// The deployment of a node that was started with `config`.
     pub(crate) fn of<M: Hosted>(running: &Running<M>, config: &Options, is_exposed: bool) -> Deployment {
-        let (tls, serving) = (config.tls.as_ref(), config.serving.clone());
+        let tls = config.tls.as_ref();
+        let serving = config.serving.clone();
         let takes_certificates = serving.tls.login != CertificateLogin::Off
             && tls.is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some());
         Deployment {
@@ -158,7 +159,8 @@ impl Node {
 
     pub(crate) fn new(link: Link, about: About, deployment: Deployment, stop: watch::Receiver<bool>) -> Node {
         let members = link.handle.members(&about.members);
-        let (turns, (queued, submitted, was_alone, reads)) = (Turns::new(link.handle.memory()), Default::default());
+        let turns = Turns::new(link.handle.memory());
+        let (queued, submitted, was_alone, reads) = Default::default();
         let awaits_seed = deployment.serving.seed.is_some().into();
         Node {
             link,
@@ -223,7 +225,8 @@ impl Node {
 
     /// Whether this node was removed from the cluster, as far as it or its peers know.
     pub(crate) fn is_removed(&self) -> bool {
-        let (handle, Deployment { refused_stores, versions, .. }) = (&self.link.handle, &self.deployment);
+        let handle = &self.link.handle;
+        let Deployment { refused_stores, versions, .. } = &self.deployment;
         handle.is_removed() || (*refused_stores.removed().borrow() && handle.believes_removal(versions))
     }
 

@@ -29,7 +29,8 @@ pub(super) struct Reads {
 impl Reads {
     /// Returns the number and the deadline of a barrier that begins after this call.
     pub(super) fn begin(&mut self) -> (u64, Instant) {
-        let ((number, begun), now) = (self.barriers.begin(), Instant::now());
+        let (number, begun) = self.barriers.begin();
+        let now = Instant::now();
         let deadline = begun.iter().map(|(deadline, _)| *deadline).max().unwrap_or(now);
         self.under_way.send_modify(|all| _ = all.insert(number, (deadline, begun.len())));
         (self.has_task, self.last_begun, self.next) = (false, Some(now), 0);

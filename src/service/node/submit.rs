@@ -136,7 +136,8 @@ impl Node {
     }
 
     async fn write(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
-        let (mut context, bytes) = (context.clone(), Mvcc::size(&command));
+        let mut context = context.clone();
+        let bytes = Mvcc::size(&command);
         let _turn = match self.turns.try_for_write(self.timeouts(), bytes) {
             Some(turn) => turn,
             None => Box::pin(self.wait_for_turn(&mut context, bytes)).await?,
@@ -166,7 +167,8 @@ impl Node {
                 .flatten()
                 .ok_or_else(Error::overloaded);
         };
-        let (_queued, since) = (self.vitals().write_queues.enter(bytes), Instant::now());
+        let _queued = self.vitals().write_queues.enter(bytes);
+        let since = Instant::now();
         let turn = self.while_advancing(context, pin!(turn)).await.flatten();
         sliding.waited += since.elapsed();
         context.waiter = Waiter::Persistent(sliding);
@@ -242,7 +244,8 @@ impl Node {
         };
         let done = self.act(deadline, Some((OperationId { session, sequence: 1 }, 1)), act).await;
         // The answer does not wait for this. If it fails, the session expires as an unused one.
-        let (node, deadline) = (self.clone(), self.deadline_after(OWN_TIMEOUT));
+        let node = self.clone();
+        let deadline = self.deadline_after(OWN_TIMEOUT);
         tokio::spawn(async move { node.act(deadline, None, Act::ExpireSession(session)).await });
         done
     }

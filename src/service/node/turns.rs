@@ -98,7 +98,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_loop_takes_a_read_and_lets_a_write_wait_for_a_third_of_its_time() {
-        let (turns, start, seconds) = (Turns::new(Gauge::default()), Instant::now(), Duration::from_secs);
+        let turns = Turns::new(Gauge::default());
+        let start = Instant::now();
+        let seconds = Duration::from_secs;
         let all = turns.requests.try_acquire_many(ALL_TURNS as u32).unwrap();
         assert!(turns.for_read(Timeouts::default(), start + seconds(900)).await.is_ok());
         let mut write = turns.for_write(Timeouts::default(), 1).boxed();

@@ -141,7 +141,8 @@ impl Caller {
             }
             (Err(error), _) => return Err(error.into()),
         };
-        let (name, permissions) = (name.into(), permissions.to_vec());
+        let name = name.into();
+        let permissions = permissions.to_vec();
         let identity = Arc::new(Identity { caller, name, permissions, users: users.clone() });
         if self.has_token() {
             let _ = self.cached.set(identity.clone());

@@ -165,7 +165,8 @@ impl Store {
         self.gate.require_revisions(context).await?;
         self.gate.check_limits(context, |limits| read.validate_within(limits)).await?;
         let state = self.node.confirmed_state(context, consistency).await?;
-        let (slot, caller) = (state.applied, self.auth.caller_in(context, &state));
+        let slot = state.applied;
+        let caller = self.auth.caller_in(context, &state);
         if matches!(read, Read::Range(_) | Read::Txn(_))
             && let Some(returned) = state.machine.read_few(&caller, &read, FEW_VISITS)
         {

@@ -23,7 +23,8 @@ impl Paged for Keys {
 
     fn next_page(&mut self) -> Option<Vec<Bytes>> {
         let mut limit = Some(std::mem::take(&mut self.limit)).filter(|limit| *limit > 0)?;
-        let (rest, mut page) = (self.rest.clone(), Vec::new());
+        let rest = self.rest.clone();
+        let mut page = Vec::new();
         for (visited, record) in self.state.machine.records(&rest).enumerate() {
             if limit == 0 || visited == PAGE_VISITS {
                 (self.rest.key, self.limit) = (record.key, limit);

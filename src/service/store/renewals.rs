@@ -96,8 +96,12 @@ mod tests {
     /// For 10 s, a renewal begins every `gap_ms` unless all `clients` wait. Returns the number of
     /// renewals, the number of syncs, and the longest wait in milliseconds.
     fn run(gap_ms: u64, clients: usize, leases: i64) -> (i64, u32, u64) {
-        let (renewals, start, mut waiting) = (Renewals::default(), Instant::now(), Vec::new());
-        let (mut count, mut syncs, mut longest) = (0, 0, 0);
+        let renewals = Renewals::default();
+        let start = Instant::now();
+        let mut waiting = Vec::new();
+        let mut count = 0;
+        let mut syncs = 0;
+        let mut longest = 0;
         for ms in 0..10_000 {
             let now = start + Duration::from_millis(ms);
             renewals.lock().release_if_due(now);

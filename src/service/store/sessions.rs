@@ -12,8 +12,8 @@ impl Store {
     /// Opens a session. While permissions are enforced, nobody but the caller can use it. The
     /// session of a prepared user stays valid when enforcement begins.
     pub(crate) async fn open_session(&self, context: &Context<'_>) -> Result<SessionName, Error> {
-        let (users, caller) =
-            (self.auth.authorize_by_quorum(context, &Required::WriteAny).await?, context.caller.for_store());
+        let users = self.auth.authorize_by_quorum(context, &Required::WriteAny).await?;
+        let caller = context.caller.for_store();
         let cluster_id = match self.gate.cluster_id() {
             // This node may not have published the first entry of its cluster yet.
             None => cluster_id_in(&self.node.confirmed_state(context, Consistency::Linearizable).await?),

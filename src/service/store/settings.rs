@@ -46,7 +46,8 @@ impl Store {
             let mib = between(HISTORY_MIB, *mib, store.ceiling().map_or(1, |_| 0), HISTORY_MIB_MAX)?;
             return Ok(Some(Request::SetHistory(if mib == 0 { BY_AGE } else { mib << 20 })));
         }
-        let (present, most) = (require_request_limits(store, names)?, RequestLimits::CEILING);
+        let present = require_request_limits(store, names)?;
+        let most = RequestLimits::CEILING;
         let new = |name, value: Option<u64>, present: usize, most: usize| {
             value.map_or(Ok(present), |value| between(name, value, 1, most as u64).map(|value| value as usize))
         };

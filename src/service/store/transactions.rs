@@ -29,7 +29,9 @@ impl Store {
             let asked = shows_records.then(|| txn.clone());
             let returned = self.call(context, Request::Txn(txn), idempotency_key).await?;
             if let (Ok(Response::Abridged(response)), Some(txn)) = (&returned.result, asked) {
-                let (revision, repeated, value) = (returned.revision, returned.repeated, response.clone());
+                let revision = returned.revision;
+                let repeated = returned.repeated;
+                let value = response.clone();
                 return Box::pin(self.expand(context, txn, AtRevision { revision, repeated, value })).await;
             }
             (returned, Stored::default())

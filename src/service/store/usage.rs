@@ -58,9 +58,11 @@ impl Usage {
 
 /// Keys come in order, so a part is complete when the next one begins.
 fn usage(store: &Mvcc, prefix: &[u8]) -> Usage {
-    let (mut usage, keys) = (Usage::default(), KeyRange::prefix(prefix));
+    let mut usage = Usage::default();
+    let keys = KeyRange::prefix(prefix);
     for record in store.records(&keys) {
-        let (rest, bytes) = (&record.key[prefix.len()..], (record.key.len() + record.value.len()) as u64);
+        let rest = &record.key[prefix.len()..];
+        let bytes = (record.key.len() + record.value.len()) as u64;
         let folder = rest.iter().take(NAME_BYTES_MAX).position(|byte| *byte == b'/').map(|slash| slash + 1);
         let cut = folder.or((rest.len() >= NAME_BYTES_MAX).then_some(NAME_BYTES_MAX));
         let name = &record.key[..prefix.len() + cut.unwrap_or(rest.len())];

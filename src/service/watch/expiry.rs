@@ -24,8 +24,11 @@ const DEFAULT_AGE: Duration = Duration::from_secs(300);
 
 /// The newest expiring revision. `aging` is one that is at most halfway to its age limit.
 fn estimate(node: &Node, state: &State, aging: Revision) -> Revision {
-    let (store, kept) = (&state.machine, node.deployment.serving.kept);
-    let (bytes, present, (usage, room)) = (store.history_bytes(), store.revision(), node.vitals().space());
+    let store = &state.machine;
+    let kept = node.deployment.serving.kept;
+    let bytes = store.history_bytes();
+    let present = store.revision();
+    let (usage, room) = node.vitals().space();
     let is_by_default = kept.is_none() && store.history_bytes_max() == BY_AGE;
     let lacks_space = room.is_some_and(|room| room.is_tight) || is_by_default && bytes > usage.limit / 6;
     if bytes > 0 && (lacks_space || node.memory().pressure() >= Pressure::Short) {
@@ -52,7 +55,8 @@ pub(super) async fn announce(node: Arc<Node>, expiring: watch::Sender<Revision>)
     }
     let age =
         if let Some(Kept::Time(ms)) = node.deployment.serving.kept { Duration::from_millis(ms) } else { DEFAULT_AGE };
-    let (mut aging, mut sample) = (0, (Instant::now(), 0));
+    let mut aging = 0;
+    let mut sample = (Instant::now(), 0);
     loop {
         let begun = Instant::now();
         if expiring.receiver_count() > 0

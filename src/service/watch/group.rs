@@ -131,7 +131,9 @@ impl WatchGroup {
     /// returns the progress of the stream, if it has any.
     pub(crate) fn poll_all(&mut self) -> (Vec<Polled>, Option<Revision>) {
         let resumed = self.watches.streams.resume_all(self.watchers.values_mut());
-        let (mut news, mut events, mut progress) = (Vec::new(), 0, Vec::new());
+        let mut news = Vec::new();
+        let mut events = 0;
+        let mut progress = Vec::new();
         for ((number, watcher), poll) in self.watchers.iter_mut().zip(resumed) {
             if events >= EVENTS_MAX {
                 self.notifier.notify(*number);

@@ -123,7 +123,8 @@ impl KeyWatches {
 
     /// Sends the entries that differ from `before`, and those of keys that were added since.
     fn notify(&self, executor: &Executor<Mvcc>, before: Option<&Mvcc>) {
-        let (machine, applied) = (&executor.machine, executor.applied);
+        let machine = &executor.machine;
+        let applied = executor.applied;
         let changes = before.into_iter().flat_map(|before| machine.changes(before));
         let changes: Vec<(ItemKey, Option<Item>)> = changes.take(CHANGES_MAX).collect();
         let mut registry = self.registry();

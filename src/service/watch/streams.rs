@@ -349,7 +349,8 @@ mod tests {
 
     #[test]
     fn a_change_notifies_only_its_watchers() {
-        let (streams, empty) = (Streams::default(), after(&[]));
+        let streams = Streams::default();
+        let empty = after(&[]);
         let [(a, notifier_a), (b, notifier_b)] = ["a", "b"].map(|key| {
             let notifier = Arc::<Notifier>::default();
             let number = streams.add(empty.clone(), notifier.clone());

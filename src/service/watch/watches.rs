@@ -139,14 +139,16 @@ impl Watches {
         (keys, start): (KeyRange, Revision),
         of_group: Option<Arc<Notifier>>,
     ) -> Result<AtRevision<Watcher>, Error> {
-        let (revision, cursor) = (state.machine.revision(), state.machine.watch(keys, start));
+        let revision = state.machine.revision();
+        let cursor = state.machine.watch(keys, start);
         // A watch that would end at its first poll is refused.
         match state.machine.poll_page(&context.caller.for_store(), &cursor, (0, 0)) {
             Err(mvcc::Error::Compacted(_)) if of_group.is_some() => {}
             polled => drop(polled?),
         }
         let connection = of_group.is_none().then(|| self.keep_connection()).transpose()?;
-        let (source, caller) = ((self.streams.clone(), self.node.stop.clone()), context.caller.clone());
+        let source = (self.streams.clone(), self.node.stop.clone());
+        let caller = context.caller.clone();
         let watcher = Watcher::new(source, (state, cursor), caller, of_group.unwrap_or_default(), connection);
         Ok(AtRevision { revision, repeated: false, value: watcher })
     }

@@ -136,7 +136,8 @@ impl Mover<'_> {
 
     /// In a move, a new node nearly always hears the leader before its own election timeout.
     fn join_alone(&mut self) -> Result<(), String> {
-        let (members, old) = (self.members(), self.third());
+        let members = self.members();
+        let old = self.third();
         let command = self.add(old, old + 1)?;
         members.iter().for_each(|node| suspend(self.child(*node)));
         // A read waits for a leader, and for longer than an election takes.
@@ -184,7 +185,8 @@ impl Mover<'_> {
 
     /// Starts `node` again on the directory that was put aside, and deletes its present one.
     fn swap_disk(&mut self, node: usize) -> Result<(), String> {
-        let (arguments, data) = (self.kill(node)?, self.data(node));
+        let arguments = self.kill(node)?;
+        let data = self.data(node);
         fs::remove_dir_all(&data).and_then(|()| fs::rename(data.with_extension("aside"), &data)).map_err(told)?;
         self.start(node, arguments)
     }
@@ -217,7 +219,8 @@ impl Mover<'_> {
 
     fn start_copy(&mut self, is_running: bool) -> Result<(), String> {
         // The copy has the last addresses, which no member ever gets.
-        let (node, copy) = (self.any_member(), self.load.stores.len() - 1);
+        let node = self.any_member();
+        let copy = self.load.stores.len() - 1;
         let data = self.data(copy);
         if is_running {
             suspend(self.child(node));
@@ -227,7 +230,8 @@ impl Mover<'_> {
             self.copy_stopped(node, &data)?;
         }
         let ip = self.load.stores[0].ip();
-        let ((rpc, http), (new_rpc, new_http)) = (addresses(node, ip), addresses(copy, ip));
+        let (rpc, http) = addresses(node, ip);
+        let (new_rpc, new_http) = addresses(copy, ip);
         let moved = |text: &str| {
             let text = text.replace(&format!("data{node}"), &format!("data{copy}"));
             text.replace(&rpc.to_string(), &new_rpc.to_string()).replace(&http.to_string(), &new_http.to_string())
@@ -245,7 +249,8 @@ impl Mover<'_> {
 
     fn restore_old_copy(&mut self) -> Result<(), String> {
         let node = self.any_member();
-        let (data, old) = (self.data(node), self.data(node).with_extension("old"));
+        let data = self.data(node);
+        let old = self.data(node).with_extension("old");
         self.copy_stopped(node, &old)?;
         self.await_operations(self.load.operations() + OPERATIONS_MIN / 4)?;
         let arguments = self.kill(node)?;
@@ -257,7 +262,8 @@ impl Mover<'_> {
     }
 
     fn remove_beside_silent(&mut self) -> Result<(), String> {
-        let (members, first) = (self.members(), self.random.below(COUNT as u64) as usize);
+        let members = self.members();
+        let first = self.random.below(COUNT as u64) as usize;
         let [silent, asked, healthy] = [0, 1, 2].map(|place| members[(first + place) % COUNT]);
         suspend(self.child(silent));
         let path = format!("/members/{healthy}");

@@ -155,7 +155,10 @@ pub(crate) fn entry(body: &Value) -> Option<Entry> {
 
 /// Asks `node` for a backup. Returns `None` if it does not arrive whole.
 pub(crate) fn backup(load: &Load, sender: &Sender, node: usize, ms: u64) -> Option<Cut> {
-    let (begin, mut head, mut end, mut entries) = (load.now(), None, None, BTreeMap::new());
+    let begin = load.now();
+    let mut head = None;
+    let mut end = None;
+    let mut entries = BTreeMap::new();
     let whole = sender.lines(load.stores[node], "/backup", ms, |line| {
         let Ok(line) = serde_json::from_str::<Value>(line) else { return };
         if let Some(checksum) = line["checksum"].as_str() {
@@ -193,7 +196,8 @@ struct Client<'a> {
 impl Client<'_> {
     fn run(mut self) -> History {
         while !self.load.stop.load(Ordering::Relaxed) {
-            let (counted, versioned) = (self.random.below(COUNTED), self.random.below(VERSIONED));
+            let counted = self.random.below(COUNTED);
+            let versioned = self.random.below(VERSIONED);
             let asks = if self.eager.is_some() && self.random.percent(80) { 750 } else { self.random.below(1000) };
             let recorded = self.history.operations();
             match asks {
@@ -238,13 +242,11 @@ impl Client<'_> {
         // Mostly the next version. Sometimes a higher one, or one that is already taken.
         let ver = versioned.then(|| (known + *self.random.pick(&[1, 1, 1, 1, 2, 3, 0])).max(1));
         let text = text(val, &mut self.random);
-        let (path, body) = (
-            format!("/kvstore/{key}"),
-            match ver {
-                Some(ver) => json!({"val": text, "ver": ver}),
-                None => json!({"val": text}),
-            },
-        );
+        let path = format!("/kvstore/{key}");
+        let body = match ver {
+            Some(ver) => json!({"val": text, "ver": ver}),
+            None => json!({"val": text}),
+        };
         let begin = self.load.now();
         let (node, outcome) = self.send_write("PUT", &path, &body.to_string());
         let outcome = match outcome {
@@ -322,7 +324,8 @@ impl Client<'_> {
         let mut refused = Err(());
         let mut hasty = !headers.is_empty() && self.random.percent(15);
         loop {
-            let (node, ms) = (self.node(), self.ms());
+            let node = self.node();
+            let ms = self.ms();
             let to = self.load.stores[node];
             // For some writes in a session, the first attempt gets a very short timeout. If it
             // expires, the client retries the write, usually at another node.
@@ -359,7 +362,8 @@ impl Client<'_> {
     /// The next sequence number in the session of this client. Opens a session if there is none.
     fn in_session(&mut self) -> Option<(String, u64)> {
         if self.session.is_none() || self.random.percent(2) {
-            let (node, ms) = (self.node(), self.ms());
+            let node = self.node();
+            let ms = self.ms();
             let Attempt::Answer(200, body) =
                 self.sender.send(self.load.stores[node], ("POST", "/session", ""), &[], ms)
             else {
@@ -373,7 +377,9 @@ impl Client<'_> {
     }
 
     fn read(&mut self, local: bool) {
-        let (mut node, ms, key) = (self.node(), self.ms(), self.key());
+        let mut node = self.node();
+        let ms = self.ms();
+        let key = self.key();
         if local && let Some((away, left)) = self.eager {
             node = away;
             self.eager = (left > 1).then_some((away, left - 1));
@@ -397,7 +403,9 @@ impl Client<'_> {
     }
 
     fn list(&mut self) {
-        let (node, ms, prefix) = (self.node(), self.ms(), *self.random.pick(&LISTED));
+        let node = self.node();
+        let ms = self.ms();
+        let prefix = *self.random.pick(&LISTED);
         let begin = self.load.now();
         if let Some(body) = self.sender.get(self.load.stores[node], &format!("/kvstore/?prefix={prefix}"), ms) {
             let keys: Option<Vec<String>> = serde_json::from_value(body).ok();
@@ -409,7 +417,8 @@ impl Client<'_> {
     }
 
     fn backup(&mut self) {
-        let (node, ms) = (self.node(), self.ms());
+        let node = self.node();
+        let ms = self.ms();
         let cut = backup(self.load, &self.sender, node, ms);
         self.history.cuts.extend(cut);
     }

@@ -33,7 +33,8 @@ fn until<T>(what: &str, nodes: &mut Nodes<'_>, mut attempt: impl FnMut() -> Opti
 /// Sends a write to each node in turn, and fails if a node does not acknowledge one in time.
 /// Returns the total duration in microseconds.
 pub(crate) fn progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String> {
-    let (sender, begin) = (load.sender(), load.now());
+    let sender = load.sender();
+    let begin = load.now();
     for node in 0..nodes.count() {
         let write = ("PUT", "/kvstore/filling-progress", r#"{"val": "x"}"#);
         until(&format!("node {node} does no write"), nodes, || {
@@ -74,7 +75,8 @@ pub(crate) fn replay(nodes: &mut Nodes<'_>, check: &Path) -> Result<String, Stri
 pub(crate) fn replay_in(traces: &Path, check: &Path) -> Result<String, String> {
     let output = Command::new(check).arg("replay").arg(traces).output();
     let output = output.map_err(|error| format!("{}: {error}", check.display()))?;
-    let (said, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let said = String::from_utf8_lossy(&output.stdout);
+    let error = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() {
         return Err(format!("{said}{error}"));
     }
@@ -102,7 +104,8 @@ pub(crate) fn logs(nodes: &Nodes<'_>, logcat: &Path) -> Result<u64, String> {
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             // A line reads "slot: state: entry".
             let mut parts = line.splitn(3, ": ");
-            let (slot, entry) = (parts.next().and_then(|slot| slot.parse().ok()), parts.nth(1));
+            let slot = parts.next().and_then(|slot| slot.parse().ok());
+            let entry = parts.nth(1);
             let (Some(slot), Some(entry)) = (slot, entry) else { return Err(format!("logcat says {line:.200}")) };
             if slot >= decided {
                 continue;

@@ -142,7 +142,8 @@ impl<'a> Inflictor<'a> {
 
     /// Asks node `asked` to change the role of `node`. Returns whether the log says so now.
     fn set_role(&self, asked: usize, node: usize, role: &str) -> bool {
-        let (path, body) = (format!("/members/{node}"), format!("{{\"role\": \"{role}\"}}"));
+        let path = format!("/members/{node}");
+        let body = format!("{{\"role\": \"{role}\"}}");
         matches!(self.sender.send(self.load.stores[asked], ("PUT", &path, &body), &[], 1000), Attempt::Answer(200, _))
     }
 
@@ -283,7 +284,8 @@ impl<'a> Inflictor<'a> {
         // The place of a node, counted from the leader.
         let place = |node: usize| (node + count - leader) % count;
         let up = |from: usize, to: usize| {
-            let (a, b) = (place(from), place(to));
+            let a = place(from);
+            let b = place(to);
             match shape {
                 Shape::LeaderInMinority => (a < minority) == (b < minority),
                 Shape::OthersInMinority => (a < count - minority) == (b < count - minority),
@@ -325,7 +327,8 @@ impl<'a> Inflictor<'a> {
 
     /// Waits until clients complete no more operations, but no longer than [`BEHIND`].
     fn await_blocked_clients(&self) {
-        let (end, mut before) = (Instant::now() + BEHIND, None);
+        let end = Instant::now() + BEHIND;
+        let mut before = None;
         while Instant::now() < end && before != Some(self.load.operations()) {
             before = Some(self.load.operations());
             std::thread::park_timeout(Duration::from_millis(30));

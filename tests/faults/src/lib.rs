@@ -131,7 +131,8 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     if settings.seed.is_multiple_of(4) {
         transports.fill("tcp");
         let file = |name: &str| directory.join("tls").join(name);
-        let (certificate, key) = (file("node{node}.pem"), file("node{node}.key"));
+        let certificate = file("node{node}.pem");
+        let key = file("node{node}.key");
         let tls = json!({"certificate": certificate, "key": key, "ca": file("ca.pem"), "clients": "off"});
         fields.push(("tls", tls));
     }
@@ -152,7 +153,8 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     }
     // Half of the runs have users.
     if settings.seed % 2 == 1 {
-        let (config, end) = (directory.join("config.json"), Instant::now() + BEGINNING);
+        let config = directory.join("config.json");
+        let end = Instant::now() + BEGINNING;
         load.token = Some(revisions::enforce(&settings.node, &config, &load.stores, end)?);
     }
     let steps = schedule::schedule(
@@ -224,7 +226,8 @@ fn inflict_all(settings: &Settings, steps: &[schedule::Step], inflictor: &mut In
 /// Asks all nodes again and again whether they lead, until `watching` is false. Returns each ballot
 /// in which some node led.
 fn watch(load: &Load, watching: &AtomicBool) -> BTreeSet<String> {
-    let (sender, mut ballots) = (load.sender(), BTreeSet::new());
+    let sender = load.sender();
+    let mut ballots = BTreeSet::new();
     while watching.load(Ordering::Relaxed) {
         for store in &load.stores {
             let status = sender.get(*store, "/status", 200);

@@ -368,7 +368,8 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     verdicts.extend(judge::judge(&history, true));
     let (of_revisions, exercised) = workload.judge(false);
     verdicts.extend(of_revisions);
-    let (kills, rounds) = (mover.kills, std::mem::take(&mut mover.rounds));
+    let kills = mover.kills;
+    let rounds = std::mem::take(&mut mover.rounds);
     drop(mover);
     if let Some(check) = &settings.check {
         let replayed = replay_in(&directory.join(TRACES), check).map(drop);

@@ -48,7 +48,8 @@ impl Namespaces {
         run(&["ip", "address", "add", &format!("{}/24", spaces.at(1)), "dev", &bridge])?;
         run(&["ip", "link", "set", &bridge, "up"])?;
         for node in 0..count {
-            let (space, outside) = (spaces.space(node), spaces.outside(node));
+            let space = spaces.space(node);
+            let outside = spaces.outside(node);
             run(&["ip", "netns", "add", &space])?;
             run(&["ip", "link", "add", &outside, "type", "veth", "peer", "name", "eth0", "netns", &space])?;
             run(&["ip", "link", "set", &outside, "master", &bridge, "up"])?;
@@ -97,7 +98,8 @@ impl Namespaces {
 
     pub fn set(&self, from: usize, to: usize, weather: Weather) -> io::Result<()> {
         let mut cut = self.cut.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        let (space, address) = (self.space(from), format!("{}/32", self.address(to)));
+        let space = self.space(from);
+        let address = format!("{}/32", self.address(to));
         if weather.state == State::Up {
             if cut.remove(&(from, to)) {
                 run(&["ip", "-n", &space, "route", "del", "blackhole", &address])?;
@@ -130,8 +132,11 @@ impl Namespaces {
             let _ = run(&["tc", "-n", &space, "qdisc", "del", "dev", "eth0", "root"]);
             return Ok(());
         }
-        let (delay, half) = (format!("{delay_ms}ms"), format!("{}ms", delay_ms / 2));
-        let (loss, twice, wrong) = (format!("{loss}%"), format!("{duplication}%"), format!("{corruption}%"));
+        let delay = format!("{delay_ms}ms");
+        let half = format!("{}ms", delay_ms / 2);
+        let loss = format!("{loss}%");
+        let twice = format!("{duplication}%");
+        let wrong = format!("{corruption}%");
         let begin = ["tc", "-n", &space, "qdisc", "replace", "dev", "eth0", "root", "netem"];
         let rest = ["delay", &delay, &half, "loss", &loss, "duplicate", &twice, "corrupt", &wrong];
         run(&[&begin[..], &rest[..]].concat())

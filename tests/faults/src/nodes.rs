@@ -49,8 +49,10 @@ impl<'a> Nodes<'a> {
         trace_mib: Option<u64>,
     ) -> io::Result<Nodes<'a>> {
         let stores = network.stores();
-        let (launcher, library) = (Launcher::new(directory), Shim::build(directory)?);
-        let (mut entries, mut nodes) = (Vec::new(), Vec::new());
+        let launcher = Launcher::new(directory);
+        let library = Shim::build(directory)?;
+        let mut entries = Vec::new();
+        let mut nodes = Vec::new();
         for (node, store) in stores.iter().enumerate() {
             entries.push(launcher.entry(node, network.rpc(node), store));
             entries[node]["transport"] = transports[node].into();

@@ -116,7 +116,8 @@ impl Link {
     /// Queues `bytes` on a slow link, and returns the time until they arrive.
     fn transit(&self, bytes: usize) -> Option<Duration> {
         let SlowLinks { round_trip_ms, mbit } = self.slow?;
-        let (now, mut idle_at) = (Instant::now(), self.idle_at.lock().unwrap_or_else(PoisonError::into_inner));
+        let now = Instant::now();
+        let mut idle_at = self.idle_at.lock().unwrap_or_else(PoisonError::into_inner);
         *idle_at = now.max(*idle_at) + Duration::from_micros(8 * bytes as u64 / mbit);
         Some(*idle_at - now + Duration::from_millis(round_trip_ms) / 2)
     }
@@ -177,7 +178,8 @@ impl Proxy {
         let mut addresses = vec![nodes.to_vec(); count];
         for (from, row) in addresses.iter_mut().enumerate() {
             for (to, address) in row.iter_mut().enumerate().filter(|(to, _)| *to != from) {
-                let (link, back) = (links[from][to].clone(), links[to][from].clone());
+                let link = links[from][to].clone();
+                let back = links[to][from].clone();
                 *address = runtime.block_on(open(at, nodes[to], link, back))?;
             }
         }
@@ -250,7 +252,8 @@ async fn datagrams(socket: UdpSocket, to: SocketAddr, link: Arc<Link>) {
                 Some(_) if link.delayed.load(Ordering::Relaxed) >= DELAYED_MAX => count(&link.tally.lost),
                 Some(delay) => {
                     link.delayed.fetch_add(1, Ordering::Relaxed);
-                    let (socket, link) = (socket.clone(), link.clone());
+                    let socket = socket.clone();
+                    let link = link.clone();
                     tokio::spawn(async move {
                         sleep(delay).await;
                         link.delayed.fetch_sub(1, Ordering::Relaxed);
@@ -274,7 +277,8 @@ async fn connections(listener: TcpListener, to: SocketAddr, link: Arc<Link>, bac
             continue;
         }
         link.connections.fetch_add(1, Ordering::Relaxed);
-        let (link, back) = (link.clone(), back.clone());
+        let link = link.clone();
+        let back = back.clone();
         tokio::spawn(async move {
             if let Some(other) = reach(to, &link).await {
                 let _ = stream.set_nodelay(true);

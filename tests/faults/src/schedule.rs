@@ -183,7 +183,9 @@ fn deck(random: &mut Random, nodes: usize) -> Vec<Fault> {
 /// `possible` allows and whose name contains the string `only`.
 pub(crate) fn schedule(seed: u64, nodes: usize, ms: u64, only: &str, possible: Possible) -> Vec<Step> {
     let mut random = Random::new(seed, 0);
-    let (mut steps, mut deck_left, mut time) = (Vec::new(), Vec::new(), 0);
+    let mut steps = Vec::new();
+    let mut deck_left = Vec::new();
+    let mut time = 0;
     while time < ms {
         let Some(fault) = deck_left.pop() else {
             deck_left = deck(&mut random, nodes);

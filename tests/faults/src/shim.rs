@@ -34,7 +34,8 @@ pub struct Shim {
 impl Shim {
     /// Compiles the library into `directory`, and returns its path.
     pub fn build(directory: &Path) -> io::Result<PathBuf> {
-        let (source, library) = (directory.join("shim.c"), directory.join("shim.so"));
+        let source = directory.join("shim.c");
+        let library = directory.join("shim.so");
         std::fs::write(&source, SOURCE)?;
         let mut compiler = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()));
         let output =

@@ -52,11 +52,13 @@ impl Cluster {
     /// for clients. These ports are replaced by free ones, and the rest of the file is used
     /// unchanged.
     pub fn of_file(text: &str) -> Cluster {
-        let (mut cluster, mut text) = (Cluster::empty(), text.to_owned());
+        let mut cluster = Cluster::empty();
+        let mut text = text.to_owned();
         while text.contains(&format!("\"localhost:{}\"", 3000 + cluster.stores.len())) {
             let node = cluster.stores.len();
             for port in [3000 + node, 4000 + node] {
-                let (from, to) = (format!("\"localhost:{port}\""), cluster.address().replace("127.0.0.1", "localhost"));
+                let from = format!("\"localhost:{port}\"");
+                let to = cluster.address().replace("127.0.0.1", "localhost");
                 assert!(text.contains(&from), "the file has no {from}");
                 text = text.replace(&from, &format!("\"{to}\""));
                 if port >= 4000 {

@@ -68,7 +68,8 @@ impl Load {
             match cluster.ask(node % cluster.stores.len(), "PUT", &path, Some(body)) {
                 Some(answer) if answer.status == 200 => {
                     let ver = answer.body["ver"].as_u64().expect("a version");
-                    let (least, most) = (written.done + 1, written.done + written.unknown + 1);
+                    let least = written.done + 1;
+                    let most = written.done + written.unknown + 1;
                     assert!(
                         (least..=most).contains(&ver) && ver > written.ver,
                         "{key}: version {ver} after {written:?}"

@@ -29,13 +29,15 @@ fn is_full(node: &Node) -> bool {
 fn one_of_three_is_full(leader: bool) {
     // The full node cannot save a snapshot, so it can keep up and serve reads only from log
     // entries. A long `tail` makes the other nodes keep those entries.
-    let (network, options) = (Network::default(), Options { tail: 1024, ..quick() });
+    let network = Network::default();
+    let options = Options { tail: 1024, ..quick() };
     let start = |id: usize| network.start(id, 3, options.clone(), GateStore::new(id as u64));
     let nodes: Vec<Node> = (0..3).map(start).collect();
     assert_eq!(nodes[0].put("k", "1"), 1);
     let led: usize = until("a leader", || nodes[0].handle.status().borrow().leader).into();
     let full = if leader { led } else { (led + 1) % 3 };
-    let (full, other) = (&nodes[full], &nodes[(full + 1) % 3]);
+    let other = &nodes[(full + 1) % 3];
+    let full = &nodes[full];
     full.control.set_full(Some(Full::Log));
     for ver in 2..=5 {
         assert_eq!(other.put("k", &ver.to_string()), ver, "the cluster goes on");

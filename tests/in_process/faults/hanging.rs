@@ -95,7 +95,8 @@ fn messages_that_come_while_the_disk_hangs_are_bounded() {
 #[test]
 fn a_node_that_writes_a_snapshot_repeats_its_last_acknowledgement_and_sends_nothing_new() {
     let options = Options { resend: Duration::from_millis(10), snapshot_every: 1, ..still() };
-    let (node, ballot) = (Network::default().start(0, 3, options, GateStore::new(0)), ballot(1, 1));
+    let node = Network::default().start(0, 3, options, GateStore::new(0));
+    let ballot = ballot(1, 1);
     let is_vote = |sent: &Sent, of| matches!(sent.message, Message::Accepted { slot, .. } if slot == of);
     let is_acknowledgement = |sent: &Sent| matches!(sent.message, Message::HeartbeatAck { .. });
     let acknowledgements = || node.sent().into_iter().filter(is_acknowledgement).count();
@@ -118,7 +119,8 @@ fn a_node_whose_disk_hangs_can_be_stopped() {
     let node = hanging();
     let waiting = node.ask(put("k", "b"), 600_000);
     node.control.begun(node.control.done_now() + 1);
-    let (control, begin) = (node.control.clone(), Instant::now());
+    let control = node.control.clone();
+    let begin = Instant::now();
     let why = node.stop().expect_err("the node could not save what it had to");
     assert!(why.contains("disk"), "{why}");
     assert_eq!(answered(waiting), ClientAnswer::Interrupted);

@@ -217,7 +217,8 @@ impl Store for GateStore {
             number = state.begun;
         });
         if self.control.read(|state| state.early) {
-            let (mut store, value) = (self.clone(), value.clone());
+            let mut store = self.clone();
+            let value = value.clone();
             std::thread::spawn(move || {
                 store.control.wait("the test", |state| state.allowed.is_none_or(|count| count >= number));
                 store.write(&value)

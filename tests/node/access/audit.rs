@@ -59,7 +59,8 @@ fn it_says_who_has_administered_and_shows_no_secret() {
 #[test]
 fn denials_of_both_apis_are_counted_and_a_flood_hides_nobody_else() {
     let mut cluster = logged(2);
-    let (admin, stranger) = (Client::admin(&cluster), Client::anonymous(&cluster));
+    let admin = Client::admin(&cluster);
+    let stranger = Client::anonymous(&cluster);
     let shop = admin.user("shop", "read:shop/");
     for path in ["/diagnosis", "/status", "/config", "/members", "/users"] {
         (0..10).for_each(|_| assert_eq!(stranger.ask("GET", path, "").status, 401));

@@ -12,7 +12,8 @@ fn url(cluster: &Cluster, node: usize, path: &str) -> String {
 #[test]
 fn a_caller_without_a_token_gets_nothing_at_the_moment_that_the_first_token_counts() {
     let cluster = raised(&[]);
-    let (guest, users) = (url(&cluster, 0, "/users/guest"), url(&cluster, 0, "/users"));
+    let guest = url(&cluster, 0, "/users/guest");
+    let users = url(&cluster, 0, "/users");
     node(&cluster, &["token", "config.json", "0"]);
     until("the token to count", || {
         let (status, body) = ask(&guest, "PUT", "", r#"{"rights": ["admin"]}"#);

@@ -202,8 +202,9 @@ fn each_route_answers_those_who_have_the_right_to_it() {
         assert_eq!(status, 200, "{body}");
         body["token"].as_str().expect("a token").to_owned()
     };
-    let (reader, writer, watcher) =
-        (token("reader", "read:a/"), token("writer", "write:a/"), token("watcher", "health"));
+    let reader = token("reader", "read:a/");
+    let writer = token("writer", "write:a/");
+    let watcher = token("watcher", "health");
 
     // What is answered with something else than "no": anonymous, reader, writer, watcher.
     let others_see = |path: &str, method: &str| match (path, method) {

@@ -86,7 +86,8 @@ fn sessions_and_idempotency_keys_outlast_a_token_but_not_their_user() {
         let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
         let admin = Client::admin(&cluster);
         let shop = admin.user("shop", "write:");
-        let (session, secret) = (shop.done("POST", "/session", ""), r#"{"val": "secret"}"#);
+        let session = shop.done("POST", "/session", "");
+        let secret = r#"{"val": "secret"}"#;
         assert_eq!(shop.first_in(&session, "PUT", "/kvstore/a", secret).status, 200);
         assert_eq!(shop.write_once("key", "v"), 1);
         let other_write = |shop: &Client<'_>| shop.first_in(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
@@ -129,7 +130,8 @@ fn the_last_administrator_who_can_authenticate_stays() {
 #[test]
 fn short_of_time_or_of_a_quorum_nothing_is_revoked_or_administered_and_probes_learn_little() {
     let cluster = raised(&[("initial_feature_level", json!(1))]);
-    let (admin, probe) = (Client::admin(&cluster), Client::anonymous(&cluster));
+    let admin = Client::admin(&cluster);
+    let probe = Client::anonymous(&cluster);
     // Less time than the caches of other nodes last. A token comes with every outcome that counts.
     let shop = until("a user to be made in half a second", || {
         let name = format!("/users/shop-{}", rand::random::<u64>());

@@ -81,7 +81,8 @@ fn stopped_nodes_are_started_and_a_lost_majority_is_recovered() {
 fn voters_that_run_and_do_not_hear_each_other_get_the_right_certificates() {
     let mut fields = [("tls", tls("required", "optional"))];
     fields[0].1.as_object_mut().unwrap().remove("client_ca");
-    let (mut hosts, other) = (Hosts::new(Node, 2, &fields), Hosts::new(Node, 2, &fields));
+    let mut hosts = Hosts::new(Node, 2, &fields);
+    let other = Hosts::new(Node, 2, &fields);
     [&hosts, &other].into_iter().for_each(|it| certify(&it.cluster));
     hosts.found("real");
     hosts.stop([1]);
@@ -110,7 +111,8 @@ fn another_member_is_asked_if_only_a_fenced_node_answers() {
 
 #[test]
 fn a_client_gets_the_endpoints_of_one_cluster() {
-    let (mut hosts, other) = (Hosts::serving(Node, 1, &[]), Hosts::serving(Node, 1, &[]));
+    let mut hosts = Hosts::serving(Node, 1, &[]);
+    let other = Hosts::serving(Node, 1, &[]);
     let own = hosts.cluster.stores[0].clone();
     hosts.cluster.stores[0] += &format!(",http://{}", other.cluster.stores[0]);
     hosts.finding("two_clusters", 0, "the endpoints of only one");
@@ -120,7 +122,8 @@ fn a_client_gets_the_endpoints_of_one_cluster() {
 
 #[test]
 fn a_copy_that_leads_is_stopped() {
-    let (mut hosts, mut copy) = (Hosts::serving(Node, 1, &[]), Hosts::new(Node, 1, &[]));
+    let mut hosts = Hosts::serving(Node, 1, &[]);
+    let mut copy = Hosts::new(Node, 1, &[]);
     hosts.stop([0]);
     copy_data(&hosts.cluster.data(0), &copy.cluster.data(0));
     hosts.start([0]);
@@ -168,7 +171,8 @@ fn a_restore_is_resumed_or_given_up() {
 
 /// One member with this `flag`, and the number of large keys that it has taken.
 fn filled(flag: &str) -> (Hosts, usize) {
-    let (mut hosts, value) = (Hosts::new(Etcd, 1, &[]), "v".repeat(500_000));
+    let mut hosts = Hosts::new(Etcd, 1, &[]);
+    let value = "v".repeat(500_000);
     hosts.units[0] += flag;
     hosts.found("real");
     let is_refused = |key: &usize| hosts.cluster.put(0, &key.to_string(), &value, None).unwrap().status == 503;
@@ -222,7 +226,8 @@ fn a_certificate_is_renewed_and_then_demanded() {
 
 #[test]
 fn a_forgotten_node_is_named_and_the_cluster_beside_it_is_not_condemned() {
-    let (mut hosts, mut trial) = (Hosts::serving(Node, 1, &[]), Hosts::serving(Node, 2, &[]));
+    let mut hosts = Hosts::serving(Node, 1, &[]);
+    let mut trial = Hosts::serving(Node, 2, &[]);
     trial.stop(0..2);
     trial.run(&format!("sed -i s/{}/{}/ config.json", trial.peers[0], hosts.peers[0]));
     trial.start([1]);

@@ -82,7 +82,8 @@ impl Hosts {
     }
 
     fn shell(&self, command: &str) -> Command {
-        let (mut shell, here) = (Command::new("/bin/sh"), self.cluster.directory.path());
+        let mut shell = Command::new("/bin/sh");
+        let here = self.cluster.directory.path();
         let path = format!("{}:{}:{}", directory().display(), std::env::var("PATH").unwrap(), here.display());
         shell.args(["-c", command]).current_dir(here).env_clear().env("PATH", path);
         shell.env("PAXOS_ENDPOINTS", format!("http://{}", self.cluster.stores[0]));

@@ -29,7 +29,8 @@ fn source(directory: &str) -> String {
 
 #[test]
 fn each_fence_and_each_critical_finding_has_a_test() {
-    let (tests, doctor) = (source("tests/node/advice"), source("src/service/monitor/diagnosis"));
+    let tests = source("tests/node/advice");
+    let doctor = source("src/service/monitor/diagnosis");
     let model = fs::read_to_string(workspace().join("model/consensus/src/identity/fencing.rs")).unwrap();
     let lines = model.lines().skip_while(|line| *line != "pub enum Fence {").take_while(|line| *line != "}");
     let names = lines.filter_map(|line| line.trim().split(|it: char| !it.is_alphanumeric()).next());

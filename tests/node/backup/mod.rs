@@ -91,7 +91,8 @@ fn answers_as_the_original_does(format: u64) {
     assert_eq!((status, err.as_str()), (0, ""), "the second endpoint is asked");
     let told: Value = serde_json::from_str(&out).expect("JSON");
     let there = lines(&file);
-    let (head, end) = (&there[0], &there[there.len() - 1]);
+    let head = &there[0];
+    let end = &there[there.len() - 1];
     assert_eq!((&head["format"], &head["cluster"]), (&json!(format), &json!("from")));
     let mut summary = json!({"cluster": "from", "slot": head["slot"], "entries": end["entries"]});
     if format == 2 {
@@ -164,7 +165,8 @@ fn a_backup_shows_one_moment_while_others_write() {
         &cluster,
         &(0..MANY).map(|number| json!({"key": format!("m{number}"), "val": "v", "ver": 1})).collect::<Vec<_>>(),
     );
-    let (stop, done) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let done = AtomicU64::new(0);
     let directory = tempfile::tempdir().expect("a directory");
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -193,7 +195,8 @@ fn a_backup_shows_one_moment_while_others_write() {
             assert_eq!((status, err.as_str()), (0, ""));
             let entries = entries(&file);
             let ver = |key| entries.iter().find(|entry| entry["key"] == key).and_then(|entry| entry["ver"].as_u64());
-            let (first, second) = (ver("z").unwrap_or(0), ver("a").unwrap_or(0));
+            let first = ver("z").unwrap_or(0);
+            let second = ver("a").unwrap_or(0);
             assert!(first == second || first == second + 1, "{first} was written before {second}");
             assert!(second >= before, "{before} was acknowledged before the backup, which has {second}");
         }

@@ -90,11 +90,13 @@ fn a_resume_brings_back_no_key_whose_tombstone_was_collected() {
 
 #[test]
 fn a_resume_goes_on_after_a_restored_lease_has_ended() {
-    let (from, to) = (at_level(2), at_level(2));
+    let from = at_level(2);
+    let to = at_level(2);
     Caller(&from, "").done("PUT", "/kvstore/a?ttl=3600", json!({"val": "old"}));
     Caller(&from, "").done("PUT", "/kvstore/b?ttl=3600", json!({"val": "old"}));
     let lines = Caller(&from, "").backup();
-    let (caller, a) = (Caller(&to, ""), &lines[4]);
+    let caller = Caller(&to, "");
+    let a = &lines[4];
     for part in [json!({"begin": {"revision": 3}}), json!({"leases": lines[2..4]}), json!({"records": [a]})] {
         caller.done("POST", "/restore", part);
     }
@@ -105,7 +107,8 @@ fn a_resume_goes_on_after_a_restored_lease_has_ended() {
 
 #[test]
 fn a_resume_of_a_complete_restore_brings_back_no_user_and_no_setting() {
-    let (from, to) = (at_level(2), at_level(2));
+    let from = at_level(2);
+    let to = at_level(2);
     let token = first_token(&from, &[]);
     Caller(&from, &token).add_user("former", "write:");
     Caller(&from, &token).done("PUT", "/kvstore/a", json!({"val": "old"}));
@@ -133,7 +136,8 @@ fn a_resume_is_refused_by_the_cluster_from_which_the_backup_was_taken() {
 
 #[test]
 fn a_backup_without_keys_is_neither_resumed_in_its_source_nor_taken_for_another() {
-    let (from, to) = (at_level(2), at_level(2));
+    let from = at_level(2);
+    let to = at_level(2);
     Caller(&from, "").backup();
     assert_changes_nothing(&Caller(&from, ""), &file_of(&from), 1);
     Caller(&to, "").kv(&["restore", &file_of(&from)], 0);

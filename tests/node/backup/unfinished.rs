@@ -7,12 +7,15 @@ use std::process::{Command, Stdio};
 
 #[test]
 fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
-    let (from, mut to) = (at_level(3), at_level(3));
+    let from = at_level(3);
+    let mut to = at_level(3);
     let down = to.address();
-    let (source, target) = (Caller(&from, ""), Caller(&to, ""));
+    let source = Caller(&from, "");
+    let target = Caller(&to, "");
     source.done("PUT", "/kvstore/a", json!({"val": "old"}));
     source.done("PUT", "/kvstore/b", json!({"val": "old"}));
-    let (lines, file) = (source.backup(), file_of(&from));
+    let lines = source.backup();
+    let file = file_of(&from);
     target.done("POST", "/restore", json!({"begin": {"revision": lines[1]["revision"]}}));
     target.done("POST", "/restore", json!({"records": [lines[2]]}));
     for (method, path, body) in [
@@ -38,7 +41,9 @@ fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
     assert_eq!(target.done("GET", "/kvstore/b", Value::Null)["val"], "old");
 
     // The second time, the revision rises only by the time that has passed.
-    let (again, lines, file) = (at_level(3), target.backup(), file_of(&to));
+    let again = at_level(3);
+    let lines = target.backup();
+    let file = file_of(&to);
     assert!(target.kv(&["restore", "--resume", &file], 1).contains("no restore of this data was begun"));
     let target = Caller(&again, "");
     target.done("POST", "/restore", json!({"begin": {"revision": lines[1]["revision"]}}));
@@ -89,7 +94,8 @@ fn a_restore_says_what_its_target_lacks_before_it_writes() {
     assert!(said.contains("nothing was written") && said.contains("store_max_mib"), "{said}");
     assert_eq!(Caller(&small, "").done("GET", "/status", Value::Null)["revision"], 1);
 
-    let (with_users, to) = (at_level(3), at_level(3));
+    let with_users = at_level(3);
+    let to = at_level(3);
     Caller(&with_users, &first_token(&with_users, &[])).backup();
     let admin = first_token(&to, &[]);
     let writer = Caller(&to, &admin).add_user("writer", "write:");

@@ -75,7 +75,8 @@ pub(super) fn first_token(cluster: &Cluster, options: &[&str]) -> String {
 
 #[test]
 fn a_restored_cluster_has_the_keys_leases_settings_and_users_of_the_old_one() {
-    let (from, to) = (at_level(2), at_level(2));
+    let from = at_level(2);
+    let to = at_level(2);
     let token = first_token(&from, &[]);
     let admin = Caller(&from, &token);
     let reader = admin.add_user("reader", "read:");
@@ -85,7 +86,8 @@ fn a_restored_cluster_has_the_keys_leases_settings_and_users_of_the_old_one() {
     admin.done("PUT", "/kvstore/?key=%2Fw%3D%3D&encoding=base64", json!({"val": "AP8="}));
     admin.done("PUT", "/config", json!({"history_mib": 5}));
     admin.done("PUT", "/config", json!({"window": 7, "snapshot_every": 99}));
-    let (before, file) = (admin.backup(), file_of(&from));
+    let before = admin.backup();
+    let file = file_of(&from);
     let [head, state, _, _, lease, a, gone, leased, binary, _] = &before[..] else { panic!("{before:?}") };
     assert_eq!((&head["format"], &state["users"], &state["revision"]), (&json!(2), &json!("enforced"), &json!(7)));
     assert_eq!((&state["settings"]["history_mib"], &state["settings"]["window"]), (&json!(5), &json!(7)));
@@ -97,7 +99,8 @@ fn a_restored_cluster_has_the_keys_leases_settings_and_users_of_the_old_one() {
     let refused = admin.ask("GET", "/backup", Value::Null);
     assert!(refused.status == 400 && refused.body["error"].to_string().contains("?format=2"), "{refused:?}");
 
-    let (nobody, admin) = (Caller(&to, ""), Caller(&to, &token));
+    let nobody = Caller(&to, "");
+    let admin = Caller(&to, &token);
     assert_eq!(nobody.kv(&["restore", &file], 0), "");
     assert_eq!(nobody.ask("GET", "/kvstore/a", Value::Null).status, 401);
     assert_eq!(Caller(&to, &reader).done("GET", "/kvstore/a", Value::Null)["val"], "2");
@@ -120,7 +123,8 @@ fn a_restored_cluster_has_the_keys_leases_settings_and_users_of_the_old_one() {
 
 #[test]
 fn a_backup_without_its_users_warns_twice() {
-    let (from, to) = (at_level(2), at_level(2));
+    let from = at_level(2);
+    let to = at_level(2);
     let reader = Caller(&from, &first_token(&from, &[])).add_user("reader", "read:");
     let file = file_of(&from);
     let said = Caller(&from, &reader).kv(&["backup", &file], 0);
@@ -137,13 +141,15 @@ fn a_backup_without_its_users_warns_twice() {
 
 #[test]
 fn a_cluster_with_keys_takes_users_only_from_its_administrator() {
-    let (from, to) = (at_level(2), at_level(2));
+    let from = at_level(2);
+    let to = at_level(2);
     let old = first_token(&from, &["--prepare"]);
     let shop = Caller(&from, &old).add_user("shop", "write:");
     Caller(&from, &old).done("PUT", "/kvstore/own", json!({"val": "1"}));
     let lines = Caller(&from, &old).backup();
     assert_eq!(lines[1]["users"], "prepared");
-    let (file, begin) = (file_of(&from), json!({"begin": {"revision": lines[1]["revision"]}}));
+    let file = file_of(&from);
+    let begin = json!({"begin": {"revision": lines[1]["revision"]}});
     let (users, keys): (Vec<_>, Vec<_>) = lines[2..lines.len() - 1].iter().partition(|line| line["key"].is_null());
 
     let used = at_level(2);
@@ -193,7 +199,9 @@ fn format_1_is_asked_for_only_where_there_is_no_other() {
 
 #[test]
 fn format_1_is_restored_at_both_levels_and_format_2_only_at_level_2() {
-    let (old, new, other) = (at_level(1), at_level(2), at_level(1));
+    let old = at_level(1);
+    let new = at_level(2);
+    let other = at_level(1);
     Caller(&old, "").done("PUT", "/kvstore/k", json!({"val": "v", "ver": 7}));
     let before = Caller(&old, "").backup();
     assert_eq!(before[0]["format"], 1);

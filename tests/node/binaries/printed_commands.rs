@@ -20,7 +20,8 @@ impl Drop for Started {
 
 /// `command` in a shell that finds the programs only under their long names.
 fn shell(cluster: &Cluster, command: &str) -> Command {
-    let (mut shell, directory) = (Command::new("/bin/sh"), cluster.directory.path());
+    let mut shell = Command::new("/bin/sh");
+    let directory = cluster.directory.path();
     shell.arg("-c").arg(format!("exec {command}")).current_dir(directory).env("PATH", directory);
     shell
 }
@@ -51,7 +52,9 @@ fn an_encrypted_cluster_is_recovered_and_grows_with_certificates_for_hosts() {
     fs::write(directory.join("the options"), json!({"tls": options}).to_string()).unwrap();
     node(&cluster, &["certs", "config.json", "--node", "1=127.0.0.1"]);
     let kv = |address: &str| format!("paxos-kv --ca tls/ca.pem --endpoint https://{address}");
-    let (first, rpc, http) = (kv(&cluster.stores[0]), cluster.address(), cluster.address());
+    let first = kv(&cluster.stores[0]);
+    let rpc = cluster.address();
+    let http = cluster.address();
     cluster.init(0);
     cluster.start(0);
     done(&cluster, &format!("{first} put k secret"));
@@ -84,8 +87,9 @@ fn a_printed_command_demands_certificates_as_the_cluster_does() {
     symlink(program("kv"), cluster.directory.path().join("paxos-kv")).unwrap();
     cluster.start_with(0, &["--client-cert-auth"]);
     let kv = "paxos-kv --ca tls/ca.pem --cert tls/user-ada.pem --cert-key tls/user-ada.key";
-    let (kv, rpc, http) =
-        (format!("{kv} --endpoint https://{}", cluster.stores[0]), cluster.address(), cluster.address());
+    let kv = format!("{kv} --endpoint https://{}", cluster.stores[0]);
+    let rpc = cluster.address();
+    let http = cluster.address();
     done(&cluster, &format!("{kv} put k v"));
     let added = done(&cluster, &format!("{kv} member add {rpc} --http {http} --learner"));
     assert!(added.contains(" --client-cert-auth "), "{added}");
@@ -108,7 +112,8 @@ fn an_empty_disk_is_fenced_by_a_member_whose_host_it_does_not_know() {
     node(&cluster, &["certs", "other.json", "--node", "1=127.0.0.1"]);
     cluster.init(0);
     cluster.start(0);
-    let (rpc, http) = (cluster.address(), cluster.address());
+    let rpc = cluster.address();
+    let http = cluster.address();
     let added = member(&cluster, &["add", &rpc, "--http", &http]);
     cluster.join(&added["command"].as_str().unwrap().replace(" FILE", " config.json"));
     until("the node to vote", || {

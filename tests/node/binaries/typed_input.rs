@@ -18,7 +18,8 @@ fn ready() -> Cluster {
 /// Runs a program in the cluster's directory, whose folder `home` is the home directory. Returns
 /// the exit status and all that was printed.
 fn run(cluster: &Cluster, line: &str) -> (i32, String) {
-    let (directory, mut words) = (cluster.directory.path(), line.split(' '));
+    let directory = cluster.directory.path();
+    let mut words = line.split(' ');
     let mut command = Command::new(program(words.next().unwrap()));
     command.current_dir(directory).env("HOME", directory.join("home")).env("PAXOS_TOKEN", "");
     let output = command.env("PAXOS_ENDPOINTS", format!("http://{}", cluster.stores[0])).args(words).output().unwrap();
@@ -101,7 +102,8 @@ fn a_compaction_may_be_repeated() {
 
 #[test]
 fn a_compressed_backup_is_restored_or_named() {
-    let (from, to) = (ready(), ready());
+    let from = ready();
+    let to = ready();
     says(&from, "kv put k packed", 0, "");
     says(&from, "kv backup plain.gz", 0, "not compressed");
     let mut packed = GzEncoder::new(Vec::new(), Compression::fast());

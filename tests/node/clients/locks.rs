@@ -60,7 +60,8 @@ fn a_counter_is_exact_although_holders_and_the_leader_are_paused() {
     suspend(&python.child);
 
     let mut scripts: Vec<_> = (0..3).map(|_| kv_lock(&cluster, &["--ttl=600"], example("sh"))).collect();
-    let (tokens, leader) = (Mutex::new(tokens), cluster.leader(0));
+    let tokens = Mutex::new(tokens);
+    let leader = cluster.leader(0);
     let mut done = thread::scope(|scope| {
         let work = || {
             let turn = |_: &i32| {

@@ -26,7 +26,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const ORIGINAL: &str = include_str!("../../../conf/kvstore.json");
 
 fn finished(output: &Output) -> String {
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{out}{err}");
     out.into_owned()
 }
@@ -100,7 +101,8 @@ fn answering(answer: &'static str) -> String {
     std::thread::spawn(move || {
         for client in listener.incoming() {
             let mut client = BufReader::new(client.expect("a connection"));
-            let (mut length, mut line) = (0, String::new());
+            let mut length = 0;
+            let mut line = String::new();
             while client.read_line(&mut line).is_ok_and(|bytes| bytes > 2) {
                 let told = line.to_lowercase();
                 length =

@@ -34,7 +34,9 @@ fn with_proxy<'a>(command: &'a mut Command, proxy: Option<&str>) -> &'a mut Comm
 /// directory `ca`, and show the certificate of `user`.
 fn is_not_done(cluster: &Cluster, endpoint: &str, ca: &str, user: &str, proxy: Option<&str>) {
     const SCRIPT: &str = include_str!("python/not_sent.py");
-    let (ca, certificate, key) = (format!("{ca}/ca.pem"), format!("{user}.pem"), format!("{user}.key"));
+    let ca = format!("{ca}/ca.pem");
+    let certificate = format!("{user}.pem");
+    let key = format!("{user}.key");
     for words in ["member remove 0", "config set window=8"] {
         let mut kv = Command::new(program("kv"));
         kv.args(["--timeout-ms=1", "--endpoint", endpoint, "--ca", &ca, "--cert", &certificate, "--cert-key", &key]);

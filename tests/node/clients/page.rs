@@ -28,7 +28,8 @@ fn without_slot(line: &str) -> String {
 
 #[test]
 fn the_commands_print_what_the_page_says() {
-    let (cluster, other) = (Cluster::started(3, &[]), Cluster::started(1, &[]));
+    let cluster = Cluster::started(3, &[]);
+    let other = Cluster::started(1, &[]);
     let importing = Cluster::started(1, &[]);
     until_registered(&cluster);
     for empty in [&other, &importing] {
@@ -61,7 +62,8 @@ fn the_commands_print_what_the_page_says() {
         let is_table = ["kv status", "kv upgrade status"].iter().any(|table| command.starts_with(table));
         let compared = if is_table { 1 } else { usize::MAX };
         let lines = |text: &str| text.lines().take(compared).map(without_slot).collect::<Vec<_>>();
-        let (mut found, mut expected) = (lines(&output), lines(expected));
+        let mut found = lines(&output);
+        let mut expected = lines(expected);
         if compared == 1 {
             [&mut found, &mut expected].into_iter().flatten().for_each(|head| head.retain(|c| c != ' '));
         }

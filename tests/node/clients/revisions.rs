@@ -35,7 +35,8 @@ pub(super) struct Running {
 impl Running {
     pub(super) fn start(command: &mut Command) -> Running {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (output, (sender, lines)) = (BufReader::new(child.stdout.take().unwrap()), mpsc::channel());
+        let output = BufReader::new(child.stdout.take().unwrap());
+        let (sender, lines) = mpsc::channel();
         thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
         Running { child, lines }
     }
@@ -74,14 +75,16 @@ fn done(addresses: &[String], arguments: &[&str]) -> Vec<Value> {
 fn the_rust_client_has_transactions_and_leases_for_any_bytes() {
     let cluster = started(1);
     let store = store_at(&cluster.stores);
-    let (key, other) = (b"k/\xff\0+", "k/empty");
+    let key = b"k/\xff\0+";
+    let other = "k/empty";
     let mut changes = store.watch_keys(&Keys::prefix("k/"), 0, true).unwrap();
     let create = Txn::new()
         .when(Compare::version(key, Relation::Equal, 0))
         .then(Operation::put(key, b"\xfe"))
         .then(Operation::txn(&Txn::new().then(Operation::put(other, ""))))
         .otherwise(Operation::get(key));
-    let (first, second) = (store.txn(&create).unwrap(), store.txn(&create).unwrap());
+    let first = store.txn(&create).unwrap();
+    let second = store.txn(&create).unwrap();
     let record = store.record(key).unwrap().unwrap();
     assert_eq!((&record.val[..], record.create_revision), (&b"\xfe"[..], first.revision));
     assert_eq!(
@@ -94,7 +97,8 @@ fn the_rust_client_has_transactions_and_leases_for_any_bytes() {
     let last = Operation::get(Keys::prefix("k/")).at_revision(first.revision).with("order", "descend").with_limit(1);
     assert_eq!(store.txn(&Txn::new().then(last)).unwrap().responses, [Response::Get(vec![record.clone()])]);
 
-    let (put, delete) = (changes.next().unwrap().unwrap(), changes.next().unwrap().unwrap());
+    let put = changes.next().unwrap().unwrap();
+    let delete = changes.next().unwrap().unwrap();
     assert_eq!((put.revision, put.events.len(), &put.events[0].record), (first.revision, 2, &record));
     assert!(delete.events.iter().all(|event| event.deleted) && delete.events[1].previous == Some(record));
     store.compact(deleted.revision).unwrap();
@@ -129,7 +133,8 @@ fn the_python_client_has_transactions_and_leases_for_any_bytes() {
 #[test]
 fn kv_has_binary_values_and_leases() {
     let cluster = started(1);
-    let (all, file) = (&cluster.stores, cluster.directory.path().join("file"));
+    let all = &cluster.stores;
+    let file = cluster.directory.path().join("file");
     let path = file.to_str().unwrap();
     std::fs::write(&file, b"\xff\0\n").unwrap();
     assert_eq!(kv(all, &["put", "a//b", "--file", path]).0, 2);
@@ -186,9 +191,11 @@ fn a_listing_of_several_pages_has_one_revision() {
 #[test]
 fn a_transaction_whose_answer_is_lost_is_done_once() {
     let cluster = started(1);
-    let (store, node) = (store_at(&cluster.stores), &cluster.stores[0]);
+    let store = store_at(&cluster.stores);
+    let node = &cluster.stores[0];
     let lossy = way(node, |request| if request.starts_with(b"POST /txn") { Way::Loses } else { Way::Through });
-    let (both, file) = ([lossy.clone(), node.clone()], cluster.directory.path().join("txn"));
+    let both = [lossy.clone(), node.clone()];
+    let file = cluster.directory.path().join("txn");
     let version = || store.record("n").unwrap().unwrap().version;
     let put = Txn::new().then(Operation::put("n", "v"));
     std::fs::write(&file, json!({"success": [{"put": {"key": "n", "val": "v"}}]}).to_string()).unwrap();
@@ -211,7 +218,8 @@ fn watchers(addresses: impl Fn() -> Vec<String>) -> [Box<dyn FnMut() -> String>;
     let mut kv = Command::new(program("kv"));
     kv.args(["watch", "--prefix=k/", "--revision=2"]).env("PAXOS_ENDPOINTS", urls().join(","));
     let mut kv = Running::start(&mut kv);
-    let (changes, (sender, lines)) = (store_at(&addresses()).watch_prefix("k/", 2).unwrap(), mpsc::channel());
+    let changes = store_at(&addresses()).watch_prefix("k/", 2).unwrap();
+    let (sender, lines) = mpsc::channel();
     let shown = changes.flat_map(|change| match change {
         Ok(change) => vec![change.revision.to_string(); change.events.len()],
         Err(HistoryError::Compacted { .. }) => vec!["compacted".into()],
@@ -250,7 +258,8 @@ fn a_watch_goes_on_at_another_node_when_its_own_hangs() {
 /// A fake node whose streams break within a line, end with an error, and report a compaction.
 fn breaking() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, connections) = (listener.local_addr().unwrap().to_string(), AtomicUsize::new(0));
+    let address = listener.local_addr().unwrap().to_string();
+    let connections = AtomicUsize::new(0);
     let line = |revision: i64, next: i64| {
         let event = json!({"type": "put", "key": "ay9h", "val": "", "mod_revision": revision});
         json!({"events": [event], "next": next}).to_string()

@@ -53,7 +53,8 @@ fn two_of_three_nodes_start_at_the_newest_level_and_the_third_comes_later() {
 #[test]
 fn the_first_request_to_a_new_cluster_may_add_a_member() {
     let mut cluster = Cluster::started(1, &[("request_timeout_ms", json!(30_000))]);
-    let (rpc, http) = (cluster.address(), cluster.address());
+    let rpc = cluster.address();
+    let http = cluster.address();
     let added = cluster.ask(0, "POST", "/members", Some(json!({"rpc": rpc, "http": http}))).expect("an answer");
     assert_eq!((added.status, added.body["node"].as_u64()), (200, Some(1)), "{added:?}");
 }

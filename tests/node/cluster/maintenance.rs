@@ -29,7 +29,8 @@ fn a_session_that_is_not_used_ends_and_one_in_use_stays() {
     // Each node has opened its own session by then. Later ones are those of clients.
     until_registered(&cluster);
     until("the temporary sessions to end", || (size(&cluster, 0, "sessions") == 3).then_some(()));
-    let (unused, used) = (opened(&cluster), opened(&cluster));
+    let unused = opened(&cluster);
+    let used = opened(&cluster);
     assert_eq!(put_in(&cluster, &unused, 1, "u").status, 200);
     let mut sequence = 0;
     let mut use_it = || {
@@ -77,7 +78,8 @@ fn deleted_keys_are_forgotten_and_no_old_write_comes_back() {
     let mut alive = vec![0, 1, 2];
     for round in 0..2 {
         for number in 0..150 {
-            let (key, node) = (format!("{round}-{number}"), alive[number % alive.len()]);
+            let key = format!("{round}-{number}");
+            let node = alive[number % alive.len()];
             let ver = rewrite(&cluster, node, &key, "v");
             assert_eq!(rewrite(&cluster, node, &key, ""), ver + 1);
         }

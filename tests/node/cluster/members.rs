@@ -204,7 +204,8 @@ fn roles_and_addresses_are_changed() {
 
     // A node that starts at another address says so itself.
     assert!(cluster.terminate(1).success());
-    let (address, file) = (cluster.address(), std::fs::read_to_string(&cluster.config).expect("a file"));
+    let address = cluster.address();
+    let file = std::fs::read_to_string(&cluster.config).expect("a file");
     let mut file: Value = serde_json::from_str(&file).expect("JSON");
     file["nodes"][1]["rpc"] = address.as_str().into();
     std::fs::write(&cluster.config, file.to_string()).expect("it can be written");

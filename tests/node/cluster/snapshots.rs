@@ -54,7 +54,8 @@ fn write_much(cluster: &Cluster, rounds: Range<usize>, last: &mut Last) {
             scope.spawn(move || {
                 let mut last = Last::new();
                 for (round, number) in rounds {
-                    let (key, val) = (format!("key-{client}-{number}"), format!("{round}-{number}"));
+                    let key = format!("key-{client}-{number}");
+                    let val = format!("{round}-{number}");
                     write(cluster, client, &key, &val);
                     last.insert(key, val);
                 }
@@ -98,7 +99,8 @@ fn caught_up(cluster: &Cluster, node: usize, had: u64, hold_up: impl Fn()) {
         (number(&status, "/applied") >= decided).then_some(())
     });
     assert!(begin.elapsed() < BROUGHT_UP, "caught up after {:?}", begin.elapsed());
-    let (snapshot, first) = (status(cluster, node, "/snapshot"), status(cluster, node, "/first"));
+    let snapshot = status(cluster, node, "/snapshot");
+    let first = status(cluster, node, "/first");
     assert!(snapshot > had && first > had, "a snapshot of slot {snapshot}, entries from {first} on; it had {had}");
 }
 
@@ -163,7 +165,8 @@ fn a_node_that_was_away_is_brought_up_by_a_snapshot_even_if_it_is_killed_meanwhi
     // The snapshot takes some tens of messages, so that the node can be killed between them.
     cluster.kill(2);
     for number in 0..100 {
-        let (key, val) = (format!("large-{number:03}"), format!("{number}").repeat(200_000));
+        let key = format!("large-{number:03}");
+        let val = format!("{number}").repeat(200_000);
         write(&cluster, number, &key, &val);
         last.insert(key, val);
     }
@@ -288,11 +291,15 @@ fn a_node_is_brought_up_while_others_write_without_a_pause_more_than_is_kept_for
     }
     let mut had = status(&cluster, 2, "/decided");
     cluster.kill(2);
-    let (stop, written) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let written = AtomicUsize::new(0);
     let stores = cluster.stores.clone();
     std::thread::scope(|scope| {
         for client in 0..6 {
-            let (stop, written, value, stores) = (&stop, &written, &value, &stores);
+            let stop = &stop;
+            let written = &written;
+            let value = &value;
+            let stores = &stores;
             scope.spawn(move || {
                 let mut number = client;
                 while !stop.load(Ordering::Relaxed) {

@@ -130,7 +130,8 @@ fn a_first_start_that_ended_before_anything_was_saved_is_begun_again() {
 fn nobody_but_the_owner_of_a_data_directory_can_read_its_files() {
     const NOBODY: u32 = 65534;
     let mut cluster = with_a_key();
-    let (data, trace) = (cluster.data(0), cluster.directory.path().join("trace"));
+    let data = cluster.data(0);
+    let trace = cluster.directory.path().join("trace");
     let is_root = std::os::unix::fs::chown(&data, Some(NOBODY), Some(NOBODY)).is_ok();
     let paths = || {
         let files = [&data, &trace].into_iter().filter_map(|directory| std::fs::read_dir(directory).ok()).flatten();

@@ -66,7 +66,8 @@ impl Nodes {
         }
         let mut nodes = Nodes(Vec::new());
         for number in 0..cluster.stores.len() {
-            let (data, node) = (cluster.data(number), cluster.command(number));
+            let data = cluster.data(number);
+            let node = cluster.command(number);
             fs::create_dir(&data).expect("a data directory can be made");
             let mut command = disk.command();
             command.arg(&data).arg(node.get_program()).args(node.get_args());
@@ -160,7 +161,8 @@ fn two_followers_fill(disk: Disk, left: u64) {
     followers.into_iter().for_each(|node| nodes.fill(node, left));
     std::thread::scope(|scope| {
         for client in 0..20 {
-            let (cluster, value) = (&cluster, &value);
+            let cluster = &cluster;
+            let value = &value;
             let is_over = move |key| {
                 cluster.put(leader, &format!("new/{client}/{key}"), value, None).is_none_or(|it| it.status != 200)
             };
@@ -198,7 +200,8 @@ fn a_node_that_is_too_full_to_vote_gets_the_space_that_the_doctor_asks_for() {
     let cluster = Cluster::new(3, &[]);
     let Some(nodes) = Nodes::start(&cluster, Disk::Tmpfs(256)) else { return };
     let leader = until("a leader", || cluster.status(0)?["leader"].as_u64()) as usize;
-    let ([small, other], value) = ([1, 2].map(|next| (leader + next) % 3), "v".repeat(1_000_000));
+    let [small, other] = [1, 2].map(|next| (leader + next) % 3);
+    let value = "v".repeat(1_000_000);
     let write = |key: usize| until("a write", || done(cluster.put(leader, &key.to_string(), &value, None)));
     let doctor = || paxos_harness::programs::kv(&cluster.stores, &["doctor", "--json"]).1;
     nodes.fill(small, 6 << 20);
@@ -217,7 +220,8 @@ fn one_follower_misses_values(tail: u64, is_paused: bool) {
     let cluster = Cluster::new(3, &[("snapshot_every", json!(16)), ("tail", json!(tail))]);
     let Some(nodes) = Nodes::start(&cluster, Disk::Tmpfs(160)) else { return };
     let leader = until("a leader", || cluster.status(0)?["leader"].as_u64()) as usize;
-    let ([small, other], value) = ([1, 2].map(|next| (leader + next) % 3), "v".repeat(1_000_000));
+    let [small, other] = [1, 2].map(|next| (leader + next) % 3);
+    let value = "v".repeat(1_000_000);
     let write = |key: usize, val: &str| until("a write", || done(cluster.put(leader, &key.to_string(), val, None)));
     (0..20).for_each(|key| drop(write(key, &value)));
     nodes.fill(small, 6 << 20);

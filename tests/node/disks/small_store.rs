@@ -17,7 +17,8 @@ fn rewritten(cluster: &Cluster, clients: usize, writes: usize) -> usize {
     let value = "v".repeat(1 << 20);
     let client = |client: usize| {
         let mut refused = 0;
-        let (key, mut node) = (format!("{client}"), client);
+        let key = format!("{client}");
+        let mut node = client;
         for _ in 0..writes / clients {
             until("a write", || {
                 let told = cluster.put(node % cluster.stores.len(), &key, &value, None)?;

@@ -21,7 +21,8 @@ pub(super) struct Member {
 
 /// A self-signed certificate, as a signer and as text.
 pub(super) fn authority(name: &str, change: impl Fn(&mut CertificateParams)) -> (Issuer<'static, KeyPair>, String) {
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::default();
+    let key = KeyPair::generate().unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     change(&mut params);
@@ -31,8 +32,10 @@ pub(super) fn authority(name: &str, change: impl Fn(&mut CertificateParams)) -> 
 
 impl Member {
     pub(super) fn new(clients: &str, peers: &str) -> Member {
-        let (mut cluster, (ca, pem)) = (Cluster::new(1, &[]), authority("ca", |_| ()));
-        let (url, peer) = (format!("{clients}://{}", cluster.stores[0]), format!("{peers}://{}", cluster.address()));
+        let mut cluster = Cluster::new(1, &[]);
+        let (ca, pem) = authority("ca", |_| ());
+        let url = format!("{clients}://{}", cluster.stores[0]);
+        let peer = format!("{peers}://{}", cluster.address());
         let member = Member { cluster, ca, url, peer, runs: false };
         member.write("ca.pem", &pem);
         member.write("ca.key", &member.ca.key().serialize_pem());
@@ -46,7 +49,8 @@ impl Member {
 
     /// The name `a-b` gives two common names.
     fn certify(&self, ca: &Issuer<KeyPair>, name: &str, host: &str) {
-        let (mut params, key) = (CertificateParams::new([host.into()]).unwrap(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::new([host.into()]).unwrap();
+        let key = KeyPair::generate().unwrap();
         for (part, kind) in name.split('-').zip([DnType::CommonName, DnType::CustomDnType(vec![2, 5, 4, 3])]) {
             params.distinguished_name.push(kind, part);
         }
@@ -359,7 +363,8 @@ fn the_path_length_of_a_ca_counts_only_the_issuers() {
     let mut member = Member::new("https", "http");
     let (root, pem) = authority("limited", |ca| ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(1)));
     let below = |name: &str, parent: &Issuer<KeyPair>| {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let pem = params.signed_by(&key, parent).unwrap().pem();

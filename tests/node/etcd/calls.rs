@@ -25,7 +25,8 @@ fn both_apis_have_one_keyspace_and_errors_have_the_texts_of_etcd() {
     assert_eq!((second.revision(), second.number(2), second.at(3).at(1).at(2).text(5)), (4, 0, "3".into()));
 
     client.call("/etcdserverpb.KV/Compact", message().with_number(1, 4)).unwrap();
-    let (a, no_key) = (|| message().with(1, "a"), message().with(2, ""));
+    let a = || message().with(1, "a");
+    let no_key = message().with(2, "");
     let keeps_absent = message().with(1, "b").with_number(3, 7).with_number(5, 1);
     for (path, request, code, text) in [
         (RANGE, message(), 3, "key is not provided"),
@@ -122,7 +123,8 @@ fn members_are_listed_and_changed_and_agree_on_a_hash() {
     assert_eq!(members().iter().map(|member| member.text(4)).collect::<Vec<_>>(), urls);
 
     let hash = |node, revision| call(node, "Maintenance/HashKV", message().with_number(1, revision)).unwrap().number(2);
-    let (old, new) = (clients[0].put("k", "old"), clients[1].put("k", "new"));
+    let old = clients[0].put("k", "old");
+    let new = clients[1].put("k", "new");
     assert!(hash(0, old) == hash(2, old) && hash(1, new) == hash(2, 0) && hash(0, old) != hash(0, new));
 
     let to = members()[2].number(1);
@@ -143,7 +145,8 @@ fn members_are_listed_and_changed_and_agree_on_a_hash() {
 
 #[test]
 fn a_snapshot_has_the_form_that_etcdctl_takes_and_restores() {
-    let (cluster, other) = (one_node(), one_node());
+    let cluster = one_node();
+    let other = one_node();
     let client = Client::at(&cluster.stores[0]);
     let revision = client.put("k", vec![0xfe; 100_000]);
     let mut snapshot = client.begin("/etcdserverpb.Maintenance/Snapshot", message());

@@ -16,7 +16,8 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
     let mut cluster = raised(&[]);
     let own = cluster.leader(0);
     let client = Client::at(&cluster.stores[own]);
-    let (needs_leader, hurried) = (client.with("hasleader", "true"), client.with("grpc-timeout", "300m"));
+    let needs_leader = client.with("hasleader", "true");
+    let hurried = client.with("grpc-timeout", "300m");
     let [mut patient, mut impatient] = [&client, &needs_leader].map(|client| {
         let mut stream = client.open(WATCH);
         stream.send(message().with(1, message().with(1, "quiet")));
@@ -25,7 +26,8 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
     });
     let lock = |lease| client.begin("/v3lockpb.Lock/Lock", message().with(1, "m").with_number(2, lease));
     (1..=2).for_each(|lease| client.grant(lease));
-    let (_, mut waiter) = (lock(1).next().unwrap(), lock(2));
+    lock(1).next().unwrap();
+    let mut waiter = lock(2);
     until("the waiter's key", || (client.keys("m/").len() == 2).then_some(()));
     let others = [(own + 1) % 3, (own + 2) % 3];
     others.iter().for_each(|node| cluster.kill(*node));

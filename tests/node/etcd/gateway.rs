@@ -88,7 +88,8 @@ fn watches_of_both_apis_together_leave_connections_for_other_requests() {
 #[test]
 fn a_full_node_is_unhealthy_and_tells_only_users_why() {
     let cluster = Cluster::started(1, &[("store_max_mib", json!(8)), ("snapshot_every", json!(16))]);
-    let (value, mut keys) = ("v".repeat(200_000), 0..);
+    let value = "v".repeat(200_000);
+    let mut keys = 0..;
     let health = |query: &str| cluster.ask(0, "GET", &format!("/health{query}"), None);
     until_ready(&cluster, 0);
     let admin = Client::admin(&cluster);

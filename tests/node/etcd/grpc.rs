@@ -50,9 +50,11 @@ impl Message {
     }
 
     fn fields(&self, tag: u64) -> Vec<(i64, Message)> {
-        let (mut rest, mut found) = (&self.0[..], Vec::new());
+        let mut rest = &self.0[..];
+        let mut found = Vec::new();
         while !rest.is_empty() {
-            let (key, number) = (decode_varint(&mut rest).unwrap(), decode_varint(&mut rest).unwrap());
+            let key = decode_varint(&mut rest).unwrap();
+            let number = decode_varint(&mut rest).unwrap();
             let bytes = rest.copy_to_bytes(if key & 7 == 2 { number as usize } else { 0 });
             found.extend((key >> 3 == tag).then(|| (number as i64, Message(bytes.into()))));
         }

@@ -48,12 +48,14 @@ impl Members {
 #[test]
 fn the_only_member_of_etcd_moves_in_once_nothing_can_be_lost() {
     let mut members = Members::new(1);
-    let (list, archive) = (members.list([0]), workspace().join("tests/node/etcd/killed_etcd.tar.gz"));
+    let list = members.list([0]);
+    let archive = workspace().join("tests/node/etcd/killed_etcd.tar.gz");
     assert!(Command::new("tar").arg("xzf").arg(archive).current_dir(members.path("")).status().unwrap().success());
     let names = ["snap/db", "wal/0000000000000000-0000000000000000.wal"];
     let read = |folder: PathBuf| names.map(|name| fs::read(folder.join(name)).unwrap());
     let member = members.path("m0.etcd/member");
-    let (before, lagging) = (read(member.clone()), fs::read(members.path("lagging")).unwrap());
+    let before = read(member.clone());
+    let lagging = fs::read(members.path("lagging")).unwrap();
     let mut altered = before[1].clone();
     altered[before[1].windows(3).position(|it| it == b"old").unwrap()] ^= 1;
     for (file, wrong, why) in [(0, lagging, "its db has applied entry"), (1, altered, "damaged")] {
@@ -107,7 +109,8 @@ fn a_start_that_fails_neither_forces_a_cluster_nor_counts_as_the_previous_one() 
     let fail = |members: &mut Members, flags: &[&str]| {
         members.cluster.kill(0);
         let files = || fs::read_dir(members.path("m0.etcd/member")).unwrap().count();
-        let (before, _taken) = (files(), TcpListener::bind(&members.cluster.stores[0]).unwrap());
+        let before = files();
+        let _taken = TcpListener::bind(&members.cluster.stores[0]).unwrap();
         assert_refused(members.command(0, &list, flags), "cannot listen");
         assert_eq!(files(), before);
     };
@@ -149,7 +152,8 @@ fn the_only_copy_logs_no_mismatch_beside_another_cluster() {
 #[test]
 fn a_member_reports_that_it_is_ready_once_it_serves_and_has_its_files() {
     let mut members = Members::new(2);
-    let (list, manager) = (members.list(0..2), UnixDatagram::bind(members.path("notify")).unwrap());
+    let list = members.list(0..2);
+    let manager = UnixDatagram::bind(members.path("notify")).unwrap();
     manager.set_nonblocking(true).unwrap();
     let is_ready = || {
         let mut told = [0; 99];

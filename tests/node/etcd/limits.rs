@@ -18,7 +18,8 @@ const QUOTA_MIB: u64 = 256;
 
 /// Starts a node with a memory quota. It cannot map more than twice that, beside its stacks.
 fn start(cluster: &mut Cluster, node: usize, mib: u64, flags: &[&str]) {
-    let (mut command, cap) = (cluster.command(node), (64 + 2 * mib) << 20);
+    let mut command = cluster.command(node);
+    let cap = (64 + 2 * mib) << 20;
     command.args(["--memory-max-mib", &mib.to_string()]).args(flags);
     // SAFETY: the closure makes one system call.
     #[allow(unsafe_code, reason = "the limit must hold from the start")]

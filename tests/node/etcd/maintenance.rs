@@ -108,7 +108,8 @@ fn authentication_is_enabled_before_the_member_has_certificates() {
 
 #[test]
 fn a_member_is_added_although_a_proxy_listens_at_its_address() {
-    let ((cluster, _), proxy) = (started(1, &[]), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let (cluster, _) = started(1, &[]);
+    let proxy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     post(&cluster, "/v3/cluster/member/add", json!({"peerURLs": [format!("http://{}", proxy.local_addr().unwrap())]}));
 }
 
@@ -136,7 +137,8 @@ fn revisions_rise_within_14_digits_until_a_floor_names_more() {
     post(&cluster, "/restore", json!({"begin": {"revision": 7}}));
     post(&cluster, "/restore", json!({"end": {"users": [], "enforced": false}}));
     until("the advice", || log(&cluster).find("--revision-floor"));
-    let (mut last, long) = (revision(&cluster), 10_i64.pow(15));
+    let mut last = revision(&cluster);
+    let long = 10_i64.pow(15);
     for (from, into, floor, is_long) in [("m0.etcd", "a", 0, false), ("a", "b", long, true), ("b", "c", 0, true)] {
         cluster.kill(0);
         node(

@@ -7,8 +7,10 @@ use serde_json::{Value, json};
 use std::process::Command;
 
 fn member(flags: &[&str]) -> (Cluster, Client) {
-    let (mut cluster, mut command) = (Cluster::new(1, &[]), Command::new(program("paxos-etcd")));
-    let (peers, clients) = (cluster.address(), cluster.stores[0].clone());
+    let mut cluster = Cluster::new(1, &[]);
+    let mut command = Command::new(program("paxos-etcd"));
+    let peers = cluster.address();
+    let clients = cluster.stores[0].clone();
     command.args(["listen", "initial-advertise"].map(|it| format!("--{it}-peer-urls=http://{peers}")));
     command.args(["listen", "advertise"].map(|it| format!("--{it}-client-urls=http://{clients}")));
     command.arg(format!("--initial-cluster=default=http://{peers}")).current_dir(cluster.directory.path());

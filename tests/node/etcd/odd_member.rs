@@ -35,7 +35,8 @@ fn until_too_small(cluster: &Cluster, severity: &str) -> String {
 
 fn restart_within(cluster: &mut Cluster, mib: u64) {
     cluster.kill(2);
-    let (mut command, node) = (Command::new("prlimit"), cluster.command(2));
+    let mut command = Command::new("prlimit");
+    let node = cluster.command(2);
     command.arg(format!("--data={}", mib << 20)).arg(node.get_program()).args(node.get_args());
     cluster.start_as(2, command.current_dir(cluster.directory.path()));
 }

@@ -41,7 +41,8 @@ fn a_request_may_be_compressed_with_gzip_up_to_the_limit_of_a_message() {
     let put = |bytes, damage: fn(&mut Vec<u8>)| {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         encoder.write_all(&message().with(1, "k").with(2, vec![0; bytes]).0).unwrap();
-        let (mut compressed, mut stream) = (encoder.finish().unwrap(), client.open(PUT));
+        let mut compressed = encoder.finish().unwrap();
+        let mut stream = client.open(PUT);
         damage(&mut compressed);
         stream.send_bytes([&[1], &(compressed.len() as u32).to_be_bytes()[..], &compressed].concat(), true);
         stream.next().map(|done| done.revision()).map_err(|(code, _)| code)

@@ -146,7 +146,8 @@ fn a_snapshot_and_a_backup_bring_back_keys_and_passwords_and_a_damaged_one_nothi
     let token = auth(&anybody, "Authenticate", two("root", "of root")).unwrap().text(2);
     let snapshot = |client: &Client| client.begin("/etcdserverpb.Maintenance/Snapshot", message());
     assert_eq!(snapshot(&log_in(&anybody, "ann", "of ann")).next().unwrap_err().0, 7);
-    let (root, file) = (anybody.with("token", &token), |name| old.directory.path().join(name).display().to_string());
+    let root = anybody.with("token", &token);
+    let file = |name| old.directory.path().join(name).display().to_string();
     let mut stream = snapshot(&root);
     let mut bytes =
         Vec::from_iter(std::iter::from_fn(|| stream.next().ok()).flat_map(|part| part.at(3).as_ref().to_vec()));

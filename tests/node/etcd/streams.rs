@@ -67,7 +67,8 @@ fn renewals_keep_a_login_alive_and_events_do_not() {
     ["UserAdd", "RoleAdd", "UserGrantRole", "AuthEnable"].into_iter().for_each(|method| drop(auth(method, root())));
     let [holder, watcher, writer] = [(); 3].map(|()| client.with("token", &auth("Authenticate", root()).text(2)));
     holder.grant(1);
-    let (mut renewals, mut events) = (holder.open(KEEP_ALIVE), watch(&watcher, message().with(1, "k")));
+    let mut renewals = holder.open(KEEP_ALIVE);
+    let mut events = watch(&watcher, message().with(1, "k"));
     let begun = Instant::now();
     until("twice the lifetime", || {
         renewals.send(message().with_number(1, 1));
@@ -131,7 +132,9 @@ fn stalled_uploads_yield_their_connections_and_a_stalled_watch_does_not() {
 fn silent_and_unread_calls_outlast_the_timeouts_of_our_own_api_and_a_compaction() {
     let (_members, client) = member(&[]);
     client.grant(1);
-    let (mut unused, mut renewals, mut upload) = (client.open(WATCH), client.open(KEEP_ALIVE), client.open(PUT));
+    let mut unused = client.open(WATCH);
+    let mut renewals = client.open(KEEP_ALIVE);
+    let mut upload = client.open(PUT);
     upload.send_bytes(b"\0\0\0\0\x03".into(), false);
     (0..3000).for_each(|number| _ = client.put(&format!("k{number}"), vec![0; 8000]));
     let all = || message().with(1, "k").with(2, "l");
@@ -156,7 +159,8 @@ fn thousands_of_stalled_clients_stay_within_the_quota_and_keep_nobody_out() {
     cluster.init(0);
     cluster.start_as(0, cluster.command(0).arg("--memory-max-mib=256"));
     until_ready(&cluster, 0);
-    let (address, client) = (&cluster.stores[0], Client::at(&cluster.stores[0]));
+    let address = &cluster.stores[0];
+    let client = Client::at(&cluster.stores[0]);
     let mut kept = watch(&client, message().with(1, "kept"));
     client.put("k", vec![0; 1 << 20]);
     let _stalled = Vec::from_iter((0..3000).map(|number| match number % 3 {

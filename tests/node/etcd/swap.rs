@@ -102,7 +102,8 @@ pub(super) fn assert_refused(mut command: Command, why: &str) {
 #[test]
 fn flags_variables_and_a_file_start_one_cluster() {
     let mut members = Members::new(3);
-    let (list, probes) = (members.list([2, 0, 1]), members.cluster.address());
+    let list = members.list([2, 0, 1]);
+    let probes = members.cluster.address();
     members.start(0, &list, &["--snapshot-count", "10000", &format!("--listen-metrics-urls=http://{probes}")]);
     let mut command = members.etcd();
     let variable = |name: &str| format!("ETCD_{}", name.to_uppercase().replace('-', "_"));
@@ -157,7 +158,8 @@ fn a_member_starts_although_one_copy_of_its_first_file_is_damaged() {
 #[test]
 fn the_image_finds_a_relative_data_directory_below_the_root() {
     let mut members = Members::new(1);
-    let (list, volume) = (members.list([0]), members.cluster.directory.path().to_owned());
+    let list = members.list([0]);
+    let volume = members.cluster.directory.path().to_owned();
     let flag = format!("--data-dir=.{}/data", volume.display());
     let [mut of_0_3_0, mut in_image, mut on_host] = [(); 3].map(|()| members.command(0, &list, &[&flag]));
     of_0_3_0.current_dir("/");
@@ -319,7 +321,8 @@ fn lost_members_that_return_empty_found_no_cluster_beside_the_recovered_one() {
 fn members_that_a_recovery_has_fenced_go_on_after_the_command_that_they_name() {
     let mut members = Members::new(3);
     // The name of a recovered cluster ends like this token.
-    let (list, token) = (members.list(0..2), "--initial-cluster-token=prod-20261230");
+    let list = members.list(0..2);
+    let token = "--initial-cluster-token=prod-20261230";
     (0..2).for_each(|n| members.start(n, &list, &[token]));
     (0..2).for_each(|n| members.until_ready(n));
     assert!(!members.get(0, "/status").1["cluster"].as_str().unwrap().starts_with("prod"));
@@ -389,7 +392,8 @@ fn founders_with_different_lists_form_no_cluster() {
 #[test]
 fn the_files_of_etcd_are_left_alone_and_ours_are_in_its_way() {
     let mut members = Members::new(1);
-    let (list, member) = (members.list([0]), members.cluster.directory.path().join("m0.etcd/member"));
+    let list = members.list([0]);
+    let member = members.cluster.directory.path().join("m0.etcd/member");
     for file in ["snap/db", "wal/0000000000000000-0000000000000000.wal"].map(|file| member.join(file)) {
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(&file, "data").unwrap();
@@ -592,7 +596,8 @@ fn a_new_member_votes_only_once_its_disk_can_hold_the_data() {
     let value = STANDARD.encode(vec![0; 1 << 20]);
     (0..24).for_each(|key| drop(members.post(0, "kv/put", json!({"key": STANDARD.encode([key]), "value": value}))));
     members.post(0, "cluster/member/add", json!({"peerURLs": [members.peers[1]]}));
-    let (list, flags) = (members.list([0, 1]), ["--initial-cluster-state=existing", "--quota-backend-bytes=10000000"]);
+    let list = members.list([0, 1]);
+    let flags = ["--initial-cluster-state=existing", "--quota-backend-bytes=10000000"];
     members.start(1, &list, &flags);
     members.until_listed(0, &[0, 1]);
     // The leader looks for learners five times a second.

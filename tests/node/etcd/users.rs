@@ -23,7 +23,8 @@ fn a_token_is_the_password_and_every_call_needs_one() {
     shop.put("shop/a", "v");
     shop.grant(1);
 
-    let (secret, nothing) = (|| message().with(1, "secret"), message);
+    let secret = || message().with(1, "secret");
+    let nothing = message;
     let leader = || message().with(1, message().with(2, "secret"));
     let with_lease = || secret().with_number(2, 1);
     let url = || message().with_number(1, 0x1000).with(2, "http://127.0.0.1:1");

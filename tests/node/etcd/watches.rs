@@ -18,8 +18,10 @@ fn events(answer: &Message) -> (i64, Vec<(String, String)>) {
 fn a_stream_carries_watches_with_their_own_options() {
     let cluster = one_node();
     let client = Client::at(&cluster.stores[0]);
-    let (mut stream, a) = (client.open(WATCH), || message().with(1, "a"));
-    let (old, _) = (client.put("a", "1"), client.put("a", "2"));
+    let mut stream = client.open(WATCH);
+    let a = || message().with(1, "a");
+    let old = client.put("a", "1");
+    client.put("a", "2");
     let created = create(&mut stream, a().with_number(3, old + 1).with_number(6, 1).with_number(7, 1));
     assert_eq!((created.number(2), created.number(3), created.revision()), (1, 1, old + 1));
     let event = stream.next().unwrap().at(11);
@@ -62,7 +64,8 @@ fn progress_comes_after_all_events_up_to_it_and_before_all_later_ones() {
         });
         stream.send(message().with(3, ""));
         // Every revision is an event of one watch.
-        let (mut seen, mut progress) = (1 + 9 * round, 0);
+        let mut seen = 1 + 9 * round;
+        let mut progress = 0;
         while progress < last {
             let answer = stream.next().unwrap();
             seen += answer.all(11).len() as i64;
@@ -119,7 +122,8 @@ fn only_a_watch_that_takes_fragments_gets_a_revision_in_parts() {
 fn watches_of_the_same_keys_each_get_their_own_events_once() {
     let cluster = one_node();
     let client = Client::at(&cluster.stores[0]);
-    let (mut stream, a) = (client.open(WATCH), || message().with(1, "a"));
+    let mut stream = client.open(WATCH);
+    let a = || message().with(1, "a");
     let before = client.put("a", "0");
     // These are too many watches for one shared poll. Watch 140 wants previous values,
     // 150 starts later, and 160 wants no puts.

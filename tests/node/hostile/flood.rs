@@ -28,7 +28,8 @@ fn connections_of_one_who_does_not_stop() {
     let peer = (leader + 1) % 3;
     let at = attacked.rpc[leader];
     let before = attacked.files(leader);
-    let (stop, count) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let count = AtomicU64::new(0);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let mut held = VecDeque::new();

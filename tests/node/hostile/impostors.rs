@@ -30,7 +30,8 @@ fn round(attacked: &Attacked, node: usize) -> u64 {
 fn another_cluster_another_number_another_store() {
     let (attacked, leader) = Attacked::served(&[]);
     let peer = (leader + 1) % 3;
-    let (peer_number, number) = (peer as u64, leader as u64);
+    let peer_number = peer as u64;
+    let number = leader as u64;
     let real = attacked.hello(peer, leader);
     let wrong = [
         ("cluster", Hello { cluster: "another".into(), ..real.clone() }),

@@ -94,7 +94,9 @@ impl Wild {
         if self.random.percent(30) {
             return Operation::Open { node: self.id(), incarnation: self.number() };
         }
-        let (id, by_node, acknowledged_below) = (self.operation_id(), self.chance(), self.number());
+        let id = self.operation_id();
+        let by_node = self.chance();
+        let acknowledged_below = self.number();
         Operation::InSession { id, by_node, acknowledged_below, act: self.act() }
     }
 

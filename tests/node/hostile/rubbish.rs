@@ -24,7 +24,8 @@ fn stale() -> Vec<u8> {
 fn introductions_and_frames_that_are_none_or_nearly_right() {
     let (attacked, leader) = Attacked::served(&[]);
     let peer = (leader + 1) % 3;
-    let (at, hello) = (attacked.rpc[leader], attacked.hello(peer, leader));
+    let at = attacked.rpc[leader];
+    let hello = attacked.hello(peer, leader);
     let bytes = postcard::to_stdvec(&hello).expect("the value can be encoded");
     let mut random = Random::new(seed(), 1);
     for case in 0..1500 {

@@ -107,7 +107,8 @@ fn connections_that_cannot_be_taken_are_logged_once_and_taken_later() {
     let node = cluster.pid(0);
     let files = || std::fs::read_dir(format!("/proc/{node}/fd")).expect("the program runs").count() as u64;
     let process = i32::try_from(node).expect("a process");
-    let (mut soft, mut hard) = (0, 0);
+    let mut soft = 0;
+    let mut hard = 0;
     rlimit::prlimit(process, Resource::NOFILE, None, Some((&mut soft, &mut hard))).expect("the program runs");
     let limit = |files| {
         rlimit::prlimit(process, Resource::NOFILE, Some((files, hard)), None).expect("the limit of a child can be set")

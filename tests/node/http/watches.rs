@@ -26,7 +26,8 @@ impl Watch {
         stream.set_read_timeout(Some(PATIENCE)).expect("a read timeout can be set");
         let request = format!("GET /watch?{query} HTTP/1.1\r\nhost: x\r\n{headers}\r\n");
         stream.write_all(request.as_bytes()).expect("the connection takes all bytes");
-        let (mut stream, mut head) = (BufReader::new(stream), String::new());
+        let mut stream = BufReader::new(stream);
+        let mut head = String::new();
         while stream.read_line(&mut head).expect("a head") > 2 {}
         if head.starts_with("HTTP/1.1 50") {
             return None;
@@ -76,7 +77,8 @@ impl Watch {
 
     /// The error that ends the stream, and the events before it.
     fn end(&mut self) -> (Value, Vec<Value>) {
-        let (mut events, begin) = (Vec::new(), Instant::now());
+        let mut events = Vec::new();
+        let begin = Instant::now();
         loop {
             let line = self.line().expect("an error before the end");
             if line["error"].is_string() {
@@ -124,9 +126,11 @@ fn a_watch_shows_whole_revisions_in_order_and_its_progress() {
     assert_eq!((code(&compacted), &compacted.body["oldest"]), ("compacted", &json!(revision)));
     let mut encoded = Watch::open(&cluster, 0, "prefix=YS8%3D&encoding=base64");
     // The key is a/ and the byte ff. The value has 30,000 such bytes.
-    let (key, val) = ("YS//", "/".repeat(40_000));
+    let key = "YS//";
+    let val = "/".repeat(40_000);
     done(&cluster, "POST", "/txn?encoding=base64", Some(json!({"success": [{"put": {"key": key, "val": val}}]})));
-    let (text, encoded) = (&live.events(1)[0], &encoded.events(1)[0]);
+    let text = &live.events(1)[0];
+    let encoded = &encoded.events(1)[0];
     assert!(text["key_base64"] == key && text["val_base64"] == val && encoded["key"] == key && encoded["val"] == val);
     for query in ["", "key=", "key=b&end=a", "key=a&revision=-1", "key=a&consistency=local"] {
         assert_eq!(ask(&cluster, "GET", &format!("/watch?{query}"), None).status, 400, "{query}");
@@ -157,7 +161,8 @@ fn a_watch_ends_with_its_permission() {
     let cluster = one();
     let [admin, app] = admin_and_app(&cluster, "read:a/");
     let open = |query| until("the watch to begin", || Watch::try_open(&cluster, 0, query, &app));
-    let (mut kept, mut lost) = (open("prefix=a/kept/"), open("prefix=a/"));
+    let mut kept = open("prefix=a/kept/");
+    let mut lost = open("prefix=a/");
     let as_admin = |request: &str, body| {
         assert_eq!(send(&cluster, 0, &format!("{request}?timeout_ms=20000"), &admin, body).1.status, 200);
     };
@@ -196,7 +201,8 @@ fn watches_are_limited_and_keep_their_connections() {
 fn watchers_that_do_not_read_delay_nobody_and_are_told_what_they_missed() {
     let mut cluster = one();
     done(&cluster, "PUT", "/config", Some(json!({"history_mib": 2})));
-    let (mut slow, _deaf) = (Watch::open(&cluster, 0, "key=large"), Watch::open(&cluster, 0, "key=large"));
+    let mut slow = Watch::open(&cluster, 0, "key=large");
+    let _deaf = Watch::open(&cluster, 0, "key=large");
     let mut quick = Watch::open(&cluster, 0, "key=small");
     // Each event takes 3 MB in JSON, so a few fill the buffers of a connection.
     let large = "\u{1}".repeat(500_000);

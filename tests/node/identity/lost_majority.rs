@@ -124,7 +124,9 @@ fn five_commands_lead_from_one_disk_to_three_voters_with_tls() {
 fn a_backup_is_taken_without_a_quorum_and_from_a_stopped_node() {
     let mut cluster = stopped_after_a_write();
     let file = |name: &str| cluster.directory.path().join(name).display().to_string();
-    let (local, stopped, data) = (file("local"), file("stopped"), cluster.data(0).display().to_string());
+    let local = file("local");
+    let stopped = file("stopped");
+    let data = cluster.data(0).display().to_string();
     let at = [cluster.stores[0].clone()];
     let (status, _, said) = kv(&at, &["backup", "--data", &data, &stopped]);
     assert!(status == 0 && said.contains("lacks the writes that this node has missed"), "{said}");
@@ -165,7 +167,8 @@ fn a_node_that_was_down_asks_its_peers_before_it_gives_a_local_backup() {
     for (is_removed, code) in [(false, "unauthorized"), (true, "removed")] {
         let mut cluster = three(&[]);
         let admin = Client::admin(&cluster);
-        let (eve, admin) = (admin.user("eve", "read:").token, admin.token);
+        let eve = admin.user("eve", "read:").token;
+        let admin = admin.token;
         let backup = |cluster: &Cluster| {
             let mut curl = Command::new("curl");
             curl.args(["-s", "--noproxy", "*", "-H", &format!("authorization: Bearer {eve}")]);
@@ -230,7 +233,8 @@ fn a_rebuilt_cluster_knows_no_lease_or_session_of_the_old_one() {
 fn a_recovered_cluster_knows_no_lost_session_of_a_user() {
     for level in [1, 3] {
         let mut cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
-        let (token, lagging) = (Client::admin(&cluster).token, cluster.directory.path().join("lagging"));
+        let token = Client::admin(&cluster).token;
+        let lagging = cluster.directory.path().join("lagging");
         assert!(cluster.terminate(0).success());
         copy_data(&cluster.data(0), &lagging);
         cluster.start(0);

@@ -284,7 +284,8 @@ fn another_cluster_does_not_fence_one_that_the_operator_has_founded() {
 
 #[test]
 fn copies_of_all_hosts_at_new_addresses_leave_the_original_alone() {
-    let (mut live, mut copies) = (three(&[]), Cluster::new(3, &[]));
+    let mut live = three(&[]);
+    let mut copies = Cluster::new(3, &[]);
     write(&live, 0, "real");
     for node in 0..3 {
         live.kill(node);
@@ -311,7 +312,8 @@ fn copies_of_all_hosts_at_new_addresses_leave_the_original_alone() {
 #[test]
 fn a_lost_disk_is_replaced_although_the_file_has_the_old_address_of_another_node() {
     let mut cluster = three(&[]);
-    let (old, new) = (file(&cluster)["nodes"][1]["store"].clone(), cluster.address());
+    let old = file(&cluster)["nodes"][1]["store"].clone();
+    let new = cluster.address();
     cluster.kill(1);
     edit(&cluster, |config| config["nodes"][1]["store"] = json!(new));
     cluster.start(1);
@@ -328,7 +330,8 @@ fn a_lost_disk_is_replaced_although_the_file_has_the_old_address_of_another_node
 
 #[test]
 fn a_member_that_is_added_to_copies_does_not_call_the_original() {
-    let (mut live, mut copies) = (three(&[]), Cluster::new(3, &[]));
+    let mut live = three(&[]);
+    let mut copies = Cluster::new(3, &[]);
     write(&live, 0, "real");
     for node in 0..2 {
         live.kill(node);
@@ -385,7 +388,8 @@ fn the_disks_of_two_nodes_are_replaced_in_turn_without_a_write_in_between() {
 #[test]
 fn a_copy_of_one_node_is_fenced_beside_the_original() {
     for is_running in [false, true] {
-        let (mut live, mut copy) = (three(&[]), Cluster::new(3, &[]));
+        let mut live = three(&[]);
+        let mut copy = Cluster::new(3, &[]);
         write(&live, 2, "real");
         if is_running {
             live.hang(2);

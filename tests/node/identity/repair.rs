@@ -94,9 +94,11 @@ fn repairs_each(damages: &[fn(&Path)]) {
         until("a write", || cluster.put(0, &format!("key{key}"), &value, None).filter(|answer| answer.status == 200));
     }
     for (round, damage) in damages.iter().enumerate() {
-        let (node, value) = (round % 3, format!("round {round}"));
+        let node = round % 3;
+        let value = format!("round {round}");
         write(&cluster, node, &value);
-        let (old, data) = (stop(&mut cluster, node), cluster.data(node));
+        let old = stop(&mut cluster, node);
+        let data = cluster.data(node);
         damage(&data);
         let damaged = files(&data);
         cluster.start(node);
@@ -152,7 +154,8 @@ fn a_node_comes_back_after_an_unreadable_sector() {
     // `None` is a page amid the long value. After a repair, no free page has a copy of that.
     for (file, page) in [("data.mdb", Some(1)), ("data.mdb", None), ("peers.json", Some(0)), ("lock.mdb", Some(0))] {
         (0..20).for_each(|_| write(&cluster, 1, "kept"));
-        let (old, path) = (stop(&mut cluster, 1), cluster.data(1).join(file));
+        let old = stop(&mut cluster, 1);
+        let path = cluster.data(1).join(file);
         let page = page.or_else(|| fs::read(&path).unwrap().chunks(PAGE).rposition(|page| page == [b'v'; PAGE]));
         let mut command = cluster.command(1);
         command.env("LD_PRELOAD", &library).env("BAD_PAGE", page.unwrap().to_string());
@@ -201,7 +204,8 @@ fn two_damaged_nodes_of_three_touch_nothing_and_lose_nothing() {
     let mut cluster = three(&[]);
     stop(&mut cluster, 0);
     write(&cluster, 1, "only on the damaged nodes");
-    let (stores, sound) = ([1, 2].map(|node| stop(&mut cluster, node)), files(&cluster.data(1)));
+    let stores = [1, 2].map(|node| stop(&mut cluster, node));
+    let sound = files(&cluster.data(1));
     let damaged = [1, 2].map(|node| {
         zero_last_record(&cluster.data(node));
         files(&cluster.data(node))
@@ -238,7 +242,8 @@ fn a_node_that_has_joined_is_repaired_unless_that_is_turned_off_or_files_lie_asi
 #[test]
 fn a_damaged_old_copy_is_not_repaired() {
     let mut cluster = three(&[]);
-    let (old, copy) = (stop(&mut cluster, 1), cluster.directory.path().join("copy"));
+    let old = stop(&mut cluster, 1);
+    let copy = cluster.directory.path().join("copy");
     copy_data(&cluster.data(1), &copy);
     cluster.start(1);
     [0, 2].into_iter().for_each(|node| crate::identity::until_met(&cluster, node, 1));
@@ -258,7 +263,8 @@ fn the_scrub_reports_damage_and_the_commit_that_meets_it_begins_the_repair() {
     let cluster = three(&[("snapshot_every", json!(64))]);
     until("a scrub", || metric(&cluster, 1, "paxos_scrubs_total").filter(|scrubs| *scrubs > 0.0));
     assert_eq!(metric(&cluster, 1, "paxos_store_damaged"), Some(0.0));
-    let (old, file) = (store(&cluster, 1).expect("it runs"), cluster.data(1).join("data.mdb"));
+    let old = store(&cluster, 1).expect("it runs");
+    let file = cluster.data(1).join("data.mdb");
     let file = fs::File::options().write(true).open(file).expect("the file is there");
     // The root of the list of tables, in both meta pages.
     [132, PAGE as u64 + 132].into_iter().for_each(|at| file.write_all_at(&[1], at).expect("it can be written"));

@@ -60,7 +60,8 @@ fn a_value_comes_back_byte_for_byte() {
 #[test]
 fn a_backup_is_private_and_goes_through_pipes() {
     let cluster = Cluster::started(1, &[]);
-    let (store, directory) = (&cluster.stores[0], cluster.directory.path());
+    let store = &cluster.stores[0];
+    let directory = cluster.directory.path();
     until_idle(store);
     until("a write", || cluster.put(0, "k", "v", Some(7)).filter(|told| matches!(told.status, 200 | 409)));
     shell(store, directory, "umask 000; $kv backup file");

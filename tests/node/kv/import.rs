@@ -103,7 +103,9 @@ fn backup(cluster: &Cluster) -> String {
 fn an_import_copies_keys_with_their_revisions_and_leases() {
     let cluster = started();
     // The first token expires, one request fails, and a client writes during the import.
-    let (logins, requests, counts) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
+    let logins = AtomicU64::new(0);
+    let requests = AtomicU64::new(0);
+    let counts = AtomicU64::new(0);
     let troubled = gateway(&cluster, keys(), move |request| {
         if request.contains(r#"{"name":"root","password":"a:b"}"#) {
             Some(answer(200, &json!({"token": format!("t{}", logins.fetch_add(1, Ordering::SeqCst))}).to_string()))
@@ -146,7 +148,8 @@ fn an_import_is_resumed_only_if_etcd_has_what_the_cluster_has() {
     assert_eq!(import(&cluster, &gateway(&cluster, part, |_| None), &[]).0, 0);
     let whole = etcd(&cluster);
     assert_refused(import(&cluster, &whole, &[]), 1, "not empty");
-    let (mut deleted, mut changed) = (keys(), keys());
+    let mut deleted = keys();
+    let mut changed = keys();
     deleted.remove(5);
     changed[5]["mod_revision"] = "81".into();
     for keys in [deleted, changed] {
@@ -193,7 +196,8 @@ fn an_import_that_cannot_read_all_writes_nothing_and_says_why() {
 
 #[test]
 fn a_snapshot_is_restored_only_with_its_hash() {
-    let (from, to) = (started(), started());
+    let from = started();
+    let to = started();
     assert_eq!(kv(&from.stores, &["put", "k", "v"]).0, 0);
     let padded = |rest: usize| {
         let mut bytes = backup(&from).into_bytes();

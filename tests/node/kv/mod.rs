@@ -162,7 +162,8 @@ fn a_write_at_a_node_that_hangs_is_sent_to_the_next_under_the_same_name_and_done
     let leader = cluster.leader(0);
     let hangs = (leader + 1) % 3;
     let names = Names::default();
-    let (hanging, pid) = (names.clone(), cluster.pid(hangs).to_string());
+    let hanging = names.clone();
+    let pid = cluster.pid(hangs).to_string();
     // The first node opens the session. It is made to hang just before it receives the write.
     let first = way(&cluster.stores[hangs], move |request| {
         if is_write(request) {
@@ -316,7 +317,8 @@ fn a_restore_that_is_refused_for_good_is_not_to_be_gone_on_with() {
     let to = Cluster::started(1, &[]);
     until("a leader", || to.get(0, "k").filter(|answer| answer.status == 200));
     let answering = |status: &'static str, times: usize| {
-        let (told, body) = (AtomicUsize::new(0), r#"{"error": "so it is"}"#);
+        let told = AtomicUsize::new(0);
+        let body = r#"{"error": "so it is"}"#;
         let length = body.len();
         way(&to.stores[0], move |request| {
             if is_write(request) && told.fetch_add(1, Ordering::Relaxed) < times {

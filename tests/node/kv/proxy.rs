@@ -42,10 +42,13 @@ pub(crate) enum Way {
 pub(crate) fn way(node: &str, becomes: impl Fn(&[u8]) -> Way + Send + Sync + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
-    let (node, becomes) = (node.to_owned(), Arc::new(becomes));
+    let node = node.to_owned();
+    let becomes = Arc::new(becomes);
     std::thread::spawn(move || {
         for client in listener.incoming() {
-            let (mut client, node, becomes) = (client.expect("a connection"), node.clone(), becomes.clone());
+            let mut client = client.expect("a connection");
+            let node = node.clone();
+            let becomes = becomes.clone();
             std::thread::spawn(move || {
                 let mut node = TcpStream::connect(node).expect("the node listens");
                 while let Some(request) = message(&mut client) {

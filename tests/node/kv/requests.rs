@@ -128,7 +128,8 @@ fn a_listing_goes_on_after_the_last_key_of_the_page_before() {
     for key in keys {
         assert_eq!(kv(&cluster.stores, &["put", key, "v"]).0, 0);
     }
-    let (mut listed, mut after) = (Vec::new(), String::new());
+    let mut listed = Vec::new();
+    let mut after = String::new();
     loop {
         let (status, out, err) = kv(&cluster.stores, &["keys", "--limit=2", "--after", &after]);
         assert_eq!((status, err.as_str()), (0, ""));

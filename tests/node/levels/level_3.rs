@@ -37,7 +37,8 @@ fn rewrites_of_one_key_leave_only_the_newest_leases() {
     let client = Client::anonymous(&cluster);
     let rewrite = || client.done("PUT", "/kvstore/k?ttl=86400&timeout_ms=60000", r#"{"val": "v"}"#)["lease"].clone();
     std::thread::scope(|scope| (0..10).for_each(|_| drop(scope.spawn(|| (0..110).for_each(|_| drop(rewrite()))))));
-    let (before, _) = (rewrite(), rewrite());
+    let before = rewrite();
+    rewrite();
     assert_eq!(client.done("GET", "/leases", "")["leases"].as_array().map(Vec::len), Some(1025));
     client.done("DELETE", &format!("/leases/{before}"), "");
 }

@@ -85,7 +85,9 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
 #[allow(clippy::disallowed_methods, reason = "how long clients wait is what is tested")]
 fn longest_pause(cluster: &Cluster, other: usize, name: &str, change: impl FnOnce()) -> Duration {
     let load = Load::new(name);
-    let (begin, mut change, mut longest) = (Instant::now(), Some(change), Duration::ZERO);
+    let begin = Instant::now();
+    let mut change = Some(change);
+    let mut longest = Duration::ZERO;
     cluster.put(other, "warm", "up", None);
     std::thread::scope(|scope| {
         load.begin(scope, cluster, 1);

@@ -12,7 +12,8 @@ fn a_write_from_before_the_raise_is_not_done_again_after_it() {
     let cluster = Cluster::started(1, &[("initial_feature_level", json!(1))]);
     assert_eq!(Client::anonymous(&cluster).write_once("open", "v"), 1);
     let admin = Client::admin(&cluster);
-    let (shop, other) = (admin.user("shop", "write:"), admin.user("other", "write:"));
+    let shop = admin.user("shop", "write:");
+    let other = admin.user("other", "write:");
     assert_eq!(shop.write_once("key", "v"), 2);
     let session = shop.done("POST", "/session", "");
     let in_session = |client: &Client<'_>| client.first_in(&session, "PUT", "/kvstore/a", r#"{"val": "secret"}"#);

@@ -59,7 +59,9 @@ fn until_ready(cluster: &Cluster, node: usize) {
 /// Sends the request of an exchange: its `method`, `path`, `headers` and `body`.
 pub(crate) fn send(cluster: &Cluster, node: usize, exchange: &Value) -> Answer {
     let field = |name: &str| exchange[name].as_str().expect("text");
-    let (method, path, body) = (field("method"), field("path"), field("body"));
+    let method = field("method");
+    let path = field("path");
+    let body = field("body");
     let headers = exchange["headers"].as_object().expect("an object").iter();
     let headers: String = headers.map(|(name, value)| format!("{name}: {}\r\n", value.as_str().unwrap())).collect();
     let request = format!(
@@ -247,7 +249,8 @@ fn restores_whole(samples: TempDir) {
     let again = cluster.ask(0, "GET", "/backup", None).expect("an answer").body;
     fs::write(path("again.ndjson"), again.as_str().expect("lines")).expect("the file can be written");
     let lines = |name| read(&samples, name).lines().map(parse).collect::<Vec<Value>>();
-    let (before, now) = (lines("backup.ndjson"), lines("again.ndjson"));
+    let before = lines("backup.ndjson");
+    let now = lines("again.ndjson");
     assert_eq!((&before[0]["format"], &before[0]["floor"]), (&now[0]["format"], &now[0]["floor"]));
     assert!(before.len() > 5 && before[1..before.len() - 1] == now[1..now.len() - 1], "{now:?}");
 }
@@ -267,7 +270,8 @@ fn restored_with_users(release: &str, format: u32) -> [Vec<Value>; 2] {
     assert_eq!(status, 0, "{said}");
     knows_passwords(&cluster, 0, &expected);
     let lines = |name| read(&samples, name).lines().map(parse).collect::<Vec<Value>>();
-    let (before, mut now) = (lines("backup.ndjson"), lines("again.ndjson"));
+    let before = lines("backup.ndjson");
+    let mut now = lines("again.ndjson");
     assert_eq!((&before[0]["format"], &before[0]["floor"]), (&json!(format), &now[0]["floor"]));
     assert!(now[1]["revision"].as_u64() > before[1]["revision"].as_u64(), "a restore raises the revision");
     now[1]["revision"] = before[1]["revision"].clone();

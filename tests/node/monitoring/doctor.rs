@@ -46,7 +46,8 @@ fn it_counts_down_the_failures_that_a_cluster_survives() {
 
 #[test]
 fn it_finds_an_unfinished_upgrade_even_voters_and_a_second_cluster() {
-    let (cluster, other) = (Cluster::started(3, &[("initial_feature_level", json!(1))]), Cluster::started(1, &[]));
+    let cluster = Cluster::started(3, &[("initial_feature_level", json!(1))]);
+    let other = Cluster::started(1, &[]);
     until_found(&cluster, 0, &["an upgrade is unfinished"]);
     for (method, path, body) in [("POST", "/upgrade", None), ("PUT", "/members/2", Some(json!({"role": "learner"})))] {
         until(path, || cluster.ask(0, method, path, body.clone()).filter(|answer| answer.status == 200));
@@ -83,8 +84,8 @@ fn a_leader_with_a_slow_disk_says_so_and_hands_over() {
     let mut cluster = Cluster::new(3, &[("election_timeout_ms", json!([3000, 4000]))]);
     let library = Shim::build(cluster.directory.path()).unwrap();
     let mut shims = [0, 1, 2].map(|node| {
-        let (shim, mut command) =
-            (Shim::new(&library, &library.with_extension(node.to_string())).unwrap(), cluster.command(node));
+        let shim = Shim::new(&library, &library.with_extension(node.to_string())).unwrap();
+        let mut command = cluster.command(node);
         shim.preload(&mut command);
         cluster.start_as(node, &mut command);
         shim

@@ -67,7 +67,8 @@ fn full_pipe() -> (PipeReader, PipeWriter) {
 #[test]
 fn a_node_serves_and_ends_while_nobody_reads_what_it_writes() {
     let cluster = Cluster::new(1, &[]);
-    let ((_reader, log), (_other_reader, printed)) = (full_pipe(), full_pipe());
+    let (_reader, log) = full_pipe();
+    let (_other_reader, printed) = full_pipe();
     let mut command = Command::new(program("node"));
     command.args(["--log-level=debug", "config.json", "0"]).current_dir(cluster.directory.path());
     let child = command.env_remove("RUST_LOG").stdout(printed).stderr(log).spawn().expect("the program runs");

@@ -210,7 +210,8 @@ fn the_table_of_routes_in_the_documentation_is_that_of_the_node() {
 fn the_status_is_answered_while_it_changes() {
     let cluster = Cluster::started(1, &[]);
     crate::levels::until_ready(&cluster, 0);
-    let (cluster, load) = (&cluster, paxos_harness::load::Load::new("status"));
+    let cluster = &cluster;
+    let load = paxos_harness::load::Load::new("status");
     let answered = std::thread::scope(|scope| {
         load.begin(scope, cluster, 2);
         let ask = || (0..500).all(|_| cluster.status(0).is_some());

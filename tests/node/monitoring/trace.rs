@@ -23,7 +23,8 @@ fn recorded() -> &'static Path {
         (0..3).for_each(|node| cluster.start_with(node, &arguments));
         let write = |cluster: &Cluster, from: usize, count: usize| {
             for number in from..from + count {
-                let (node, val) = (number % 2, "v".repeat(3000));
+                let node = number % 2;
+                let val = "v".repeat(3000);
                 until("a write", || {
                     let answer = cluster.put(node, &format!("k{}", number % 7), &val, None)?;
                     (answer.status == 200).then_some(())
@@ -312,9 +313,11 @@ fn a_directory_that_cannot_be_written_is_said() {
 
 #[test]
 fn the_early_snapshots_of_a_node_that_is_short_of_memory_break_no_rule() {
-    let (traces, mut cluster) = (tempfile::tempdir().expect("a temporary directory"), Cluster::new(1, &[]));
+    let traces = tempfile::tempdir().expect("a temporary directory");
+    let mut cluster = Cluster::new(1, &[]);
     cluster.start_with(0, &["--trace", traces.path().to_str().expect("the path is text"), "--memory-max-mib", "64"]);
-    let (val, mut keys) = ("v".repeat(200_000), (0..40).cycle());
+    let val = "v".repeat(200_000);
+    let mut keys = (0..40).cycle();
     let slot = until("a snapshot", || {
         cluster.put(0, &format!("k{}", keys.next()?), &val, None)?;
         cluster.status(0)?["snapshot"].as_u64().filter(|slot| *slot > 0)

@@ -138,7 +138,8 @@ async fn a_subscriber_costs_no_copy_and_a_state_that_is_kept_stays_as_it_is() {
 #[tokio::test]
 async fn a_stopped_node_starts_again_at_once_although_its_handles_live_on() {
     let site = Site::new(1);
-    let ([mut node], mut handles) = (site.start().await, Vec::new());
+    let [mut node] = site.start().await;
+    let mut handles = Vec::new();
     for _ in 0..20 {
         handles.push(node.handle());
         node.stop().await.unwrap();

@@ -65,7 +65,8 @@ fn passes_everywhere(key: Shape, value: Shape, other: Shape) {
     assert!(crosses_the_wire(&promise(&command, 1)));
 
     // The first write goes to the journal. The second makes a snapshot, which also has its reply.
-    let (mut node, data) = (Follower::new(3), tempfile::tempdir().unwrap());
+    let mut node = Follower::new(3);
+    let data = tempfile::tempdir().unwrap();
     let open = || DiskStore::<Machine>::of_machine(data.path(), "c", 1, 8 << 20).unwrap();
     open().commit(&node.1.durable).unwrap();
     for snapshot in [0, 3] {
@@ -78,7 +79,8 @@ fn passes_everywhere(key: Shape, value: Shape, other: Shape) {
         assert_eq!(peek_of(data.path()).unwrap().1.as_ref(), Some(&node.1.durable));
     }
 
-    let (chunk, mut behind) = (node.receive(Message::Fetch { from: 0, arriving: None }).remove(0), Follower::empty(3));
+    let chunk = node.receive(Message::Fetch { from: 0, arriving: None }).remove(0);
+    let mut behind = Follower::empty(3);
     assert!(crosses_the_wire(&chunk));
     behind.receive(chunk.clone());
     assert_eq!(behind.1.executor, node.1.executor);

@@ -44,7 +44,8 @@ impl Follower {
     }
 
     pub(super) fn receive(&mut self, message: MessageOf<Machine>) -> Vec<MessageOf<Machine>> {
-        let (mut state, mut out) = (Cow::Borrowed(&self.1), Out::new());
+        let mut state = Cow::Borrowed(&self.1);
+        let mut out = Out::new();
         self.0.on_msg(1.into(), &mut state, 0.into(), message, &mut out);
         self.1 = state.into_owned();
         out.into_iter().filter_map(|it| if let Output::Send(_, message) = it { Some(message) } else { None }).collect()
@@ -90,7 +91,8 @@ fn a_larger_state_has_rarer_snapshots() {
 #[test]
 fn a_full_store_compacts_no_unreadable_item_into_its_snapshot() {
     for (first, compacts) in [(put(0), true), (Command::PutUnreadable, false)] {
-        let (mut node, data) = (Follower::new(1000), tempfile::tempdir().unwrap());
+        let mut node = Follower::new(1000);
+        let data = tempfile::tempdir().unwrap();
         let mut store = DiskStore::<Machine>::of_machine(data.path(), "c", 1, 4 << 20).unwrap();
         store.allow_compaction(node.0.configurations.clone());
         node.decide(first);

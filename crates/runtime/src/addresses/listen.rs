@@ -190,8 +190,8 @@ async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, Fault> 
     if !ports.is_empty() {
         return try_bind_ports(&ports).await;
     }
-    let (mut rpc, mut http) =
-        (ListenAddress::look_up(config, index, "rpc").await?, ListenAddress::look_up(config, index, "store").await?);
+    let mut rpc = ListenAddress::look_up(config, index, "rpc").await?;
+    let mut http = ListenAddress::look_up(config, index, "store").await?;
     let is_misled = rpc.is_misled() || http.is_misled();
     if is_misled || rpc.is_confined() {
         match own_host::peers(config, index).await {
@@ -243,7 +243,9 @@ fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Li
         addresses.push((Ipv4Addr::UNSPECIFIED, only.port()).into());
     }
     let why = |at, error| format!("{}: cannot listen for {whom} on {at}: {error}", listen.field);
-    let (mut listeners, mut sockets, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+    let mut listeners = Vec::new();
+    let mut sockets = Vec::new();
+    let mut missing = Vec::new();
     let mut port = addresses.first().map_or(0, SocketAddr::port);
     for mut at in addresses {
         at.set_port(port);

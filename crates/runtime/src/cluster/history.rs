@@ -95,7 +95,8 @@ impl Policy {
     }
 
     async fn memory(&mut self, node: &NodeHandle<Mvcc>, state: State, now_ms: u64) -> Due {
-        let (number, pressure) = (state.machine.ceiling().and(self.number)?, node.memory.pressure());
+        let number = state.machine.ceiling().and(self.number)?;
+        let pressure = node.memory.pressure();
         if pressure >= Pressure::Short || Mvcc::lacks_memory(&state) {
             let detail = "its quota is nearly used: it refuses values if need be, and serves reads and deletes";
             log_throttle::warn("the node or its cluster is short of memory", "memory", detail);
@@ -118,8 +119,10 @@ impl Policy {
 
     /// A delete alone frees no space. A store may also be so small that the history would fill it.
     fn space(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now: Instant) -> Due {
-        let ((usage, room), is_full) = (node.vitals().space(), node.status().borrow().full);
-        let (is_tight, is_full_follower) = (is_full || room.is_some_and(|room| room.is_tight), is_full && !self.leads);
+        let (usage, room) = node.vitals().space();
+        let is_full = node.status().borrow().full;
+        let is_tight = is_full || room.is_some_and(|room| room.is_tight);
+        let is_full_follower = is_full && !self.leads;
         // A follower that cannot even hold the present keys leaves the history to the others.
         let may_help = self.tries.allow(is_full_follower, store.present_bytes(), now)
             && !(is_full_follower && store.present_bytes() > usage.limit);
@@ -155,13 +158,18 @@ impl Policy {
 pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) -> Option<()> {
     until_level(node, LEVEL).await?;
     let begun = Instant::now();
-    let (mut serials, mut sized_at, mut looked_at, mut has_swept) = (Samples::default(), begun, begun, false);
+    let mut serials = Samples::default();
+    let mut sized_at = begun;
+    let mut looked_at = begun;
+    let mut has_swept = false;
     loop {
         if !has_swept {
             sleep(PAUSE.min(Samples::pause(&limits))).await;
         }
-        let (state, now) = (node.applied_states().next().await.ok()?, Instant::now());
-        let (store, now_ms) = (&state.machine, (now - begun).as_millis() as u64);
+        let state = node.applied_states().next().await.ok()?;
+        let now = Instant::now();
+        let store = &state.machine;
+        let now_ms = (now - begun).as_millis() as u64;
         policy.leads = node.status().borrow().role == "leader";
         let mut due = Vec::from_iter(policy.retention(node, store, now_ms));
         if due.is_empty() && now >= sized_at + PAUSE {
@@ -198,7 +206,8 @@ mod tests {
 
     #[test]
     fn a_follower_that_stays_full_compacts_only_after_deletes_or_a_long_time() {
-        let (mut tries, start) = (Tries::default(), Instant::now());
+        let mut tries = Tries::default();
+        let start = Instant::now();
         let steps =
             [(true, 9, 0), (true, 9, 6), (true, 12, 7), (true, 8, 8), (true, 8, 14), (true, 8, 308), (false, 8, 320)];
         let allowed =

@@ -27,8 +27,8 @@ pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<Label>) {
             is_member && state.machine.label(label.node, label.kind).is_none_or(|text| is_own && *text != label.text)
         };
         let missing = Vec::from_iter(labels.iter().filter(is_missing).cloned());
-        let (takes_labels, is_labelled) =
-            (state.machine.ceiling().is_some(), state.machine.label(number, LabelKind::Name).is_some());
+        let takes_labels = state.machine.ceiling().is_some();
+        let is_labelled = state.machine.label(number, LabelKind::Name).is_some();
         drop(state);
         let is_done = is_labelled && missing.is_empty();
         if takes_labels && !missing.is_empty() {

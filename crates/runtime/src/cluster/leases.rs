@@ -141,7 +141,9 @@ impl Ticker {
 pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
     until_level(node, LEVEL).await?;
     let mut proposal: Option<BoxFuture<'_, bool>> = None;
-    let (mut barrier, mut report, mut applied) = (None, None, 0);
+    let mut barrier = None;
+    let mut report = None;
+    let mut applied = 0;
     let mut ticker = Ticker::new(timers.clone(), Instant::now().into_std());
     loop {
         let mut has_passed = false;

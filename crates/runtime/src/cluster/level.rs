@@ -144,7 +144,8 @@ mod tests {
         let of = |members| Settings::of_file(&Configuration::of_voters(members), &Options::default());
         let log =
             |level, members| Common { settings: Some(Arc::new(Settings { level, ..of(members) })), is_complete: true };
-        let (released, versions) = (PeerVersions::default(), PeerVersions::default());
+        let released = PeerVersions::default();
+        let versions = PeerVersions::default();
         versions.set_supported(2, 0);
         let level = |next| if let Next::Ready(settings) = next { Some(settings.level) } else { None };
         assert_eq!(level(next(&Common::default(), &versions, &of(1), 0)), Some(1));

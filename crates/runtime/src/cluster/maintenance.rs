@@ -240,7 +240,8 @@ mod tests {
 
     #[test]
     fn a_sample_is_never_younger_than_asked_for() {
-        let (begin, second) = (Instant::now(), Duration::from_secs(1));
+        let begin = Instant::now();
+        let second = Duration::from_secs(1);
         let mut samples = Samples::default();
         for ms in 0..100_000 {
             let now = begin + Duration::from_millis(ms);

@@ -49,7 +49,8 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, 
     let is_asked = |common: &Common| {
         common.is_complete && common.settings.as_ref().is_some_and(|settings| !waiting(settings).is_empty())
     };
-    let (mut common, mut attempts) = (node.common(), 0);
+    let mut common = node.common();
+    let mut attempts = 0;
     while common.wait_for(is_asked).await.is_ok() {
         let settings = common.borrow().settings.clone();
         let leads = node.status().borrow().role == "leader";

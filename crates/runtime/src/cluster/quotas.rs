@@ -40,7 +40,8 @@ pub async fn run(node: &NodeHandle<Mvcc>, number: u64, own: OwnLimits) {
 
 /// A leader that is out of memory proposes no values, whichever node they come from.
 async fn hand_over(node: &NodeHandle<Mvcc>, own: u64) {
-    let (mut pause, mut attempts) = (HAND_OVER_PAUSE.0, 0);
+    let mut pause = HAND_OVER_PAUSE.0;
+    let mut attempts = 0;
     loop {
         sleep(PAUSE).await;
         node.memory.until(|pressure| pressure == Pressure::Exhausted).await;
@@ -50,9 +51,10 @@ async fn hand_over(node: &NodeHandle<Mvcc>, own: u64) {
         let Ok(state) = node.applied_states().next().await else { continue };
         // The system may grant less than the quota.
         let granted = memory::used().filter(|_| node.memory.headroom() == Headroom::Spent);
-        let (quota, is_outgrown) =
-            (node.memory.quota().min(granted.unwrap_or(u64::MAX)), Mvcc::has_outgrown(&state, own));
-        let (mut larger, peers) = (Mvcc::larger_voters(&state, own, quota), node.vitals().read().peers);
+        let quota = node.memory.quota().min(granted.unwrap_or(u64::MAX));
+        let is_outgrown = Mvcc::has_outgrown(&state, own);
+        let mut larger = Mvcc::larger_voters(&state, own, quota);
+        let peers = node.vitals().read().peers;
         drop(state);
         larger.retain(|voter| peers.iter().any(|peer| !peer.silent && peer.node == *voter));
         // A voter that lags ignores the request, so they take turns.
@@ -67,7 +69,8 @@ async fn hand_over(node: &NodeHandle<Mvcc>, own: u64) {
 async fn declare(node: &NodeHandle<Mvcc>, number: u64, own: OwnLimits) -> Option<()> {
     until_level(node, LEVEL_3).await?;
     loop {
-        let (state, memory) = (node.applied_states().next().await.ok()?, node.memory);
+        let state = node.applied_states().next().await.ok()?;
+        let memory = node.memory;
         let declaration = state.machine.ceiling().map(|_| Declaration {
             memory_bytes: memory.enforce(!state.machine.is_upgraded()),
             request_bytes: own.bytes,

@@ -52,7 +52,8 @@ impl<M: Hosted> OldStore<M> {
     pub fn read(data: &Path, founders: usize, config: &Options) -> Result<Self, OpenError> {
         let _lock = lock_for_reading(data);
         let (identity, stored) = peek_locked::<M>(data, _lock.as_ref())?;
-        let (id, stored) = (Id::from(identity.node as usize), stored.unwrap_or_default());
+        let id = Id::from(identity.node as usize);
+        let stored = stored.unwrap_or_default();
         let replica = Replica::<M>::new(Configuration::of_voters(founders), config.of_replica());
         let decided = replica.on_start(id, &Some(stored.clone()), &mut Out::new());
         let voted = replica.with_votes(id, stored.clone());
@@ -80,8 +81,8 @@ impl<M: Hosted> OldStore<M> {
 
     /// The clusters whose nodes the new cluster fences: this one, and those that it has replaced.
     pub fn predecessors(&self) -> Predecessors {
-        let (cluster, survivor) =
-            (self.voted.settings.as_ref().map(|it| it.cluster_id), Id::from(self.identity.node as usize));
+        let cluster = self.voted.settings.as_ref().map(|it| it.cluster_id);
+        let survivor = Id::from(self.identity.node as usize);
         PredecessorFile::open(&self.data).get().after(Predecessor { cluster, survivor, store: self.identity.store.0 })
     }
 }

@@ -32,7 +32,8 @@ fn missing(settings: Option<&Settings>, id: Id, own: &Registration, keeps_rpc: b
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, pins: Arc<Pins>) {
     let is_registering = &node.vitals().is_registering;
     is_registering.send_replace(true);
-    let (mut common, keeps_rpc) = (node.common(), pins.roster.keeps_address().await);
+    let mut common = node.common();
+    let keeps_rpc = pins.roster.keeps_address().await;
     let is_member =
         |common: &Common| common.settings.as_ref().is_some_and(|all| all.latest().members.contains_key(&id));
     while common.wait_for(is_member).await.is_ok() {

@@ -41,7 +41,8 @@ impl Repair {
         (mut failure, setup): (Failure, &Setup),
     ) -> Result<(Repair, MemoryStore<M>, Pins), String> {
         let data = &config.nodes[index].data;
-        let (cause, steps) = (failure.cause().clone(), setup.without_its_disk(true));
+        let cause = failure.cause().clone();
+        let steps = setup.without_its_disk(true);
         let error = match failure {
             Failure::Damaged(_) if setup.is_etcd() => {
                 format!("{cause}. It is left as it is. Replace the node: {LOST_VOTES}")

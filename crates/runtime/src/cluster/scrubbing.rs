@@ -59,7 +59,8 @@ fn run(scrub: &Scrub, vitals: &Vitals, remedy: &str, passes: &metrics::Counter, 
     };
     let mut wait = PAUSE_MIN;
     while pause(wait) {
-        let (begin, in_pins) = (Instant::now(), || pin_files::damage(|name| scrub.read(name)));
+        let begin = Instant::now();
+        let in_pins = || pin_files::damage(|name| scrub.read(name));
         let ended = in_pins().and_then(|_| in_pins()).map_or_else(|| scrub.pass(&pause), |why| Err(Stop::Damaged(why)));
         wait = PAUSE_MIN.max(PAUSE_FACTOR * begin.elapsed());
         let damage = match ended {

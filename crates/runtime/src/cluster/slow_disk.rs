@@ -77,10 +77,14 @@ impl Damper {
 
 /// Runs until the task is aborted.
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
-    let (vitals, mut verdict, mut damper, mut seen) = (node.vitals(), Verdict::default(), Damper::default(), None);
+    let vitals = node.vitals();
+    let mut verdict = Verdict::default();
+    let mut damper = Damper::default();
+    let mut seen = None;
     loop {
         sleep(LOOK_EVERY).await;
-        let (reading, last_sync) = (vitals.read(), vitals.last_sync());
+        let reading = vitals.read();
+        let last_sync = vitals.last_sync();
         let is_new = std::mem::replace(&mut seen, last_sync) != last_sync;
         let Some(sync_ms) = reading.sync_ms.filter(|_| is_new) else { continue };
         match (verdict.look(sync_ms), verdict.is_slow) {
@@ -122,7 +126,8 @@ mod tests {
     #[test]
     fn a_node_that_is_slow_whenever_it_leads_hands_over_ever_more_rarely() {
         let hand_overs = |is_slow: fn(u32) -> bool| {
-            let (mut damper, start) = (Damper::default(), Instant::now());
+            let mut damper = Damper::default();
+            let start = Instant::now();
             (1..8000).filter(|look| damper.look(is_slow(*look), start + *look * LOOK_EVERY)).collect::<Vec<_>>()
         };
         assert_eq!(hand_overs(|_| true), [10, 70, 190, 430, 910, 1870, 3790, 7390]);
@@ -131,7 +136,8 @@ mod tests {
 
     #[test]
     fn a_disk_near_the_limit_is_logged_once() {
-        let (mut verdict, syncs) = (Verdict::default(), [[60.0, 60.0, 60.0, 40.0].repeat(5), vec![1.0; 20]].concat());
+        let mut verdict = Verdict::default();
+        let syncs = [[60.0, 60.0, 60.0, 40.0].repeat(5), vec![1.0; 20]].concat();
         assert_eq!((0..40).filter(|look| verdict.look(syncs[*look])).collect::<Vec<_>>(), [2, 28]);
     }
 }

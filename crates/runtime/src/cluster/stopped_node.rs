@@ -131,7 +131,9 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     /// Checks that it is safe to tell this node that `peer` has a new store. `known` is the ID of
     /// the peer's old store. An error names the violated rule and the remedy.
     pub fn check(&self, peer: usize, known: StoreId) -> Result<(), String> {
-        let (index, decided, members) = (self.number, self.decided, self.members());
+        let index = self.number;
+        let decided = self.decided;
+        let members = self.members();
         if !self.is_member(peer as u64) {
             return Err(format!("node {peer} was removed, and comes back under a new number: see `kv member add`"));
         }

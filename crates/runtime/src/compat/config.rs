@@ -117,7 +117,8 @@ macro_rules! conversions {
 
         impl Config {
             fn of(mut options: Options) -> Config {
-                let (defaults, later) = (Options::default(), Later::default());
+                let defaults = Options::default();
+                let later = Later::default();
                 let outer = |NodeOptions { listen, peers, spelling }| NodeDetails { listen, peers, spelling, later: later.clone() };
                 let mut config = Config {
                     $($field: replace(&mut options.$field, defaults.$field),)*

@@ -72,7 +72,8 @@ impl State {
     /// Whether the files lack something that keeps `peer`, or this node, from voting wrongly.
     pub(crate) fn is_unsaved_for(&self, peer: Id) -> bool {
         let pin = |record: &Record| record.pins.get(&peer).map(|pin| (pin.holder.store(), pin.floor));
-        let (record, saved) = (self.identity.record(), &self.saved.record);
+        let record = self.identity.record();
+        let saved = &self.saved.record;
         pin(record) != pin(saved) || record.floor > saved.floor
     }
 
@@ -237,7 +238,8 @@ impl Pins {
 
     /// Says whose pins these are. A store that has no record gets one.
     pub(crate) fn adopt(&self, (node, store): (u64, StoreId), opened: Opened) -> Result<(), String> {
-        let (mut state, history) = (self.lock(), opened.history());
+        let mut state = self.lock();
+        let history = opened.history();
         (state.node, state.history) = (node, history);
         state.edit(|record| record.adopt(store.0, opened, now_ms()));
         let is_new = history == History::Blank && state.saved.record.store != store.0;

@@ -137,7 +137,8 @@ impl Roster {
         }
         self.started().await;
         let _ = self.known.subscribe().wait_for(|known| !known.calling.awaits_call()).await;
-        let (known, own) = (self.known.borrow(), self.own.number);
+        let known = self.known.borrow();
+        let own = self.own.number;
         known.registered(own).is_none_or(|address| known.calling.calls(own, &address))
     }
 
@@ -266,10 +267,12 @@ impl Known {
     /// The host of a node according to the newest source.
     fn host(&self, node: u64, book: &AddressBook) -> Option<String> {
         let host = |address: &String| split(address).map(|(host, _)| host.to_owned());
-        let (registered, in_file) = (self.registered(node), self.configured(node, book).and_then(host));
+        let registered = self.registered(node);
+        let in_file = self.configured(node, book).and_then(host);
         let has_moved = self.calling.abandoned().iter().any(|(other, _)| *other == node)
             && registered.as_ref().is_some_and(|address| !self.calling.calls(node, address));
-        let (since, vouched) = (self.vouched.0, self.vouched.1.get(&node).cloned());
+        let since = self.vouched.0;
+        let vouched = self.vouched.1.get(&node).cloned();
         let newer = vouched.clone().filter(|_| since > self.since());
         let moved = in_file.clone().filter(|_| has_moved);
         moved.or(newer).or(registered.as_ref().and_then(host)).or(in_file).or(vouched)
@@ -341,7 +344,8 @@ mod tests {
 
     #[test]
     fn the_log_counts_once_it_names_the_members() {
-        let (roster, book) = (Roster::default(), book(3));
+        let roster = Roster::default();
+        let book = book(3);
         let addresses = || roster.known.borrow().addresses(&book).into_values().collect::<Vec<_>>();
         assert_eq!(addresses(), ["file:1", "file:2"]);
         roster.known.send_modify(|known| known.log = log(3));
@@ -391,8 +395,8 @@ mod tests {
 
     #[test]
     fn a_node_that_joins_knows_whoever_tells_its_address() {
-        let (roster, book) =
-            (Roster::new(Own { joins: true, ..Own::default() }), AddressBook { addresses: BTreeMap::new(), ..book(0) });
+        let roster = Roster::new(Own { joins: true, ..Own::default() });
+        let book = AddressBook { addresses: BTreeMap::new(), ..book(0) };
         assert!(roster.is_in_log());
         for node in 1..100 {
             roster.told(node, &Told { address: "told:1".into(), ..Told::default() }, &book);

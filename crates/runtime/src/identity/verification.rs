@@ -119,7 +119,8 @@ impl AddressBook {
         contact: Contact,
         pins: &Pins,
     ) -> Result<(), Refused> {
-        let (Handshake { hello, versions, told, .. }, greeting) = (peer, peer.greeting());
+        let Handshake { hello, versions, told, .. } = peer;
+        let greeting = peer.greeting();
         self.check_names(hello, greeting.cluster.is_some(), pins).map_err(Refused::Outright)?;
         let judged = pins.apply_in(self.me.nodes, |identity, view| match verdict {
             None => identity.meet(&greeting, contact, view),
@@ -163,7 +164,8 @@ impl AddressBook {
 
     /// Waits until this node refuses the `peer` that it has admitted.
     pub(crate) async fn until_refused(&self, peer: &Handshake, pins: &Pins) -> Refused {
-        let (mut changes, greeting) = (pins.admission.subscribe(), peer.greeting());
+        let mut changes = pins.admission.subscribe();
+        let greeting = peer.greeting();
         loop {
             if let Err(refused) = self.would_admit(&greeting, pins) {
                 return refused;
@@ -220,7 +222,8 @@ impl Pins {
 
     /// Tells the operator of `peer`, which is refused, if it has the data of another cluster.
     pub(crate) fn note_if_foreign(&self, peer: &Handshake) {
-        let (greeting, record) = (peer.greeting(), self.lock().identity.record().clone());
+        let greeting = peer.greeting();
+        let record = self.lock().identity.record().clone();
         let has_data = greeting.testimony.as_ref().is_some_and(|told| told.history != History::Blank);
         let is_foreign = match record.cluster.zip(greeting.cluster) {
             Some((own, other)) => own != other,
@@ -283,7 +286,8 @@ fn abandon_with_peer((node, address): (u64, &str), abandoned: &Abandoned, pins: 
         warn_unless(pins.save_with(|content| content.abandoned.clone_from(known.borrow().calling.abandoned())));
     }
     if known.send_if_modified(|known| known.calling.was_called()) {
-        let (number, address) = (pins.roster.own_number(), pins.roster.own_address());
+        let number = pins.roster.own_number();
+        let address = pins.roster.own_address();
         warn_unless(pins.save_with(|content| drop(content.addresses.insert(number, address))));
     }
 }

@@ -42,7 +42,8 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
 
 /// `changes` has exactly the items that differ.
 fn misreported<M: Hosted>(before: &M, after: &M) -> Option<String> {
-    let (old, new): (BTreeMap<_, _>, BTreeMap<_, _>) = (before.items(None).collect(), after.items(None).collect());
+    let old: BTreeMap<_, _> = before.items(None).collect();
+    let new: BTreeMap<_, _> = after.items(None).collect();
     let mut differ: BTreeMap<_, _> = old.keys().map(|place| (place.clone(), new.get(place).cloned())).collect();
     differ.extend(new.iter().map(|(place, item)| (place.clone(), Some(item.clone()))));
     differ.retain(|place, item| old.get(place) != item.as_ref());
@@ -53,7 +54,8 @@ fn misreported<M: Hosted>(before: &M, after: &M) -> Option<String> {
 
 /// Each item has a record and a key of its own, and all records together make the same machine.
 fn miswritten<M: Hosted>(machine: &M) -> Option<String> {
-    let (mut records, mut again) = (BTreeMap::new(), M::default());
+    let mut records = BTreeMap::new();
+    let mut again = M::default();
     again.set_floor(machine.floor());
     for (place, item) in machine.items(None) {
         let Some(key) = M::key(&place) else { continue };

@@ -124,7 +124,8 @@ pub trait Hosted: StateMachine {
     ///
     /// The default compares all items.
     fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (Self::Place, Option<Self::Item>)> + 'a {
-        let (mut old, mut new) = (before.items(None).peekable(), self.items(None).peekable());
+        let mut old = before.items(None).peekable();
+        let mut new = self.items(None).peekable();
         std::iter::from_fn(move || {
             loop {
                 let order = match (old.peek(), new.peek()) {
@@ -376,7 +377,8 @@ mod tests {
     #[test]
     fn by_default_the_changes_are_the_items_that_differ() {
         let words = |all: &[(&str, u64)]| Words(all.iter().map(|(word, count)| ((*word).to_owned(), *count)).collect());
-        let (before, after) = (words(&[("a", 1), ("b", 1), ("d", 1)]), words(&[("a", 2), ("c", 1), ("d", 1)]));
+        let before = words(&[("a", 1), ("b", 1), ("d", 1)]);
+        let after = words(&[("a", 2), ("c", 1), ("d", 1)]);
         let changes: Vec<_> = after.changes(&before).collect();
         assert_eq!(changes, [("a".to_owned(), Some(2)), ("b".into(), None), ("c".into(), Some(1))]);
         assert_eq!(after.changes(&after).next(), None);

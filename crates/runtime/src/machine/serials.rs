@@ -59,7 +59,8 @@ mod tests {
 
     #[test]
     fn no_owner_comes_twice_although_few_names_are_remembered() {
-        let (mut serials, mut owners) = (Serials::default(), BTreeSet::new());
+        let mut serials = Serials::default();
+        let mut owners = BTreeSet::new();
         serials.remove("stays", |_| false);
         let stays = serials.owner("stays");
         for name in (0..REMOVED_MAX + 5).chain(0..5).chain(0..5).map(|number| number.to_string()) {

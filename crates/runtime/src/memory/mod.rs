@@ -183,14 +183,16 @@ impl Gauge {
     /// Measures the process, and calls `purge` first if memory is not plentiful. Returns about how
     /// many bytes the process can take before anything changes.
     pub fn measure(self, purge: impl FnOnce()) -> u64 {
-        let (limit, largest) = (self.limit(), self.0.largest.load(Relaxed));
+        let limit = self.limit();
+        let largest = self.0.largest.load(Relaxed);
         // The last 16th is free in any case.
         let expected = (COPIES * largest).saturating_sub(limit / 16).min(limit / 3) + self.0.reserved.load(Relaxed);
         self.0.largest.fetch_sub(largest / 128, Relaxed);
         if pressure_of(used().unwrap_or(0) + expected, limit) > Pressure::Low || self.headroom() != Headroom::Enough {
             purge();
         }
-        let (used, (left, of_system)) = (used().unwrap_or(0), self.below_system());
+        let used = used().unwrap_or(0);
+        let (left, of_system) = self.below_system();
         // A quota that was set may be above the system's limit.
         let (least, headroom) = match left / margin(of_system) {
             0 => (Pressure::Exhausted, Headroom::Spent),

@@ -124,7 +124,8 @@ mod tests {
             ALL.iter().filter(|(group, _)| is_counted(group)).map(|(_, share)| QUOTA / share.divisor).sum()
         };
         let data = Footprint::default().data_max(QUOTA);
-        let (history, writes) = (Footprint { data, deletion: 0 }.history_max(QUOTA, true), sum(&|it| it == "writes"));
+        let history = Footprint { data, deletion: 0 }.history_max(QUOTA, true);
+        let writes = sum(&|it| it == "writes");
         assert!(pressure_of(data + history + writes, QUOTA) < Pressure::Short, "writes alone cost no history");
         for (group, _) in ALL {
             let used = data + Footprint::history_min(QUOTA) + sum(&|it| it == "writes" || it == *group);

@@ -186,7 +186,8 @@ impl<M: Hosted> EventLoop<M> {
     }
 
     fn follow_memory(&mut self) {
-        let (now, pressure) = (now(), self.router.memory.pressure());
+        let now = now();
+        let pressure = self.router.memory.pressure();
         self.driver.set_pressure(pressure);
         if now >= self.memory_due {
             self.memory_due = now + if pressure == Pressure::Tight { TIGHT_INTERVAL } else { CHECK_INTERVAL };
@@ -353,8 +354,9 @@ impl<M: Hosted> EventLoop<M> {
                 self.router.vitals.leader_known_at.store(Some(now));
             }
             self.contact.silent_time = self.driver.timeouts().leaderless();
-            let (durable, heard, silent_time) =
-                (&self.driver.state().durable, self.contact.last_heard(), self.contact.silent_time);
+            let durable = &self.driver.state().durable;
+            let heard = self.contact.last_heard();
+            let silent_time = self.contact.silent_time;
             let votes = durable.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
             self.router.vitals.publish(
                 OfLoop { heard, silent_time, resend: self.options.resend, decided: durable.decided, votes },

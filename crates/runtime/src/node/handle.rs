@@ -64,8 +64,12 @@ impl<M: Hosted> NodeHandle<M> {
         capacity: usize,
         admission: watch::Receiver<Admission>,
     ) -> (Self, Inbox<M>, Publishers<M>) {
-        let (peers, requests, urgent) = (bounded(capacity), bounded(capacity), bounded(capacity));
-        let (hand_overs, stop, shared) = (bounded(1), bounded(1), Arc::<SharedLoop<M>>::default());
+        let peers = bounded(capacity);
+        let requests = bounded(capacity);
+        let urgent = bounded(capacity);
+        let hand_overs = bounded(1);
+        let stop = bounded(1);
+        let shared = Arc::<SharedLoop<M>>::default();
         let (status, common, permissions, view) = Default::default();
         let publish =
             Publishers { status, common, permissions, view, state: StatePublisher::new(shared.signals.actor.clone()) };
@@ -88,7 +92,9 @@ impl<M: Hosted> NodeHandle<M> {
             links: router.peers.links().unwrap_or_default(),
             delegator: Arc::new(Delegator::new(Arc::downgrade(&router.peers))),
         };
-        let (peers, requests, urgent) = (peers.1, requests.1, urgent.1);
+        let peers = peers.1;
+        let requests = requests.1;
+        let urgent = urgent.1;
         (handle, Inbox { peers, requests, urgent, hand_overs: hand_overs.1, stop: stop.1, admission }, publish)
     }
 

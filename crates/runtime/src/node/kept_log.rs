@@ -47,7 +47,8 @@ pub(super) struct KeptLog {
 impl KeptLog {
     /// Whether the replica should take a snapshot now.
     pub(super) fn is_due<M: Hosted>(&mut self, state: &State<M>, options: &Options, now: Instant) -> bool {
-        let (snapshot, applied) = (&state.durable.snapshot, &state.executor);
+        let snapshot = &state.durable.snapshot;
+        let applied = &state.executor;
         // The applied state goes back after a commit that found no space.
         if self.snapshot != snapshot.applied || self.counted > applied.applied {
             *self = KeptLog { snapshot: snapshot.applied, counted: snapshot.applied, ..KeptLog::default() };

@@ -49,7 +49,9 @@ mod tests {
 
     #[test]
     fn no_ring_is_missed_whenever_it_comes() {
-        let (bell, (ask, asked), (answer, answers)) = (Notifier::default(), channel(), channel());
+        let bell = Notifier::default();
+        let (ask, asked) = channel();
+        let (answer, answers) = channel();
         let heard = bell.clone();
         thread::spawn(move || {
             while asked.try_iter().try_for_each(|number| answer.send(number).ok().filter(|()| number > 0)).is_some() {

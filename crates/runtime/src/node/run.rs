@@ -45,15 +45,20 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
 ) -> Result<Launched<M, E>, String> {
     settings.options.validate()?;
     store.allow_compaction(Configurations::new(settings.configuration.clone()));
-    let (stored, usage) = (stored.or_else(|| Some(store.identity().first_value_of())), store.usage());
+    let stored = stored.or_else(|| Some(store.identity().first_value_of()));
+    let usage = store.usage();
     let router = Arc::new(OutputRouter::with_memory(settings.id, peers, trace, memory));
     router.start_granting(&mut *store, stored.as_ref());
     let (handle, inbox, publish) = NodeHandle::new(&router, settings.inputs_max, admission);
     let [of_store, of_disk, of_keepalive] = [(); 3].map(|()| router.clone());
     store.on_long_commit(Box::new(move || of_store.keepalive.set_writes_snapshot(true)));
-    let ((jobs, for_disk), (done, completions), shared) = (bounded(1), bounded(1), handle.shared.clone());
+    let (jobs, for_disk) = bounded(1);
+    let (done, completions) = bounded(1);
+    let shared = handle.shared.clone();
     let disk = spawn("disk", move || run_disk(&mut *store, &of_disk, &shared, (&for_disk, &done)))?;
-    let ((keeps_alive, ended), pause, shared) = (bounded::<()>(0), settings.options.resend, handle.shared.clone());
+    let (keeps_alive, ended) = bounded::<()>(0);
+    let pause = settings.options.resend;
+    let shared = handle.shared.clone();
     let keepalive = spawn("keepalive", move || {
         while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             of_keepalive.keep_alive(pause, now());
@@ -95,7 +100,8 @@ fn run_disk<M: Hosted>(
     shared: &SharedLoop<M>,
     (jobs, done): (&Receiver<Job<M>>, &Sender<Completion<M>>),
 ) {
-    let (mut last, mut idle_at) = (Weak::new(), now() + IDLE);
+    let mut last = Weak::new();
+    let mut idle_at = now() + IDLE;
     loop {
         let job = match jobs.try_recv() {
             Ok(job) => job,

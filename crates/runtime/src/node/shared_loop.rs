@@ -24,7 +24,8 @@ pub(super) struct Quiet<'a, M: Hosted>(MutexGuard<'a, Option<EventLoop<M>>>, &'a
 
 impl<M: Hosted> SharedLoop<M> {
     pub(super) fn if_quiet(&self) -> Option<Quiet<'_, M>> {
-        let (guard, now) = (self.event_loop.try_lock().ok()?, now());
+        let guard = self.event_loop.try_lock().ok()?;
+        let now = now();
         guard.as_ref()?.is_quiet(now).then(|| Quiet(guard, &self.signals, now))
     }
 }

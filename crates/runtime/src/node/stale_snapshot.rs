@@ -28,7 +28,8 @@ impl StaleSnapshot {
 
     /// Whether the replica should take a snapshot now.
     pub(super) fn is_due<M: Hosted>(&mut self, state: &State<M>, now: Instant) -> bool {
-        let (snapshot, applied) = (&state.durable.snapshot, &state.executor);
+        let snapshot = &state.durable.snapshot;
+        let applied = &state.executor;
         // The applied state goes back after a commit that found no space.
         if self.seen.0 != snapshot.applied || self.counted.0 > applied.applied {
             (self.seen, self.counted) = ((snapshot.applied, now), (snapshot.applied, 0));

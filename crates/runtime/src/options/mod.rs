@@ -285,7 +285,8 @@ impl Options {
     pub fn read_options(file: &Path) -> Result<Options, ConfigError> {
         Options::read_with(file, |text| {
             let options = Options::parse_unchecked(text)?;
-            let (rpc, store) = ("localhost:1".into(), "localhost:2".into());
+            let rpc = "localhost:1".into();
+            let store = "localhost:2".into();
             let any = NodeConfig { data: "data".into(), rpc, store, transport: None };
             options.clone().of_joining(Options::default().cluster, any, Listen::default())?;
             Ok(options)
@@ -369,7 +370,9 @@ impl Options {
     /// their certificates may name.
     pub fn of_joining(self, cluster: String, node: NodeConfig, listen: Listen) -> Result<Options, ConfigError> {
         let hosts = (0..).zip(&self.nodes).filter_map(|(number, node)| Some((number, split(&node.rpc)?.0.to_owned())));
-        let (peer_hosts, nodes, details) = (hosts.collect(), vec![node], vec![NodeOptions::listening(listen)]);
+        let peer_hosts = hosts.collect();
+        let nodes = vec![node];
+        let details = vec![NodeOptions::listening(listen)];
         let config = Options { cluster, nodes, details, peer_hosts, initial_feature_level: None, ..self };
         config.validate()?;
         Ok(config)

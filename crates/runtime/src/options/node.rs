@@ -188,7 +188,8 @@ impl Options {
     /// `host:port`. Returns `None` if the option is not set: the node then listens on its
     /// advertised address.
     pub(crate) fn listen(&self, index: usize, name: &str) -> Option<(String, String)> {
-        let (Listen { rpc, http }, node) = (self.details(index).listen, self.nodes.get(index)?);
+        let Listen { rpc, http } = self.details(index).listen;
+        let node = self.nodes.get(index)?;
         let (name, listen, told) = if name == "rpc" { ("rpc", rpc, &node.rpc) } else { ("http", http, &node.store) };
         let listen = listen?;
         let address = if is_host(&listen) {

@@ -113,7 +113,9 @@ impl OpenError {
 }
 
 fn newer_format(found: u32) -> String {
-    let (draft, of, own) = (found % identity::DRAFT_FACTOR, found / identity::DRAFT_FACTOR, identity::FORMAT);
+    let draft = found % identity::DRAFT_FACTOR;
+    let of = found / identity::DRAFT_FACTOR;
+    let own = identity::FORMAT;
     if identity::is_known(found) {
         format!(
             "format {found}, of a feature level that this program's state machine lacks: run the program that wrote it"

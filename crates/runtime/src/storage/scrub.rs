@@ -106,7 +106,8 @@ impl Scrub {
     /// Reads both files once.
     pub(crate) fn pass(&self, pause: Pause<'_>) -> Result<(), Stop> {
         let commit = *self.writer.lock();
-        let (seen, busy) = (Cell::new(commit), Cell::new(Duration::ZERO));
+        let seen = Cell::new(commit);
+        let busy = Cell::new(Duration::ZERO);
         let pause = &|time: Duration| {
             let newest = *self.writer.lock();
             let left = if seen.replace(newest) == newest { busy.get() } else { BUSY_TIME };
@@ -119,7 +120,8 @@ impl Scrub {
             let (identity, newest) = verify_heads(&self.path, &file).map_err(in_words)?;
             Ok((identity, schema::journal_start(newest.meta.get(JOURNAL).map(Vec::as_slice), newest.transaction)?))
         })?;
-        let (sectors, format) = (journal::sectors_of(identity.store), journal::format_of(identity.format));
+        let sectors = journal::sectors_of(identity.store);
+        let format = journal::format_of(identity.format);
         let is_sound = |at: usize, sector: &[u8]| {
             sectors.is_intact(at, sector) || format < Format::Checksummed && sector.iter().all(|byte| *byte == 0)
         };
@@ -137,7 +139,8 @@ impl Scrub {
             return Err(Stop::Damaged(format!("{}: {why}", journal::FILE)));
         }
         for table in schema::table_names(identity.format).into_iter().filter(|table| !schema::is_rests(table)) {
-            let (rests, mut next) = (rests_of(table, identity.format), Some(Vec::new()));
+            let rests = rests_of(table, identity.format);
+            let mut next = Some(Vec::new());
             while let Some(from) = next {
                 next = self.confirmed(|| some_records(&file, (table, rests), &from))?;
                 file.rest()?;
@@ -199,7 +202,8 @@ impl Scrub {
         pause: Pause<'_>,
         is_sound: &dyn Fn(usize, &[u8]) -> bool,
     ) -> Result<Vec<u8>, Stop> {
-        let (file, mut all) = (self.open(journal::FILE, pause)?, vec![0; sectors * journal::SECTOR_BYTES]);
+        let file = self.open(journal::FILE, pause)?;
+        let mut all = vec![0; sectors * journal::SECTOR_BYTES];
         for (at, bytes) in (0..).step_by(JOURNAL_READ_BYTES).zip(all.chunks_mut(JOURNAL_READ_BYTES)) {
             let first = at / journal::SECTOR_BYTES;
             // The finding, and the bytes for which it holds.
@@ -223,7 +227,8 @@ impl Scrub {
 
 /// Checks the records of `table` from the key `from` on, and returns the key at which to go on.
 fn some_records(file: &Metered<'_>, (table, rests): (&str, Option<&str>), from: &[u8]) -> Checked<Option<Vec<u8>>> {
-    let (begin, mut next) = (file.bytes.get(), None);
+    let begin = file.bytes.get();
+    let mut next = None;
     let checked = records_from(file, table, from, &mut |key, mut record| {
         if let Some(rests) = rests.filter(|_| may_have_rest(&record) && value_in(key, &record).is_err()) {
             records_from(file, rests, key, &mut |of, rest| {

@@ -31,7 +31,8 @@ pub(crate) fn prepare(path: &Path, copied: &[&str]) -> io::Result<()> {
     let aside = path.join(UNFINISHED);
     private_files::create_directory(&aside)?;
     for file in copied {
-        let (from, to) = (path.join(file), aside.join(file));
+        let from = path.join(file);
+        let to = aside.join(file);
         // Copying onto the link of an earlier attempt would truncate the original.
         unless_missing(fs::remove_file(&to))?;
         // A link also keeps a file that cannot be read. These files are replaced, never edited.

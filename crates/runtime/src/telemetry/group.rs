@@ -19,7 +19,8 @@ pub(crate) fn current() -> Option<Arc<str>> {
 
 /// Runs `work`, whose metrics get the label `group`.
 pub fn within<T>(group: Option<Arc<str>>, work: impl FnOnce() -> T) -> T {
-    let (before, result) = (GROUP.replace(group), work());
+    let before = GROUP.replace(group);
+    let result = work();
     GROUP.set(before);
     result
 }
@@ -29,7 +30,8 @@ pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
-    let (group, span) = (current(), tracing::Span::current());
+    let group = current();
+    let span = tracing::Span::current();
     Builder::new().name(name.into()).spawn(move || span.in_scope(|| within(group, work)))
 }
 

@@ -209,7 +209,8 @@ mod tests {
         (0..pushed).for_each(|_| queue.push(&line));
         queue.finish(Duration::from_millis(1));
         let mut lines = BufReader::new(reader).lines().map(|line| line.expect("text"));
-        let (mut read, mut missing) = (0, 0);
+        let mut read = 0;
+        let mut missing = 0;
         while read + missing < pushed {
             match lines.next().expect("the pipe stays open").strip_suffix(" missing") {
                 Some(number) => missing += number.parse::<usize>().expect("a number"),
@@ -252,7 +253,8 @@ mod tests {
     #[test]
     fn a_closed_output_ends_nothing_and_what_it_refused_is_told_when_it_is_open_again() {
         let closed = Arc::new(Mutex::new(true));
-        let ((written, lines), (tell, told)) = (channel(), channel());
+        let (written, lines) = channel();
+        let (tell, told) = channel();
         let tell = move |missing: u64| tell.send(missing).expect("the test listens");
         let queue = LineQueue::start(Closed(closed.clone(), written), false, tell).expect("a thread");
         (0..3).for_each(|_| queue.push("lost"));

@@ -95,7 +95,8 @@ impl Authority {
         let key_file = directory.join(AUTHORITY_KEY);
         if !file.exists() {
             if key_file.exists() {
-                let (key_file, file) = (key_file.display(), file.display());
+                let key_file = key_file.display();
+                let file = file.display();
                 return Err(format!("{key_file}: it has no certificate. Copy that to {file}, or move the key away"));
             }
             return Authority::make(directory, cluster, "");
@@ -115,7 +116,8 @@ impl Authority {
         let failed = |error: rcgen::Error| format!("cannot make a CA: {error}");
         // Two authorities of a cluster must not have one name.
         let name = format!("{cluster} authority {:08x}", rand::random::<u32>());
-        let (params, key) = (authority_params(&name), new_key().map_err(failed)?);
+        let params = authority_params(&name);
+        let key = new_key().map_err(failed)?;
         let own = params.self_signed(&key).map_err(failed)?.pem();
         let believed = own + before;
         create_directory(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
@@ -314,7 +316,8 @@ impl Authority {
     pub fn revoke(&self, file: &Path) -> Result<PathBuf, String> {
         let wrong = |why: String| format!("{}: {why}", file.display());
         let certificate = parsed(&pem::read_pem(file)?).map_err(wrong)?;
-        let (certificate, issuer) = (certificate.tbs_certificate(), self.issuer.name().clone());
+        let certificate = certificate.tbs_certificate();
+        let issuer = self.issuer.name().clone();
         if certificate.subject() == certificate.issuer() {
             return Err(wrong("it is a CA. Make another one with --new-authority, and forget this one".into()));
         }
@@ -323,7 +326,8 @@ impl Authority {
                        with --renew, and then trust the newest CA alone";
             return Err(wrong(why.into()));
         }
-        let (mut serials, mut others) = (vec![certificate.serial_number().as_bytes().to_vec()], String::new());
+        let mut serials = vec![certificate.serial_number().as_bytes().to_vec()];
+        let mut others = String::new();
         for replaced in self.replaced()?.split_inclusive(CERTIFICATE_END).filter(|text| !text.trim().is_empty()) {
             let replaced = parsed(replaced).map_err(|why| format!("{REPLACED}: {why}"))?;
             let replaced = replaced.tbs_certificate();

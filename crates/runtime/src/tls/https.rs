@@ -45,7 +45,8 @@ impl Connector for ToPeer {
     type Out = Connection;
 
     fn connect(&self, details: &ConnectionDetails, _: Option<()>) -> Result<Option<Connection>, Error> {
-        let (began, time) = (Instant::now(), *details.timeout.after);
+        let began = Instant::now();
+        let time = *details.timeout.after;
         let share = time / details.addrs.len().max(1) as u32;
         let mut stream = Err(Error::HostNotFound);
         for address in details.addrs.iter() {

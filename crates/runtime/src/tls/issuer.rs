@@ -34,7 +34,8 @@ impl Key {
         ];
         let usable = || {
             let mut fitting = algorithms.into_iter().filter_map(|(of, kind)| Some((key.choose_scheme(&[of])?, kind)));
-            let ((signer, algorithm), info) = (fitting.next()?, key.public_key()?.to_vec());
+            let (signer, algorithm) = fitting.next()?;
+            let info = key.public_key()?.to_vec();
             let public = x509_cert::SubjectPublicKeyInfo::from_der(&info).ok()?.subject_public_key.raw_bytes().to_vec();
             Some(Key { signer, algorithm, info, public })
         };

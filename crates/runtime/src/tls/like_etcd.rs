@@ -82,7 +82,8 @@ pub(super) fn check_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
 /// DNS names are not resolved, so that an outage of the name server cannot partition a cluster.
 pub(super) fn check_source(chain: &Chain, from: IpAddr) -> Result<(), String> {
     let Some(certificate) = chain.first() else { return Ok(()) };
-    let (Content { names, addresses, .. }, from) = (Content::of(certificate)?, from.to_canonical());
+    let Content { names, addresses, .. } = Content::of(certificate)?;
+    let from = from.to_canonical();
     if addresses.is_empty()
         || addresses.iter().any(|address| address.to_canonical() == from)
         || names.iter().any(|name| name != "localhost" || from.is_loopback())

@@ -103,7 +103,8 @@ impl Material {
         let outgoing_options = if node.rules.outgoing.is_some() { OUTGOING } else { INCOMING };
         let outgoing = texts.pair(outgoing_options)?;
         let outgoing_chain = node.rules.outgoing.is_some().then(|| outgoing.chain.clone());
-        let (roots, client_roots) = (texts.certificates("ca")?, texts.certificates("client_ca")?);
+        let roots = texts.certificates("ca")?;
+        let client_roots = texts.certificates("client_ca")?;
         let mut certificates = Vec::new();
         let mut monitored = vec![(INCOMING.certificate, &incoming.chain)];
         monitored.extend(outgoing_chain.iter().map(|chain| (OUTGOING.certificate, chain)));

@@ -209,7 +209,8 @@ impl Tls {
         if !self.rules().checks_callers_like_etcd() || chain.is_empty() {
             return Ok(());
         }
-        let (present, revoked) = (self.present(), self.options.revoked.clone());
+        let present = self.present();
+        let revoked = self.options.revoked.clone();
         let checked = tokio::task::spawn_blocking(move || {
             like_etcd::check_cas(&present.roots, &chain)?;
             revoked.map_or(Ok(()), |file| like_etcd::check_revoked(&file, &chain))

@@ -39,7 +39,8 @@ impl List {
     fn read(part: &pem::Part) -> Result<List, String> {
         let damaged = |_: der::Error| "a revocation list is damaged: copy the file again".to_owned();
         let signed = Signed::read(&part.der()?).map_err(damaged)?;
-        let (issuer, mut serials) = (signed.issuer().map_err(damaged)?, BTreeSet::new());
+        let issuer = signed.issuer().map_err(damaged)?;
+        let mut serials = BTreeSet::new();
         for (serial, extensions) in signed.revoked().map_err(damaged)? {
             let extensions = extensions.map(|all| Extensions::from_der(&all.to_der()?)).transpose().map_err(damaged)?;
             if extensions.iter().flatten().any(|extension| extension.extn_id == ID_CE_CERTIFICATE_ISSUER) {
@@ -86,7 +87,8 @@ impl Revoked {
 
     /// Whether a list names the certificate, or its CA.
     fn names(&self, certificate: &Signed) -> der::Result<bool> {
-        let (issuer, serial) = (certificate.issuer()?, certificate.serial()?);
+        let issuer = certificate.issuer()?;
+        let serial = certificate.serial()?;
         let mut naming = self.lists.iter().filter(|(list, _)| list.issuer == issuer && list.serials.contains(&serial));
         // Two CAs may have one name, and use the same serial numbers.
         Ok(naming.any(|(_, signer)| signer.as_ref().is_none_or(|ca| certificate.is_signed_by(ca)))

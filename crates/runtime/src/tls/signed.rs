@@ -69,7 +69,8 @@ impl Signed {
     pub(super) fn is_signed_by(&self, ca: &Signed) -> bool {
         let check = || -> Result<bool> {
             let [kind, key] = <[Any; 2]>::try_from(elements(ca.sequence(KEY)?)?).map_err(|_| missing())?;
-            let (key, message) = (BitString::from_der(&key.to_der()?)?, self.fields.to_der()?);
+            let key = BitString::from_der(&key.to_der()?)?;
+            let message = self.fields.to_der()?;
             Ok(provider().signature_verification_algorithms.all.iter().any(|algorithm| {
                 *algorithm.signature_alg_id() == *self.algorithm.value()
                     && *algorithm.public_key_alg_id() == *kind.value()

@@ -64,8 +64,10 @@ fn authority(place: &TempDir) -> Authority {
 
 #[tokio::test]
 async fn a_node_takes_sound_certificates_and_says_what_is_wrong_with_others() {
-    let (place, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (directory, authority) = (place.path(), authority(&place));
+    let place = tempfile::tempdir().unwrap();
+    let elsewhere = tempfile::tempdir().unwrap();
+    let directory = place.path();
+    let authority = authority(&place);
     let good = open(&options(directory, "node0", "ca.pem"), 0).expect("a sound node");
     let peer = open(&options(directory, "node1", "ca.pem"), 1).expect("a sound node");
     assert_eq!(meet(&good, &peer, 0).await, [Ok(()), Ok(())]);
@@ -94,7 +96,8 @@ async fn a_node_takes_sound_certificates_and_says_what_is_wrong_with_others() {
         std::fs::copy(elsewhere.path().join(format!("foreign.{end}")), directory.join(format!("foreign.{end}")))
             .unwrap();
     }
-    let (own, key) = (params(-1, 9), rcgen::KeyPair::generate().unwrap());
+    let own = params(-1, 9);
+    let key = rcgen::KeyPair::generate().unwrap();
     std::fs::write(directory.join("self.pem"), own.self_signed(&key).unwrap().pem()).unwrap();
     std::fs::write(directory.join("self.key"), key.serialize_pem()).unwrap();
     for (name, words) in [
@@ -137,7 +140,8 @@ async fn a_certificate_counts_for_one_node_or_for_its_host() {
 #[tokio::test]
 async fn new_files_are_taken_as_a_whole_and_a_revoked_certificate_counts_no_more() {
     let place = tempfile::tempdir().unwrap();
-    let (directory, authority) = (place.path(), authority(&place));
+    let directory = place.path();
+    let authority = authority(&place);
     authority.certify(&Wanted::User("nobody".into()), 90, false).unwrap();
     authority.revoke(&directory.join("user-nobody.pem")).unwrap();
     let good = open(&options(directory, "node0", "ca.pem"), 0).unwrap();
@@ -232,7 +236,8 @@ fn files_are_taken_as_people_save_them_and_others_are_refused_in_words() {
     let place = tempfile::tempdir().unwrap();
     let directory = place.path();
     let _ = authority(&place);
-    let (certificate, key) = (directory.join("node0.pem"), directory.join("node0.key"));
+    let certificate = directory.join("node0.pem");
+    let key = directory.join("node0.key");
     let text = std::fs::read_to_string(&certificate).unwrap();
     let in_utf16 =
         |text: &str| "\u{feff}".encode_utf16().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect();

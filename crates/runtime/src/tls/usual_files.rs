@@ -79,7 +79,9 @@ fn open(options: &TlsOptions) -> Result<Tls, String> {
 
 #[test]
 fn a_bundle_is_used_whole_or_refused() {
-    let (files, first, second) = (Files::new(), chain(&["company"]), chain(&["p384"]));
+    let files = Files::new();
+    let first = chain(&["company"]);
+    let second = chain(&["p384"]);
     let read = |bytes: &[u8]| {
         files.write("ca.pem", bytes);
         pem::read_pem(&files.path("ca.pem")).and_then(|text| pem::certificates(&text))
@@ -126,7 +128,8 @@ fn a_bundle_is_used_whole_or_refused() {
 #[test]
 fn every_revocation_list_counts() {
     let files = Files::of(&["below-intermediate", "intermediate"], "below-intermediate", &["company"]);
-    let (empty, revoking) = (sample("empty.crl"), sample("intermediate.crl"));
+    let empty = sample("empty.crl");
+    let revoking = sample("intermediate.crl");
     files.write("revoked.pem", &empty);
     open(&files.options()).expect("nothing is revoked");
     for lists in [empty.trim_end().to_owned() + &revoking, revoking.clone() + &empty] {
@@ -202,7 +205,8 @@ fn a_ca_of_another_tool_signs_and_revokes_or_is_refused() {
     let files = with(&["company"], "company");
     files.write("node0.pem", chain(&["below-p521"]));
     assert!(files.certify().is_err_and(|why| why.contains("--renew replaces it")));
-    let (authority, moved) = (Authority::open(files.0.path(), "orders").unwrap(), vec!["10.0.0.99".into()]);
+    let authority = Authority::open(files.0.path(), "orders").unwrap();
+    let moved = vec!["10.0.0.99".into()];
     assert!(authority.certify(&Wanted::Node(0, moved), 90, false).is_err_and(|why| why.contains("--renew")));
     assert_eq!(files.read("node0.pem"), chain(&["below-p521"]));
     fs::remove_file(files.path("ca.pem")).unwrap();
@@ -236,8 +240,8 @@ fn a_certificate_is_taken_as_soon_as_it_is_valid() {
     let authority = files.certify().unwrap();
     let nodes = [TlsMode::Required, TlsMode::Off].map(|peers| open(&TlsOptions { peers, ..files.options() }).unwrap());
     let before = nodes.each_ref().map(Tls::present);
-    let (mut params, begins) =
-        (CertificateParams::new(["10.0.0.1".into()]).unwrap(), SystemTime::now() + Duration::from_secs(2));
+    let mut params = CertificateParams::new(["10.0.0.1".into()]).unwrap();
+    let begins = SystemTime::now() + Duration::from_secs(2);
     params.not_before = begins.into();
     authority.sign("node0", params).unwrap();
     let mut taken = [false; 2];

@@ -115,14 +115,16 @@ pub async fn find_place(
     let first = own.first().ok_or("the node has no address for peers")?;
     let questions = Vec::from_iter(members.iter().flat_map(|member| own.iter().map(move |own| (member, own))));
     let tls = peer_tls(config, first)?;
-    let (begin, mut logged) = (Instant::now(), String::new());
+    let begin = Instant::now();
+    let mut logged = String::new();
     let mut answer_time = ANSWER_TIME;
     loop {
         let asked_at = Instant::now();
         let asked = questions.iter().map(async |(member, own)| {
             timeout(answer_time, ask(member, (own.to_string(), founder), tls.as_ref(), config)).await
         });
-        let (mut said, mut answers) = (Vec::new(), Vec::new());
+        let mut said = Vec::new();
+        let mut answers = Vec::new();
         for ((member, own), answer) in questions.iter().zip(join_all(asked).await) {
             let answer = answer.unwrap_or_else(|_| Err("no answer in time".into()));
             said.push(match &answer {

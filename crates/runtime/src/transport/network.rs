@@ -89,7 +89,8 @@ impl<M: Hosted> Network<M> {
             // A datagram names only the number of its receiver. A late promise could reach the store
             // that has replaced the candidate, and let it lead in the same ballot.
             let is_promise = matches!(message, Message::Promise { .. });
-            let (length, report) = (encoded.len(), report.filter(|_| Report::goes_with::<M>(&message)));
+            let length = encoded.len();
+            let report = report.filter(|_| Report::goes_with::<M>(&message));
             let whole = Encoded::from(report.iter().fold(encoded, |bytes, report| in_bytes(report, bytes)));
             for dst in to.into_iter().filter(|dst| self.versions.can_read(*dst, &message)) {
                 let has_report = self.versions.of(usize::from(dst) as u64).reads_reports && whole.len() <= MESSAGE_MAX;

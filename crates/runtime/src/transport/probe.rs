@@ -55,7 +55,8 @@ pub async fn has_quorum(members: &[(Id, Role)], book: &AddressBook, pins: &Pins)
 
 /// Whether the run that the calling `peer` would displace still answers.
 pub(crate) async fn rival_answers(peer: &Handshake, book: &AddressBook, pins: &Pins) -> bool {
-    let (node, greeting) = (peer.hello.from, peer.greeting());
+    let node = peer.hello.from;
+    let greeting = peer.greeting();
     let Some(rival) = pins.lock().identity.rival_of(&greeting) else { return false };
     let Some(address) = pins.roster.addresses_of(node, book).into_iter().next() else { return false };
     // A plain restart has closed its connection, and has the same address.

@@ -66,7 +66,8 @@ const CLIENT_REQUESTS: [&[u8; 8]; 2] = [b"PRI * HT", b"POST /v3"];
 
 /// Starts a queue and a sending task for each peer.
 pub(crate) fn queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -> PeerQueues {
-    let (of_book, pins) = (book.clone(), pins.clone());
+    let of_book = book.clone();
+    let pins = pins.clone();
     PeerQueues::new(book, memory, move |node, address, end| {
         tokio::spawn(send_to(node, address, end, of_book.clone(), pins.clone()));
     })
@@ -81,7 +82,8 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
     let mut reasons = LossReasons::default();
     let arrived = pins.arrivals.of(node);
     pins.roster.started().await;
-    let (mut reached_at, links) = (None, queue.links.clone());
+    let mut reached_at = None;
+    let links = queue.links.clone();
     let [own, peer] = [book.me.from, node].map(|number| number.to_string());
     let failures =
         metrics::counter!("paxos_peer_connect_failures_total", group::labels(&[("node", &own), ("peer", &peer)]));
@@ -172,7 +174,8 @@ async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd, 
     let mut urgent = queue.open_urgent(reads_urgent);
     let (mut from_peer, to_peer) = stream.into_halves();
     let mut mine = Some(to_peer);
-    let (mut buffer, sent_bytes) = (Vec::new(), metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[])));
+    let mut buffer = Vec::new();
+    let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
     loop {
         queue.lend(&mut mine, seal);
         let mut first_urgent = None;
@@ -382,12 +385,13 @@ async fn receive_frames<M: Hosted>(
     handshake: &Handshake,
     to: &Weak<Listening<M>>,
 ) -> Option<Result<Fault, Refused>> {
-    let (peer, seal) = (handshake.hello.from, Seal::of(&handshake.hello));
+    let peer = handshake.hello.from;
+    let seal = Seal::of(&handshake.hello);
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
     let shown = Shown::of(pins.tls.as_ref(), &stream);
     let links = to.upgrade()?.node.links.clone();
-    let (mut body, received_bytes) =
-        (Vec::new(), metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[])));
+    let mut body = Vec::new();
+    let received_bytes = metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[]));
     let mut stream = BufReader::with_capacity(WRITE_BYTES, stream);
     loop {
         let observe = |sizes, waited, now| links.arrived(id(peer), sizes, waited, now);

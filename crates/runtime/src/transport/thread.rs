@@ -22,7 +22,8 @@ pub(crate) struct PeerThread {
 
 impl PeerThread {
     pub(crate) fn start() -> Result<PeerThread, String> {
-        let ((alive, ended), (open, closed)) = (oneshot::channel(), oneshot::channel());
+        let (alive, ended) = oneshot::channel();
+        let (open, closed) = oneshot::channel();
         let (tell, told) = std::sync::mpsc::sync_channel(1);
         let work = move || match Builder::new_current_thread().enable_io().enable_time().build() {
             Ok(runtime) => {

@@ -80,8 +80,8 @@ pub(crate) fn queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge
 /// Sends what is queued for one peer, until the queue is closed.
 async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets: UdpSockets) {
     let hello = postcard::to_stdvec(&hello).expect("a hello has a form in bytes");
-    let (mut name, sent_bytes) =
-        (Name::new(address.clone()), metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[])));
+    let mut name = Name::new(address.clone());
+    let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
     // Use the first resolved address until a TCP connection shows which one works.
     let mut first: Option<SocketAddr> = None;
     let mut looked_up: Option<Instant> = None;
@@ -107,8 +107,8 @@ async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets
 
 /// Receives datagrams until the task is aborted.
 pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, pins: Arc<Pins>, node: NodeHandle<M>) {
-    let (mut buffer, received) =
-        (vec![0; RECEIVED_MAX], metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[])));
+    let mut buffer = vec![0; RECEIVED_MAX];
+    let received = metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[]));
     loop {
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,

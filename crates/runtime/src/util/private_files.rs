@@ -104,7 +104,8 @@ pub fn file_of_another_owner(path: &Path) -> Option<String> {
 
 /// Makes `file`, which was opened at `path`, private to the owner of its directory.
 fn make_private(file: &File, path: &Path) -> io::Result<()> {
-    let (entry, opened) = (path.symlink_metadata()?, file.metadata()?);
+    let entry = path.symlink_metadata()?;
+    let opened = file.metadata()?;
     // A link in the directory may lead to somebody else's file, which must stay as it is.
     let is_here = (entry.dev(), entry.ino()) == (opened.dev(), opened.ino());
     if !is_here || !opened.is_file() || opened.nlink() > 1 {

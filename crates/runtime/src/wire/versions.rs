@@ -265,8 +265,8 @@ mod tests {
     fn only_peers_that_know_a_message_are_sent_it() {
         let versions = PeerVersions::default();
         let ballot = Ballot::default();
-        let (old, new): (crate::Msg, crate::Msg) =
-            (Message::Prepare { ballot }, Message::TakeOver { ballot, decided: 0 });
+        let old: crate::Msg = Message::Prepare { ballot };
+        let new: crate::Msg = Message::TakeOver { ballot, decided: 0 };
         let reads = |peer: usize| [&old, &new].map(|message| versions.can_read(peer.into(), message));
         assert_eq!(reads(1), [true, false], "nothing is known of it yet");
         versions.admit(1, Versions::RELEASED).expect("it speaks protocol 3");

@@ -54,7 +54,8 @@ impl Identity {
                 let Some(pin) = self.record.pins.get_mut(&peer.node) else { return };
                 let is_new = pin.lost.and_then(Holder::store) != Some(peer.store);
                 if pin.holder == Holder::Expected && told.is_replacement && is_new && told.registered == 0 {
-                    let (holder, runs) = (Holder::Admitted(peer.store), told.runs.clone());
+                    let holder = Holder::Admitted(peer.store);
+                    let runs = told.runs.clone();
                     *pin = Pin { holder, floor: told.floor, lost: pin.lost, runs, created: 0 };
                 }
             }
@@ -136,7 +137,8 @@ impl Identity {
         contact: Contact,
         view: &View,
     ) -> Option<Fence> {
-        let (record, witness) = (&self.record, peer.node);
+        let record = &self.record;
+        let witness = peer.node;
         let other_store = Fence::OtherStore { witness, holder: Some(holder) };
         if !told.is_at_its_address || !self.yields_to((peer, told), contact) {
             return None;

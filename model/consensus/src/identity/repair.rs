@@ -107,9 +107,12 @@ impl Identity {
 
     /// The act that brings the repair of a peer one step further, if this node agrees to it.
     pub fn repair<C: Value>(&self, request: &Request, view: &View) -> Option<Act<C>> {
-        let (peer, settings) = (&request.peer, view.settings.as_ref()?);
-        let (successor, runs) = (peer.successor?, &peer.testimony.as_ref()?.runs);
-        let (pin, registered) = (self.record.pins.get(&peer.node)?, view.registered_store(peer.node)?);
+        let peer = &request.peer;
+        let settings = view.settings.as_ref()?;
+        let successor = peer.successor?;
+        let runs = &peer.testimony.as_ref()?.runs;
+        let pin = self.record.pins.get(&peer.node)?;
+        let registered = view.registered_store(peer.node)?;
         let is_member = registered == peer.store && runs.continue_from(&pin.runs);
         // An earlier process of the peer has ended before it created its successor.
         let is_left_over = registered == successor_id(runs, registered as u64)

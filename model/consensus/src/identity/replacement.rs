@@ -194,7 +194,8 @@ pub(super) fn replace_in_log<C: Value>(
     store: StoreNumber,
     is_complete: bool,
 ) -> Step<C> {
-    let (based_on, members) = (settings.since, &settings.latest().members);
+    let based_on = settings.since;
+    let members = &settings.latest().members;
     let known = settings.registration(node).cloned().unwrap_or_default();
     let register = |registration: Registration| Act::Register { based_on, node, registration: registration.into() };
     Step::Submit(match members.get(&node) {

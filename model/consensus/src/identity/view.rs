@@ -77,7 +77,8 @@ pub struct View {
 impl View {
     /// The view of a replica in `state`, whose disk holds `stored`.
     pub fn of<S: StateMachine>(file: usize, state: &State<S>, stored: &Durable<S>) -> View {
-        let (settings, applied) = (state.executor.settings.clone(), state.executor.applied);
+        let settings = state.executor.settings.clone();
+        let applied = state.executor.applied;
         let history = match settings {
             Some(_) => History::InCluster,
             None if applied > 0 => History::AtLevel0,

@@ -112,7 +112,8 @@ fn tell_apart(values: [&dyn Debug; 2], one: String, other: String) -> [String; 2
 /// last id is empty.
 #[doc(hidden)]
 pub fn split_at_ids(text: &str) -> Vec<(&str, &str)> {
-    let (mut pieces, mut done) = (Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut done = 0;
     for (at, _) in text.match_indices(' ') {
         let Some(rest) = [" as s", " in incarnation "].iter().find_map(|it| text[at..].strip_prefix(it)) else {
             continue;

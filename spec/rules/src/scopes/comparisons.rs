@@ -150,7 +150,8 @@ impl Space for Comparisons {
     }
 
     fn take(&self, now: &Now, (sent, is_lost): &Self::Action, _: &mut Findings) -> Check<Next<Now>> {
-        let (mut next, (src, dst, msg)) = (Now { has_lost: now.has_lost || *is_lost, ..now.clone() }, sent.clone());
+        let mut next = Now { has_lost: now.has_lost || *is_lost, ..now.clone() };
+        let (src, dst, msg) = sent.clone();
         next.network.remove(now.network.iter().position(|other| other == sent).expect("it is in flight"));
         if !is_lost {
             fields::note("Message", || &msg);
@@ -192,7 +193,9 @@ fn explore() -> Found {
             }
         }
     }
-    let (cases, found) = (ranges::explore(), SpaceModel::new(Comparisons, SCOPE.property, starts).found());
-    let (unique, generated) = (cases.unique + found.unique, cases.generated + found.generated);
+    let cases = ranges::explore();
+    let found = SpaceModel::new(Comparisons, SCOPE.property, starts).found();
+    let unique = cases.unique + found.unique;
+    let generated = cases.generated + found.generated;
     Found { unique, generated, broken: cases.broken.or(found.broken), ..found }
 }

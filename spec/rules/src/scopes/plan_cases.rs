@@ -44,7 +44,8 @@ fn outcome(tally: &Tally, request: Request, facts: &Facts, should: Result<Outcom
 /// A recovered store is outdated only by what has become of its own survivor.
 fn successors(tally: &Tally) -> Result<(), Broken> {
     let new = NewStore::Built { from: source(OLD), command: 1, has_same_options: true, has_run: false };
-    let (starts, is_outdated) = (Ok(Outcome::Resumed), Err(Refusal::NewIsOutdated));
+    let starts = Ok(Outcome::Resumed);
+    let is_outdated = Err(Refusal::NewIsOutdated);
     for (survivor, set_aside, should) in [
         (None, vec![source(OTHER)], starts),
         (None, vec![source(OTHER), source(OLD)], is_outdated),
@@ -57,14 +58,16 @@ fn successors(tally: &Tally) -> Result<(), Broken> {
 }
 
 fn starts(tally: &Tally) -> Result<(), Broken> {
-    let (plain, forced) = (Request::Start { forces: false }, Request::Start { forces: true });
+    let plain = Request::Start { forces: false };
+    let forced = Request::Start { forces: true };
     // Only a start that would change the note of the flag is refused while a process runs.
     for (had_flag, should) in [(false, Ok(Outcome::Unchanged)), (true, Err(Refusal::InUse))] {
         outcome(tally, plain, &Facts { has_store: true, is_in_use: true, had_flag, ..Facts::default() }, should)?;
     }
     // A forced start is finished only if it has set aside the source of the new store.
     for (disks, should) in [([OTHER, OLD], Ok(Outcome::Resumed)), ([OTHER, OTHER], Err(Refusal::NewIsOutdated))] {
-        let (new, set_aside) = (NewStore::Used { from: Some(OLD) }, disks.map(source).into());
+        let new = NewStore::Used { from: Some(OLD) };
+        let set_aside = disks.map(source).into();
         outcome(tally, plain, &Facts { new, set_aside, ..Facts::default() }, should)?;
     }
     // A seed takes the place of a store's data only if that store was made for it.

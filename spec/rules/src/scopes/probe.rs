@@ -101,7 +101,9 @@ impl<'a> Probe<'a> {
         situation: &'a str,
     ) -> Self {
         let state = started(replica, node, snapshot);
-        let (inputs, timers, measured) = (Vec::new(), Vec::new(), replica.measured());
+        let inputs = Vec::new();
+        let timers = Vec::new();
+        let measured = replica.measured();
         Probe {
             tally,
             replica,

@@ -43,7 +43,8 @@ fn command<M: Specified>(number: u8) -> Tagged<M::Command> {
 
 /// The scope of `bounds`, by default with the slots of a script and no clients of its own.
 fn scripted<M: Specified>(bounds: Bounds) -> Result<ScopeOf<M>, String> {
-    let (slots, clients) = (bounds.slots.or(Some(SLOTS)), bounds.clients.or(Some(0)));
+    let slots = bounds.slots.or(Some(SLOTS));
+    let clients = bounds.clients.or(Some(0));
     let scope = ScopeOf::own(&Bounds { slots, clients, ..bounds })?;
     if scope.slots < SLOTS {
         return Err(format!("the writes around the wiped disk need at least {SLOTS} `slots`"));
@@ -81,7 +82,8 @@ pub(super) fn unchecked<M: Specified>(bounds: &Bounds, node: usize) -> Result<Sc
         ));
     }
     let Sides { voted, missed } = Sides::of(voters, node);
-    let (leader, rival) = (voted[0], missed[0]);
+    let leader = voted[0];
+    let rival = missed[0];
     if bounds.ballots.is_none() {
         scope.elections = (0..scope.replicas).map(|other| u8::from(other == rival)).collect();
     }
@@ -111,7 +113,8 @@ pub(super) fn unchecked<M: Specified>(bounds: &Bounds, node: usize) -> Result<Sc
 
 /// The hosts with their handshakes, as they are deployed.
 pub(super) fn of_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Result<IdentityScope, String> {
-    let (hosts, crashes) = (bounds.replicas.unwrap_or(3), bounds.crashes);
+    let hosts = bounds.replicas.unwrap_or(3);
+    let crashes = bounds.crashes;
     if *bounds != (Bounds { replicas: bounds.replicas, crashes, ..Bounds::default() }) {
         return Err("a wiped voter is checked in whole exchanges between hosts, which only `replicas` and `crashes` \
                     bound; `--rejoin unchecked` takes the other bounds"

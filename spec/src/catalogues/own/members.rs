@@ -108,7 +108,8 @@ fn in_words(events: &Events) -> String {
 /// The members after the change.
 fn changed(before: &Members, events: &Events) -> Result<Members, String> {
     let replicas = before.len();
-    let (mut after, mut named) = (before.clone(), BTreeSet::new());
+    let mut after = before.clone();
+    let mut named = BTreeSet::new();
     for (option, node) in by_option(events) {
         let id = Id::from(node);
         if option == "promote" && events.add.contains(&node) {

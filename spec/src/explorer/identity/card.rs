@@ -98,7 +98,8 @@ pub(super) fn fields(world: &World, host: usize, seat: &Seat) -> Vec<(String, St
 
 /// A node of the page.
 pub(super) fn of(world: &World, host: usize, seat: &Seat) -> Value {
-    let (node, fields) = (seat.node, fields(world, host, seat));
+    let node = seat.node;
+    let fields = fields(world, host, seat);
     let Some(seen) = world.seen(host) else {
         return json!({"role": "down", "summary": format!("node {node}, with no disk yet"), "fields": fields});
     };

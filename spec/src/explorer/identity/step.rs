@@ -199,7 +199,8 @@ fn change_of_members(scope: &IdentityScope, taken: &Taken<World>, after: &World)
         let seen = world.seen(host).filter(|seen| seen.running.is_some() && seen.durable.decided > 0)?;
         Some(card::members(&seen, &scope.seats[host]))
     };
-    let (old, new) = (members(&taken.before)?, members(after)?);
+    let old = members(&taken.before)?;
+    let new = members(after)?;
     let (node, role) = new.into_iter().find(|member| !old.contains(member))?;
     let role = if role == Role::Voter { "a voter" } else { "a learner, which counts in no quorum" };
     Some(format!("{} becomes {role}", display::node(node)))

@@ -46,7 +46,8 @@ impl Cluster {
     fn start(&mut self, number: usize) {
         let node = &mut self.nodes[number];
         let life = node.files.len() as u64;
-        let (after, first) = (life.checked_sub(1).map(|life| (life, 0)), begins(At::Start(node.stored.clone())));
+        let after = life.checked_sub(1).map(|life| (life, 0));
+        let first = begins(At::Start(node.stored.clone()));
         let begin = Begin { node: number.into(), life, after, options: options(), ..first };
         let mut begin = json!(Line::Begin(Box::new(begin)));
         // The clock of node 1 is behind, so it seems to receive messages before they are sent.
@@ -69,7 +70,9 @@ impl Cluster {
             self.us += 10;
             node.has_flush &= input != Input::Timeout(Timer::Flush);
             let step = Kv::step(&replica, number.into(), node.state.as_ref(), &node.stored, &input);
-            let (n, us, out) = (node.steps, self.us, Outputs::of(&step.outputs, node.stored.as_deref()));
+            let n = node.steps;
+            let us = self.us;
+            let out = Outputs::of(&step.outputs, node.stored.as_deref());
             node.state = step.state.or(node.state.take());
             node.steps += 1;
             node.sent += out.sends.len() as u64;

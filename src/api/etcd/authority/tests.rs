@@ -48,11 +48,13 @@ struct Served {
 
 /// What `h2` makes of `input` on a connection that stays open.
 fn serve(input: &[u8], is_transcoded: bool) -> Served {
-    let (mut served, (silence, _client)) = (Served::default(), duplex(1));
+    let mut served = Served::default();
+    let (silence, _client) = duplex(1);
     let mut socket = AnyAuthority::new(join(AsyncReadExt::chain(input, silence), &mut served.replies));
     socket.transcoder.take_if(|_| !is_transcoded);
     let handshake = h2::server::Builder::new().max_header_list_size(HEAD_MAX as u32).handshake::<_, Bytes>(socket);
-    let (mut connection, mut streams) = (handshake.now_or_never().unwrap().unwrap(), Vec::new());
+    let mut connection = handshake.now_or_never().unwrap().unwrap();
+    let mut streams = Vec::new();
     while let (None, Some(Some(accepted))) = (served.error, connection.accept().now_or_never()) {
         match accepted {
             Ok(stream) => streams.push(stream),
@@ -88,7 +90,8 @@ impl AsyncRead for Pieces<'_> {
 /// Reads `bytes` through the socket at random splits, and checks its buffers after each read.
 fn read_split(bytes: &[u8], piece_max: usize, seed: u64) -> Vec<u8> {
     let mut socket = AnyAuthority::new(Pieces { bytes, piece_max, random: StdRng::seed_from_u64(seed) });
-    let (mut output, mut space) = (Vec::new(), vec![0; READ_MAX + 1]);
+    let mut output = Vec::new();
+    let mut space = vec![0; READ_MAX + 1];
     loop {
         let mut buffer = ReadBuf::new(&mut space[..=socket.stream.random.random_range(1..=piece_max)]);
         buffer.put_slice(b"!");
@@ -132,7 +135,8 @@ fn only_a_refused_authority_is_replaced() {
 #[test]
 fn an_ordinary_connection_passes_through_and_keeps_no_memory() {
     let input = [OPENING, &request(1, b"kv:1", &expanding(1)), &request(3, LIST, &[])].concat();
-    let (mut socket, mut output) = (AnyAuthority::new(&input[..]), Vec::new());
+    let mut socket = AnyAuthority::new(&input[..]);
+    let mut output = Vec::new();
     socket.read_to_end(&mut output).now_or_never().unwrap().unwrap();
     assert_eq!(output, input);
     assert!(socket.transcoder.is_none() && !socket.output.try_reclaim(1));
@@ -181,8 +185,10 @@ fn large_and_malformed_blocks_are_treated_as_without_the_transcoder() {
 
 /// Valid calls with bodies and trailers. Their content depends on the seed, not on `authority`.
 fn random_calls(authority: &[u8], seed: u64) -> Vec<u8> {
-    let (mut random, mut framing) = (StdRng::seed_from_u64(seed), StdRng::seed_from_u64(!seed));
-    let (mut encoder, mut calls) = (Encoder::new(), OPENING.to_vec());
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut framing = StdRng::seed_from_u64(!seed);
+    let mut encoder = Encoder::new();
+    let mut calls = OPENING.to_vec();
     for (stream, flags) in [(1, 0), (3, 0), (1, END_STREAM), (5, 0), (5, END_STREAM)] {
         let mut fields = Vec::new();
         if random.random_ratio(1, 4) {
@@ -212,7 +218,8 @@ fn random_calls(authority: &[u8], seed: u64) -> Vec<u8> {
 }
 
 fn random_frames(mut fields: &[u8], flags: u8, stream: u32, random: &mut StdRng) -> BytesMut {
-    let (mut frames, mut kind) = (BytesMut::new(), HEADERS);
+    let mut frames = BytesMut::new();
+    let mut kind = HEADERS;
     let mut flags = flags | (random.random::<u8>() & (PADDED | PRIORITY));
     for left in (0..random.random_range(1..4)).rev() {
         let length = if left == 0 { fields.len() } else { random.random_range(0..=fields.len()) };
@@ -234,7 +241,8 @@ fn fuzzed_input_is_bounded_and_keeps_its_meaning_at_any_split() {
     for seed in 0..std::env::var("AUTHORITY_FUZZ_SEEDS").map_or(200, |seeds| seeds.parse().unwrap()) {
         let mut random = StdRng::seed_from_u64(seed);
         let piece_max = [1, 12, 200, READ_MAX][seed as usize % 4];
-        let (ordinary, mut input) = (random_calls(REPLACEMENT, seed), random_calls(LIST, seed));
+        let ordinary = random_calls(REPLACEMENT, seed);
+        let mut input = random_calls(LIST, seed);
         assert_eq!(read_split(&ordinary, piece_max, seed), ordinary, "seed {seed}");
         let served = serve(&read_split(&input, piece_max, seed), false);
         assert_eq!((served.requests.len(), &served), (3, &serve(&ordinary, false)), "seed {seed}");

@@ -44,7 +44,8 @@ impl Commands {
     /// Prints the command of the survivor, and those of the others if the operator `has_added` any.
     pub(super) fn print(&self, has_added: bool) -> Result<(), String> {
         let Commands { name, node, own, others, config, started, target, .. } = self;
-        let (command, into) = (self.of_survivor(), absolute(&target.into).display().to_string());
+        let command = self.of_survivor();
+        let into = absolute(&target.into).display().to_string();
         if target.is_of_etcd {
             print_line(format_args!(
                 "The new cluster has this member alone. Start it, and add others with `etcdctl member add`:"

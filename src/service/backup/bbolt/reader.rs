@@ -137,7 +137,8 @@ impl<S: Source> Reader<S> {
             Root::Page(page) => self.page(page, walk)?,
             Root::Inline(at, length) => (at, self.bytes(at, length)?),
         };
-        let (kind, count) = (number(&page, 8, 2)? as u16, number(&page, 10, 2)? as usize);
+        let kind = number(&page, 8, 2)? as u16;
+        let count = number(&page, 10, 2)? as usize;
         let elements = (1..=count).map(|index| index * PART_BYTES);
         if kind == BRANCH && count > 0 && depth < DEPTH_MAX {
             let children = elements.map(|at| number(&page, at + 8, 8)).collect::<Result<Vec<_>, _>>()?;

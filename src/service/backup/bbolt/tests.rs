@@ -24,13 +24,15 @@ fn file(entries: &Entries) -> Vec<u8> {
         writer.end_bucket("none")?;
         writer.finish()
     };
-    let (layout, mut file) = (write(&mut io::sink(), Layout::default()).unwrap(), Vec::new());
+    let layout = write(&mut io::sink(), Layout::default()).unwrap();
+    let mut file = Vec::new();
     assert_eq!((write(&mut file, layout).unwrap(), layout.bytes()), (layout, file.len() as u64));
     file
 }
 
 fn read(file: &[u8], bucket: &str) -> Result<Entries, String> {
-    let (reader, mut found) = (Reader::open(file, file.len() as u64)?, Vec::new());
+    let reader = Reader::open(file, file.len() as u64)?;
+    let mut found = Vec::new();
     reader.each(bucket, &mut |key, value, at| {
         assert_eq!(reader.bytes(at, value.len())?, value);
         found.push((key.to_vec(), value.to_vec()));
@@ -42,7 +44,8 @@ fn read(file: &[u8], bucket: &str) -> Result<Entries, String> {
 #[test]
 fn what_is_written_is_read() {
     for (count, bytes) in [(0, 0), (1, 0), (3000, 1), (100, 9000), (101, 9000), (102, 9000), (2, 1 << 20)] {
-        let (written, file) = (entries(count, bytes), file(&entries(count, bytes)));
+        let written = entries(count, bytes);
+        let file = file(&entries(count, bytes));
         assert!(read(&file, "some") == Ok(written), "{count} of {bytes} bytes");
         assert_eq!([read(&file, "none"), read(&file, "other")], [Ok(vec![]), Ok(vec![])]);
         assert!(read(&file[..file.len() - 1], "some").unwrap_err().contains("truncated"));
@@ -52,10 +55,12 @@ fn what_is_written_is_read() {
 /// `FUZZ_CASES` makes it longer, and `TEST_SEED` is the seed of the first case.
 #[test]
 fn no_damage_makes_the_reader_panic_or_read_more_than_the_file() {
-    let (whole, cases) = (file(&entries(60, 500)), std::env::var("FUZZ_CASES").map_or(5000, |it| it.parse().unwrap()));
+    let whole = file(&entries(60, 500));
+    let cases = std::env::var("FUZZ_CASES").map_or(5000, |it| it.parse().unwrap());
     let first: u64 = std::env::var("TEST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
     let refused = (first..first + cases).filter(|seed| {
-        let (mut random, mut file) = (StdRng::seed_from_u64(*seed), whole.clone());
+        let mut random = StdRng::seed_from_u64(*seed);
+        let mut file = whole.clone();
         for _ in 0..random.random_range(1..4) {
             // Heads and elements are at the beginnings of pages.
             let within = random.random_range(0..if seed % 2 == 0 { 80 } else { 600 });

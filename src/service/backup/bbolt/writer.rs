@@ -60,7 +60,8 @@ impl<W: Write> Writer<W> {
 
     /// Fills in the head of `page`, writes it, and returns its number.
     fn page(&mut self, kind: u16, count: usize, mut page: Vec<u8>) -> io::Result<u64> {
-        let (number, pages) = (self.pages, page.len().div_ceil(PAGE_BYTES));
+        let number = self.pages;
+        let pages = page.len().div_ceil(PAGE_BYTES);
         let head = [kind, count as u16].into_iter().flat_map(u16::to_le_bytes);
         let further = [pages - 1];
         page.splice(..PART_BYTES, number.to_le_bytes().into_iter().chain(head).chain(words(&further)));
@@ -70,7 +71,8 @@ impl<W: Write> Writer<W> {
     }
 
     fn write_leaf(&mut self, entries: &[Entry<Vec<u8>>], has_buckets: bool) -> io::Result<u64> {
-        let (mut page, mut next) = (vec![0; PART_BYTES], (1 + entries.len()) * PART_BYTES);
+        let mut page = vec![0; PART_BYTES];
+        let mut next = (1 + entries.len()) * PART_BYTES;
         for (key, value) in entries {
             page.extend(words(&[has_buckets.into(), next - page.len(), key.len(), value.len()]));
             next += key.len() + value.len();
@@ -81,7 +83,8 @@ impl<W: Write> Writer<W> {
     }
 
     fn write_branch(&mut self, children: &[Entry<u64>]) -> io::Result<u64> {
-        let (mut page, mut next) = (vec![0; PART_BYTES], (1 + children.len()) * PART_BYTES);
+        let mut page = vec![0; PART_BYTES];
+        let mut next = (1 + children.len()) * PART_BYTES;
         for (key, child) in children {
             page.extend(words(&[next - page.len(), key.len()]).chain(child.to_le_bytes()));
             next += key.len();
@@ -100,7 +103,8 @@ impl<W: Write> Writer<W> {
 
     /// Adds an entry to the present bucket. Its key is short, not empty, and above the last one.
     pub(crate) fn put(&mut self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> io::Result<()> {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         let bytes = PART_BYTES + key.len() + value.len();
         if !self.leaf.is_empty() && PART_BYTES + self.leaf_bytes + bytes > LEAF_BYTES {
             self.end_leaf()?;
@@ -115,7 +119,8 @@ impl<W: Write> Writer<W> {
         self.end_leaf()?;
         let mut level = std::mem::take(&mut self.leaves);
         while level.len() > 1 {
-            let (mut rest, mut above) = (&level[..], Vec::new());
+            let mut rest = &level[..];
+            let mut above = Vec::new();
             while !rest.is_empty() {
                 // bbolt panics when it deletes below a branch with one child.
                 let (children, later) = rest.split_at(if rest.len() > CHILDREN + 1 { CHILDREN } else { rest.len() });

@@ -105,7 +105,9 @@ impl RestoredCluster {
     /// The cluster of the stopped etcd that has this `db`, and its WAL in the folder `wal`. Fails
     /// unless it was the only member, and the `db` has all its writes.
     pub fn of_only_member(db: &Path, wal: &Path) -> Result<RestoredCluster, String> {
-        let (mut cluster, mut found, segments) = (RestoredCluster::default(), EtcdDirectory::default(), wal_files(wal));
+        let mut cluster = RestoredCluster::default();
+        let mut found = EtcdDirectory::default();
+        let segments = wal_files(wal);
         read_db(db, &mut cluster, &mut found).map_err(|why| format!("{} {why}", db.display()))?;
         if segments.is_empty() {
             return Err(format!("{} has no WAL. If etcd has it elsewhere, set --wal-dir", wal.display()));

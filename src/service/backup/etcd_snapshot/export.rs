@@ -28,12 +28,14 @@ fn permission(keys: &KeyRange, access: Access) -> Permission {
 fn record_of(item: (ItemKey, Item)) -> Option<KeyValue> {
     match item {
         (ItemKey::Key(key), Item::Released(entry)) if !entry.val.is_empty() => {
-            let (key, value) = (key.as_bytes().into(), entry.val.as_bytes().into());
+            let key = key.as_bytes().into();
+            let value = entry.val.as_bytes().into();
             Some(KeyValue { key, create_revision: 1, mod_revision: 1, version: 1, value, lease: 0 })
         }
         (_, Item::Table(TableItem::Record(record))) => {
             let mvcc::Record { create_revision, mod_revision, version, lease, .. } = *record;
-            let (key, value) = (record.key.to_vec(), record.value.to_vec());
+            let key = record.key.to_vec();
+            let value = record.value.to_vec();
             Some(KeyValue { key, create_revision, mod_revision, version, value, lease })
         }
         _ => None,
@@ -53,7 +55,8 @@ impl Export {
     }
 
     pub(crate) fn write(&self, output: impl Write) -> io::Result<Layout> {
-        let (mut file, store) = (Writer::new(output, self.layout)?, &self.store);
+        let mut file = Writer::new(output, self.layout)?;
+        let store = &self.store;
         let last_write = self.write_keys(&mut file)?;
         for mark in MARKS.into_iter().filter(|_| store.compacted() > 0) {
             file.put(mark, revision_bytes(store.compacted(), 0))?;
@@ -71,7 +74,8 @@ impl Export {
         file.put("authRevision", changes.auth_revision.to_be_bytes())?;
         file.end_bucket("auth")?;
         self.write_users(&mut file)?;
-        let (accounts, roles) = (users.all().iter().map(|user| user.account.clone().into()), (&**users.roles()).into());
+        let accounts = users.all().iter().map(|user| user.account.clone().into());
+        let roles = (&**users.roles()).into();
         let own =
             Own { changes, floor: store.floor(), settings: self.settings.clone(), users: accounts.collect(), roles };
         file.put("state", serde_json::to_vec(&own)?)?;
@@ -91,7 +95,8 @@ impl Export {
 
     /// Returns the revision of the last record.
     fn write_keys(&self, file: &mut Writer<impl Write>) -> io::Result<Revision> {
-        let (mut last, mut index) = (0, 0);
+        let mut last = 0;
+        let mut index = 0;
         for record in self.store.items(None).filter_map(record_of) {
             index = if std::mem::replace(&mut last, record.mod_revision) == last { index + 1 } else { 0 };
             let mut key = revision_bytes(last, index);

@@ -63,7 +63,8 @@ impl Sorted {
         if key < self.start || self.end.as_ref().is_some_and(|end| key >= *end) {
             return;
         }
-        let (bytes, count) = ((key.len() + SORTED_KEY_BYTES) as isize, self.keys.len());
+        let bytes = (key.len() + SORTED_KEY_BYTES) as isize;
+        let count = self.keys.len();
         change(self.keys.entry(key).or_default());
         self.bytes_left -= bytes * (self.keys.len() - count) as isize;
         while self.bytes_left < 0 && self.keys.len() > 1 {
@@ -91,7 +92,9 @@ impl Snapshot {
         if !file.has("key") || !file.has("meta") {
             return Err("is a file of bbolt, but not of etcd".into());
         }
-        let (mut revision, mut applied, mut changes) = (1, 0, Changes::default());
+        let mut revision = 1;
+        let mut applied = 0;
+        let mut changes = Changes::default();
         file.each("key", &mut |key, value, _| {
             revision = revision.max(number(key)? as Revision);
             // `--bump-revision` adds an empty record.
@@ -135,10 +138,11 @@ impl Snapshot {
             Ok(())
         })?;
         let own = own.filter(|own| own.changes == changes);
-        let (is_own, mut beginning) =
-            (own.is_some(), Beginning { revision, enforced: changes.is_enforced, ..Beginning::default() });
+        let is_own = own.is_some();
+        let mut beginning = Beginning { revision, enforced: changes.is_enforced, ..Beginning::default() };
         if let Some(Own { floor, settings, users, roles, .. }) = own {
-            let (accounts, roles) = (users.into_iter().map(Account::from).collect(), roles.try_into()?);
+            let accounts = users.into_iter().map(Account::from).collect();
+            let roles = roles.try_into()?;
             beginning = Beginning { floor, settings, accounts, roles, ..beginning };
         } else {
             (beginning.accounts, beginning.roles) = users_of(&file)?;
@@ -185,7 +189,8 @@ impl Snapshot {
 
     /// Fails unless a node with these `limits` takes each of its keys.
     pub fn measure(&self, limits: RequestLimits) -> Result<Measure, String> {
-        let (mut sum, mut measure) = (Summed(Sha256::new()), Measure::default());
+        let mut sum = Summed(Sha256::new());
+        let mut measure = Measure::default();
         self.write_within(BufWriter::new(&mut sum), limits, |record| {
             measure.stored_bytes += record.size() as u64;
             measure.disk_bytes += paxos_runtime::storage::bytes_on_disk(record.key.len() + record.value.len()).end();
@@ -220,7 +225,9 @@ impl Snapshot {
                 note(&record);
                 return writer.key(record).map_err(unwritable);
             }
-            let (name, key, value) = (format!("{:?}", record.key), record.key.len(), record.value.len());
+            let name = format!("{:?}", record.key);
+            let key = record.key.len();
+            let value = record.value.len();
             Err(if key > KEY_BYTES_MAX || key + value > limits.bytes {
                 format!(
                     "has the key {name:.120} of {key} bytes with a value of {value}. A key may have {KEY_BYTES_MAX} \
@@ -273,7 +280,8 @@ mod tests {
                 ),
             }
         }
-        let (export, file) = (Export::of(store.clone(), BTreeMap::new()).unwrap(), tempfile::tempfile().unwrap());
+        let export = Export::of(store.clone(), BTreeMap::new()).unwrap();
+        let file = tempfile::tempfile().unwrap();
         export.write(&file).unwrap();
         let mut snapshot = Snapshot::open(file, export.bytes()).unwrap();
         assert_eq!(snapshot.beginning.revision, store.revision());

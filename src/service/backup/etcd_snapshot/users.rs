@@ -42,7 +42,9 @@ fn account(name: &Arc<str>) -> Account {
 }
 
 pub(super) fn users_of(file: &Reader<File>) -> Result<(Vec<Account>, Roles), String> {
-    let (mut roles, mut not_text, mut bytes) = (Roles::default(), Vec::new(), 0);
+    let mut roles = Roles::default();
+    let mut not_text = Vec::new();
+    let mut bytes = 0;
     let mut count = |value: &[u8]| {
         bytes += value.len();
         if bytes > USERS_BYTES_MAX { Err(too_many()) } else { Ok(()) }
@@ -128,8 +130,8 @@ mod tests {
             ["key", "meta"].into_iter().try_for_each(|bucket| file.end_bucket(bucket))?;
             file.finish()
         };
-        let (layout, mut file) =
-            (write(&mut std::io::sink(), Layout::default()).unwrap(), tempfile::tempfile().unwrap());
+        let layout = write(&mut std::io::sink(), Layout::default()).unwrap();
+        let mut file = tempfile::tempfile().unwrap();
         write(&mut file, layout).unwrap();
         Snapshot::open(file, layout.bytes()).err()
     }

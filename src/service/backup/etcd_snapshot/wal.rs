@@ -61,7 +61,8 @@ pub(super) fn each_record(mut segment: impl BufRead, mut visit: impl FnMut(i64, 
         }
     }
     // etcd preallocates a segment.
-    let (zeros, mut rest) = ([0; 8192], [0; 8192]);
+    let zeros = [0; 8192];
+    let mut rest = [0; 8192];
     while let length @ 1.. = segment.read(&mut rest).ok()? {
         (rest[..length] == zeros[..length]).then_some(())?;
     }
@@ -95,7 +96,8 @@ pub struct RestoredCluster {
 impl RestoredCluster {
     /// `None` unless `wal` is exactly that of a restore.
     pub fn of_wal(wal: impl BufRead) -> Option<RestoredCluster> {
-        let (mut cluster, mut found) = (RestoredCluster::default(), EtcdWal::default());
+        let mut cluster = RestoredCluster::default();
+        let mut found = EtcdWal::default();
         each_record(wal, |kind, data| {
             match kind {
                 METADATA => Numbers { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,

@@ -249,7 +249,8 @@ fn decode(name: &str, text: Option<String>, base64: Option<String>) -> Result<By
 
 impl From<Key> for KeyFields {
     fn from(Key(Record { key, value, create_revision, mod_revision, version, lease, ver }): Key) -> KeyFields {
-        let ((key, key_base64), (val, val_base64)) = (encode(&key), encode(&value));
+        let (key, key_base64) = encode(&key);
+        let (val, val_base64) = encode(&value);
         KeyFields { key, key_base64, val, val_base64, ver, create_revision, mod_revision, version, lease }
     }
 }
@@ -259,7 +260,8 @@ impl TryFrom<KeyFields> for Key {
 
     fn try_from(fields: KeyFields) -> Result<Key, String> {
         let KeyFields { key, key_base64, val, val_base64, ver, create_revision, mod_revision, version, lease } = fields;
-        let (key, value) = (decode("key", key, key_base64)?, decode("val", val, val_base64)?);
+        let key = decode("key", key, key_base64)?;
+        let value = decode("val", val, val_base64)?;
         Ok(Key(Record { key, value, create_revision, mod_revision, version, lease, ver }))
     }
 }

@@ -104,7 +104,8 @@ impl Cluster<'_> {
 
     /// How to go on with this cluster and without the `others`, in whole sentences.
     pub(super) fn how_to_keep(&self, others: &[&Cluster<'_>]) -> String {
-        let (own, theirs) = (addresses([self]), addresses(others.iter().copied()));
+        let own = addresses([self]);
+        let theirs = addresses(others.iter().copied());
         let mut steps = format!("If your data is at {own}, stop what runs at {theirs}");
         let Some(best) = self.answered.first() else {
             return steps + ", and run `kv doctor` with the endpoints of the cluster that you keep.";

@@ -25,7 +25,8 @@ pub(super) fn finding(overview: &Overview) -> Option<Finding> {
     };
     // An unmeasured link counts against a move.
     let leader = working().find(|voter| Some(voter.node) == overview.leader)?;
-    let (leader, present_ms) = (leader.node, to_quorum_ms(leader, 0.0)?);
+    let present_ms = to_quorum_ms(leader, 0.0)?;
+    let leader = leader.node;
     let candidates = working().filter_map(|voter| Some((voter.node, to_quorum_ms(voter, f64::INFINITY)?)));
     let (best, best_ms) = candidates.min_by(|a, b| a.1.total_cmp(&b.1))?;
     (present_ms >= best_ms + best_ms.max(GAIN_MS_MIN)).then(|| Finding {

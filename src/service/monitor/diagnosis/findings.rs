@@ -259,7 +259,8 @@ impl Rules<'_> {
         title: impl Into<String>,
         detail: impl Into<String>,
     ) {
-        let (title, detail) = (title.into(), detail.into());
+        let title = title.into();
+        let detail = detail.into();
         self.found.push(Finding { severity, code, nodes: nodes.to_vec(), title, detail, remedy: remedy.into() });
     }
 
@@ -310,8 +311,8 @@ impl Rules<'_> {
         let rivals_of = |one: &Cluster<'_>| {
             Vec::from_iter(all.iter().filter(|it| !std::ptr::eq(*it, one) && (it.meets(one) || one.meets(it))))
         };
-        let (title, detail) =
-            (format!("{} different clusters answer", all.len()), joined(all.iter().map(Cluster::describe)));
+        let title = format!("{} different clusters answer", all.len());
+        let detail = joined(all.iter().map(Cluster::describe));
         if all.iter().all(|it| rivals_of(it).is_empty()) {
             return self.add(MIXED_ENDPOINTS, &[], title, detail);
         }
@@ -361,7 +362,8 @@ impl Rules<'_> {
         let overview = self.overview;
         if overview.leader.is_none() {
             let up = overview.voters().filter(|voter| voter.status.as_ref().is_some_and(Status::takes_part)).count();
-            let (all, needed) = (overview.voters().count(), overview.quorum());
+            let all = overview.voters().count();
+            let needed = overview.quorum();
             let detail = format!(
                 "voters that answer and may vote: {up} of {all}. None has a leader; an election needs {needed} that \
                  can reach each other"
@@ -374,7 +376,8 @@ impl Rules<'_> {
     }
 
     fn fences(&mut self) {
-        let (overview, mut seen) = (self.overview, BTreeSet::new());
+        let overview = self.overview;
+        let mut seen = BTreeSet::new();
         let url = overview.statuses().find(|it| it.serves()).map_or(MEMBER_URL.into(), |it| word(&it.url()));
         let fenced = overview.voters().flat_map(|it| &it.status).filter(|it| it.fenced.is_some()).count();
         for (_, status) in overview.answered.iter().filter(|(_, it)| !it.removed && !it.memory.stays_out) {
@@ -404,7 +407,8 @@ impl Rules<'_> {
     }
 
     fn store(&mut self, status: &Status) {
-        let (node, kv) = (status.node, format!("kv --endpoint {}", word(&status.url())));
+        let node = status.node;
+        let kv = format!("kv --endpoint {}", word(&status.url()));
         if status.restoring && self.overview.statuses().find(|it| it.restoring).is_some_and(|it| it.node == node) {
             self.add(RESTORING, &[], "a restore or an import is unfinished", "the cluster has only a part of its data");
             let moves = self.overview.statuses().map(|it| format!("{} at node {}", it.setup().move_aside(), it.node));
@@ -524,7 +528,8 @@ impl Rules<'_> {
             return self.add(CUT_OFF, &[node], format!("node {node} is cut off from the leader"), detail);
         }
         if member.lags {
-            let (slots, seconds) = (member.lag_slots.unwrap_or(0), LAG_TIME.as_secs());
+            let slots = member.lag_slots.unwrap_or(0);
+            let seconds = LAG_TIME.as_secs();
             self.add(
                 LAGGING,
                 &[node],
@@ -562,8 +567,9 @@ impl Rules<'_> {
 
     fn saturated_links(&mut self) {
         for (from, to, link) in self.measured_links().into_iter().filter(|(.., link)| link.utilization > SATURATED) {
-            let (percent, mbit, ms) =
-                (100.0 * link.utilization, link.bytes_per_second as f64 * 8e-6, link.round_trip_ms);
+            let percent = 100.0 * link.utilization;
+            let mbit = link.bytes_per_second as f64 * 8e-6;
+            let ms = link.round_trip_ms;
             let title = format!("the link from node {from} to node {to} is saturated");
             let detail = format!("it is {percent:.0} % busy at {mbit:.1} Mbit/s, and a round trip takes {ms:.0} ms");
             self.add(SATURATED_LINK, &[from, to], title, detail);

@@ -87,7 +87,8 @@ struct Overview {
 
 impl Overview {
     fn of(answers: Vec<Answer>) -> Overview {
-        let (mut answered, mut errors) = (Vec::new(), Vec::new());
+        let mut answered = Vec::new();
+        let mut errors = Vec::new();
         for Answer { node, address, status } in answers {
             let read = |body| {
                 serde_json::from_value::<Status>(body).map_err(|_| "its response is not a valid status".to_owned())
@@ -126,7 +127,8 @@ impl Overview {
         let due = if u128::from(allowance_ms) > LAG_TIME.as_millis() { due.saturating_sub(WINDOW_MAX) } else { due };
         let decided = own().map(|it| it.decided).max().unwrap_or(0);
         let member = |listed: &status::Member| {
-            let (node, status) = (listed.node, status_of(listed.node));
+            let node = listed.node;
+            let status = status_of(listed.node);
             let contact = at_leader.and_then(|it| it.contact(node));
             let is_heard = match at_leader {
                 Some(Status { vitals: Some(vitals), .. }) => {

@@ -7,7 +7,8 @@ const REMEDY: &str = "Start it again with more memory, and a higher `--memory-ma
                       `kv member replace` for a larger node.";
 
 pub(super) fn finding(overview: &Overview, status: &Status) -> Option<Finding> {
-    let (node, memory) = (status.node, status.memory);
+    let node = status.node;
+    let memory = status.memory;
     let (severity, effect) = match overview.voters().any(|voter| voter.node == node) {
         _ if memory.stays_out => (Severity::Critical, "it neither votes nor serves, and its store is intact"),
         _ if !memory.outgrown => return None,

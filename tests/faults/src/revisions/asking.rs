@@ -37,7 +37,8 @@ fn writes(txn: &Txn) -> bool {
 
 impl<'a> Client<'a> {
     pub(super) fn new(workload: &'a Workload<'a>, number: u64) -> Client<'a> {
-        let (random, sender) = (Random::new(workload.load.seed, 3000 + number), workload.load.sender());
+        let random = Random::new(workload.load.seed, 3000 + number);
+        let sender = workload.load.sender();
         Client { workload, number, random, sender, guest: None, timeout: None, count: 0, session: None }
     }
 
@@ -91,11 +92,13 @@ impl<'a> Client<'a> {
         // Each renewal counts from its own begin.
         let headers = if is_write && !matches!(act, Act::Renew(_)) { self.headers() } else { Vec::new() };
         let (method, path, body) = wire::request(&act);
-        let (begin, mut is_in_doubt) = (load.now(), false);
+        let begin = load.now();
+        let mut is_in_doubt = false;
         // A client that gives up at once leaves writes of unknown outcome also without a fault.
         let mut is_hasty = is_write && self.random.percent(10);
         let (node, outcome) = loop {
-            let (node, ms) = (load.any(&mut self.random), self.random.within(200..1500));
+            let node = load.any(&mut self.random);
+            let ms = self.random.within(200..1500);
             let haste = Duration::from_micros(self.random.within(500..8000));
             let wait = if std::mem::take(&mut is_hasty) { haste } else { self.timeout.unwrap_or(longer(ms)) };
             let sent = self.user_sender().exchange(load.stores[node], (method, &path, &body), &headers, (ms, wait));

@@ -151,7 +151,8 @@ impl<'a> Workload<'a> {
         history.compacts_itself = disks_were_full;
         let (mut verdicts, exercised) = judge(&history);
         let count = |name| exercised.get(name).copied().unwrap_or(0);
-        let (missing, unchecked) = (self.missing(&exercised), count(counts::UNCHECKED));
+        let missing = self.missing(&exercised);
+        let unchecked = count(counts::UNCHECKED);
         let verdict = if !missing.is_empty() {
             Err(format!("there were no {}", missing.join(", no ")))
         } else if 2 * unchecked > count(counts::WRITES) + count(counts::READS) + count(counts::LOCAL_READS) {

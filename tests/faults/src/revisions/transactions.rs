@@ -150,7 +150,8 @@ impl Writer<'_> {
     fn writing(&mut self) -> Txn {
         self.txn(|writer| {
             let first = writer.client.random.below(2) as usize;
-            let (own, other) = (GROUPS[first], GROUPS[1 - first]);
+            let own = GROUPS[first];
+            let other = GROUPS[1 - first];
             let write_other = |writer: &mut Self| match writer.percent(35) {
                 true => vec![Op::Delete(keys_in(&mut writer.client, other))],
                 false => {

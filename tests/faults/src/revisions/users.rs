@@ -43,7 +43,8 @@ pub(crate) fn enforce(node: &Path, config: &Path, stores: &[SocketAddr], end: In
 /// The answer to a change of a user, if that is done.
 fn change(client: &mut Client<'_>, method: &str, user: User, body: &str) -> Option<Value> {
     let load = client.workload.load;
-    let (to, path) = (load.stores[load.any(&mut client.random)], format!("/users/guest-{user}"));
+    let to = load.stores[load.any(&mut client.random)];
+    let path = format!("/users/guest-{user}");
     match client.sender.send(to, (method, &path, body), &[], 1000) {
         Attempt::Answer(200, answer) if answer["pending"] != true => Some(answer),
         _ => {

@@ -15,9 +15,11 @@ const STREAM_MS: [u64; 4] = [200, 600, 1500, 3000];
 /// Watches all keys without a gap, which gives the serial order.
 pub(super) fn record(mut client: Client<'_>) {
     let workload = client.workload;
-    let (mut next, mut end) = (1, None);
+    let mut next = 1;
+    let mut end = None;
     while next <= workload.last.load(Ordering::Relaxed) {
-        let (now, last) = (workload.load.now(), workload.last.load(Ordering::Relaxed));
+        let now = workload.load.now();
+        let last = workload.last.load(Ordering::Relaxed);
         if last != Revision::MAX && now > *end.get_or_insert(now + ENDING) {
             return workload.load.fault(format!("a watch stays at revision {next}, and does not show {last}"));
         }
@@ -63,15 +65,18 @@ fn stream(
     goes_on: impl Fn(Revision) -> bool,
 ) -> Option<Revision> {
     let load = client.workload.load;
-    let (node, previous) = (load.any(&mut client.random), client.random.percent(50));
+    let node = load.any(&mut client.random);
+    let previous = client.random.percent(50);
     let wait = Duration::from_millis(*client.random.pick(&STREAM_MS));
     let (name, value) = wire::keys(keys);
     let path = format!("/watch?{name}={value}&revision={start}&previous={previous}");
-    let (user, begin) = (client.guest.as_ref().map(|guest| guest.user), load.now());
+    let user = client.guest.as_ref().map(|guest| guest.user);
+    let begin = load.now();
     let mut watch =
         Watch { node, user, begin, keys: keys.clone(), start, previous, batches: Vec::new(), compacted: None };
     client.user_sender().stream(load.stores[node], &path, wait, |status, text| {
-        let (line, at) = (serde_json::from_str::<Value>(text).unwrap_or_default(), load.now());
+        let line = serde_json::from_str::<Value>(text).unwrap_or_default();
+        let at = load.now();
         let events = line["events"].as_array().into_iter().flatten().map(wire::event).collect();
         if let (200, Some(next), Some(events)) = (status, line["next"].as_i64(), events) {
             watch.batches.push(Batch { at, events, next });

@@ -61,7 +61,9 @@ fn main() -> ExitCode {
     let first = cli.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let threads = cli.threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     println!("seeds from {first} on");
-    let (begin, next, total) = (Instant::now(), AtomicU64::new(0), Mutex::new(Total::default()));
+    let begin = Instant::now();
+    let next = AtomicU64::new(0);
+    let total = Mutex::new(Total::default());
     let over = |number: u64| number >= cli.lives || begin.elapsed() > Duration::from_secs(cli.seconds);
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {

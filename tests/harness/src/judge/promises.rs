@@ -181,7 +181,8 @@ pub(super) fn judge_cuts(cuts: &[Cut]) -> Result<(), String> {
     let mut by_slot: Vec<&Cut> = cuts.iter().collect();
     by_slot.sort_by_key(|cut| cut.slot);
     for pair in by_slot.windows(2) {
-        let (earlier, later) = (pair[0], pair[1]);
+        let earlier = pair[0];
+        let later = pair[1];
         let told = || format!("{}, and {}", about(earlier), about(later));
         if earlier.slot == later.slot && earlier.checksum != later.checksum {
             return Err(format!("nodes have different states at one slot: {}", told()));

@@ -72,7 +72,8 @@ pub struct Seen {
 impl Seen {
     pub fn of(driver: &ReplicaDriver) -> Seen {
         let Status { role, leader, ballot, decided, applied, requests, sessions, .. } = driver.status();
-        let (role, timers) = (role.to_owned(), Some(driver.timers().cloned().collect()));
+        let role = role.to_owned();
+        let timers = Some(driver.timers().cloned().collect());
         let store = driver.applied().machine.items(None).collect();
         Seen { role, leader, promised: ballot, decided, applied, requests, sessions, timers, store }
     }

@@ -104,7 +104,8 @@ pub fn repeat_from(
     example: &Counterexample,
     start: impl FnOnce(&Replay) -> Result<Nodes, String>,
 ) -> Result<Repeated, String> {
-    let (replay, no_panic) = (&example.replay, example.property == NO_PANIC);
+    let replay = &example.replay;
+    let no_panic = example.property == NO_PANIC;
     let mut repeated = Repeated { taken: 0, passed_over: 0, out_of_turn: 0, differs: None, shows_nothing: None };
     let at_once = replay.steps.iter().all(|step| step.node >= replay.replicas);
     if at_once && !no_panic {

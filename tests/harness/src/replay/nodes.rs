@@ -117,7 +117,8 @@ impl Nodes {
     /// Gives a node the input of a step. Returns its outputs, or an error if the node cannot take
     /// this input.
     pub fn take(&mut self, step: &Step) -> Result<Out, String> {
-        let (now, id) = (self.began, Id::from(step.node));
+        let now = self.began;
+        let id = Id::from(step.node);
         let node = &mut self.nodes[step.node];
         node.driver.set_mode(self.mode);
         let mut own: Vec<Msg> = node.driver.own().cloned().collect();

@@ -143,7 +143,9 @@ impl Client {
 
 /// A backup of the whole applied state.
 pub(super) fn cut(node: usize, time: Range<Time>, applied: &Executor<Mvcc>) -> Result<Cut, String> {
-    let (floor, mut entries, all) = (applied.machine.floor(), BTreeMap::new(), KeyRange::all());
+    let floor = applied.machine.floor();
+    let mut entries = BTreeMap::new();
+    let all = KeyRange::all();
     for record in applied.machine.records_with_deleted(&all).filter(|record| !record.key.starts_with(PREFIX.as_bytes()))
     {
         let shown = raised::entry(&record).ok_or_else(|| format!("nobody wrote {record:?}"))?;

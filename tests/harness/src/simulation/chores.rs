@@ -59,7 +59,8 @@ pub(super) const COPY_STARTED: &str = "old copies of a disk";
 impl Hosts {
     /// Draws the chores for a cluster that begins with `voters` nodes.
     pub(crate) fn draw(voters: usize, random: &mut Random) -> Hosts {
-        let (founds, is_explicit) = (random.percent(30), random.percent(50));
+        let founds = random.percent(30);
+        let is_explicit = random.percent(50);
         let is_raised = founds || voters == 1 || random.percent(60);
         let mut chores = Vec::from_iter((is_raised && !founds).then_some(Chore::RaiseLevel));
         let mut members: Vec<usize> = (0..voters).collect();
@@ -72,7 +73,8 @@ impl Hosts {
             chores.push(Chore::Wait(random.below(400 * MS)));
             // After growth, the first node alone has a file by which it could found a cluster.
             members.rotate_left(if random.percent(40) { 0 } else { random.below(2) as usize + 1 });
-            let (node, count) = (members[0], members.len());
+            let node = members[0];
+            let count = members.len();
             let stays = [Chore::AwaitFence(node), Chore::Wait(random.below(600 * MS))];
             match random.below(7) {
                 0 => {

@@ -285,7 +285,8 @@ impl Client {
     }
 
     fn write_counted(&mut self) -> (Doing, Request) {
-        let (key, val) = (format!("counted-{}", self.random.below(COUNTED)), self.next_val());
+        let key = format!("counted-{}", self.random.below(COUNTED));
+        let val = self.next_val();
         self.write(&[&key], val, None)
     }
 

@@ -206,7 +206,9 @@ impl Life {
             }
         }
         if let Some(settings) = view.settings.as_ref().filter(|_| !identity.is_excluded()) {
-            let (based_on, members, node) = (settings.since, &settings.latest().members, Id::from(id));
+            let based_on = settings.since;
+            let members = &settings.latest().members;
+            let node = Id::from(id);
             let store = format!("{:032x}", identity.record().store).into();
             let promotion = if joined { Promotion::Votes } else { Promotion::Never };
             let known =

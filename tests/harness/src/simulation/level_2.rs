@@ -50,7 +50,8 @@ impl Expirer {
 impl Life {
     /// Runs the task of a process that expires leases, until it waits again.
     pub(super) fn tick(&mut self, id: usize, process: u64) {
-        let (now, inputs_max) = (self.instant(), self.plan.inputs_max);
+        let now = self.instant();
+        let inputs_max = self.plan.inputs_max;
         let Some(Node { up: Some(up), .. }) = self.awake(id, process, Event::Tick) else { return };
         let status = up.driver.status();
         let submit = |up: &mut Up, request: &Request, timeout_ms| {

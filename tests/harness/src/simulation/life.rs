@@ -234,7 +234,8 @@ impl Life {
 
     /// Starts a process of a node, from the value in its store.
     fn start(&mut self, id: usize) -> Result<(), String> {
-        let (seed, now) = (self.random.next_u64(), self.instant());
+        let seed = self.random.next_u64();
+        let now = self.instant();
         let node = &mut self.nodes[id];
         if node.up.is_some() || node.is_stopped {
             return Ok(());
@@ -272,8 +273,12 @@ impl Life {
         }
         let gate =
             node.record.clone().map(|record| Gate::new(Identity::start(id.into(), record, Some(seed)), self.now));
-        let (order, report, turn) = (None, None, None);
-        let (expirer, dispatcher, process) = (Expirer::new(now), Default::default(), node.processes);
+        let order = None;
+        let report = None;
+        let turn = None;
+        let expirer = Expirer::new(now);
+        let dispatcher = Default::default();
+        let process = node.processes;
         node.up = Some(Up {
             driver,
             router,
@@ -345,7 +350,8 @@ impl Life {
     /// Runs the loop of a node once. This is what the actor thread of a real node does between two
     /// waits.
     fn turn(&mut self, id: usize) -> Result<(), String> {
-        let (time, now) = (self.now, self.instant());
+        let time = self.now;
+        let now = self.instant();
         let node = &mut self.nodes[id];
         let Some(up) = node.up.as_mut().filter(|up| up.turn == Some(time)) else { return Ok(()) };
         up.turn = None;
@@ -370,7 +376,8 @@ impl Life {
         // Requests that the replica does not admit yet do not wake the loop by themselves.
         let look = (!up.requests.is_empty()).then_some(time + LOOK);
         let next = [wake, look].into_iter().flatten().min();
-        let (process, slow) = (node.processes, node.slow);
+        let process = node.processes;
+        let slow = node.slow;
         if let Some(order) = order {
             up.order = Some(order);
             let at = time + self.random.within(self.plan.commit.clone()) * slow;
@@ -458,7 +465,9 @@ impl Life {
     pub(super) fn settle(&mut self, id: usize) -> Result<(), String> {
         self.follow(id)?;
         let Some(up) = &mut self.nodes[id].up else { return Ok(()) };
-        let (mut bodies, sent, report) = (up.outbox.take_probes(), up.outbox.take(), up.outbox.report());
+        let mut bodies = up.outbox.take_probes();
+        let sent = up.outbox.take();
+        let report = up.outbox.report();
         let status = up.driver.status();
         if status.role == "leader" && self.led < Some(status.ballot) {
             self.led = Some(status.ballot);

@@ -36,7 +36,8 @@ pub(super) struct InMemory {
 
 impl InMemory {
     pub(super) fn new(identity: Identity) -> InMemory {
-        let (cached, database) = (vec![0; LIMITS.ring], (None, Start::after(1, LIMITS.ring / LIMITS.sector)));
+        let cached = vec![0; LIMITS.ring];
+        let database = (None, Start::after(1, LIMITS.ring / LIMITS.sector));
         let mut files = Files {
             synced: cached.clone(),
             cached,

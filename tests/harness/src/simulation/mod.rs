@@ -178,7 +178,9 @@ fn attempt(seed: u64, keep: usize) -> (Lived, Vec<String>) {
         Err(format!("no panic: {}", said.unwrap_or("it does not say why")))
     });
     let (time, operations, record) = life.end();
-    let (digest, events, counts) = (record.digest(), record.events, record.counts.clone());
+    let digest = record.digest();
+    let events = record.events;
+    let counts = record.counts.clone();
     (Lived { seed, digest, events, time, operations, counts, verdict }, record.last())
 }
 

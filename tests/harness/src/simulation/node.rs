@@ -98,7 +98,8 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(disk: Disk) -> Node {
-        let (health, is_stopped) = (Health::Healthy, false);
+        let health = Health::Healthy;
+        let is_stopped = false;
         Node { disk, processes: 0, up: None, paused: 0, slow: 1, shown: 0, level: 0, record: None, health, is_stopped }
     }
 }

@@ -60,7 +60,8 @@ impl Life {
 
     fn empty_directory(&mut self, id: usize) -> Directory {
         let hosts = self.plan.hosts.as_ref().expect("the run has identities");
-        let (number, joins) = (self.random.next_u64(), self.plan.file(id).members.is_empty());
+        let number = self.random.next_u64();
+        let joins = self.plan.file(id).members.is_empty();
         let origin = match () {
             () if joins => Origin::Existing,
             () if hosts.is_explicit => Origin::Awaiting,

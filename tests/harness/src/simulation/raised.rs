@@ -18,7 +18,8 @@ pub(super) fn request(doing: &Doing, request: &Request) -> Option<Request> {
         (Doing::List(prefix), _) => Request::Read(query(Read::Range(Range::of(KeyRange::prefix(prefix.as_bytes()))))),
         (_, Request::Write { session, act: Act::Apply(Command::Write { puts, .. }) }) => {
             let request = if let [put] = &puts[..] {
-                let (key, value) = (put.key.clone().into(), put.val.clone().into());
+                let key = put.key.clone().into();
+                let value = put.val.clone().into();
                 mvcc::Request::Write(Write { key, value, ver: put.ver, ..Write::default() })
             } else {
                 // Only a restore writes several keys with chosen versions.

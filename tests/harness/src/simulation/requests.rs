@@ -70,7 +70,8 @@ impl Life {
 
     /// Sends the present request of a client to the node that it has chosen.
     fn attempt(&mut self, index: usize) -> Result<(), String> {
-        let (now, instant) = (self.now, self.instant());
+        let now = self.now;
+        let instant = self.instant();
         let client = &mut self.clients[index];
         let timeout_ms = client.timeout_ms();
         let hasty = client.may_repeat(now) && client.random.percent(15);
@@ -91,7 +92,8 @@ impl Life {
         queue.push_back((number, request.clone()));
         let until = now + if hasty { client.random.within(100..8000) } else { u64::from(timeout_ms) * MS + GRACE };
         task.attempt = Some(Attempt { node: task.node, process: node.processes, answer, hasty });
-        let (asked, doing) = (task.node, task.doing.clone());
+        let asked = task.node;
+        let doing = task.doing.clone();
         self.record
             .event(now, ("ask", index, asked, &doing), || format!("client {index} asks node {asked}: {request:?}"));
         self.call(index, until);
@@ -121,7 +123,8 @@ impl Life {
         self.record.event(self.now, ("came", index, format!("{attempted:?}")), || {
             format!("client {index} hears {attempted:?}")
         });
-        let (now, nodes) = (self.now, self.nodes.len() as u64);
+        let now = self.now;
+        let nodes = self.nodes.len() as u64;
         let client = &mut self.clients[index];
         let mut pause = client.random.below(self.plan.pause);
         let task = client.task.as_mut().expect("the client has a request");

@@ -81,7 +81,8 @@ impl Watch {
         }
         // A node publishes its applied state without waiting for its disk.
         while self.unapplied < executor.applied {
-            let (slot, votes) = (self.unapplied, self.votes.remove(&self.unapplied).unwrap_or_default());
+            let slot = self.unapplied;
+            let votes = self.votes.remove(&self.unapplied).unwrap_or_default();
             let voters: BTreeSet<usize> = match &executor.settings {
                 Some(settings) => settings.configurations.at(slot).voters().map(usize::from).collect(),
                 None => (0..self.founders).collect(),

@@ -85,7 +85,9 @@ fn commit<M: Hosted, S: Store<M> + ?Sized>(
     if let Some(applied) = batch.applied.filter(|_| store.wants_applied()) {
         store.offer_applied(*applied);
     }
-    let (begin, committed, end) = (clock(), store.commit_typed(&value), clock());
+    let begin = clock();
+    let committed = store.commit_typed(&value);
+    let end = clock();
     router.commit_seconds.record(end - begin);
     let outcome = match committed {
         Ok(()) => {

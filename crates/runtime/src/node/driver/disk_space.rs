@@ -76,7 +76,8 @@ impl<M: Hosted> DiskSpace<M> {
     /// `value`, if the replica has learned more than the full store could take. A probe must then
     /// say whether that fits: a save that fails would restart the replica, and lose it all.
     pub(crate) fn unsaved(&self, value: &StoredOf<M>) -> Option<StoredOf<M>> {
-        let (stored, owed) = (&self.full.as_ref()?.stored, self.granted.grant.owed);
+        let stored = &self.full.as_ref()?.stored;
+        let owed = self.granted.grant.owed;
         (has_skipped(stored, value) || space_class(stored, value, owed) == SpaceClass::Values).then(|| value.clone())
     }
 

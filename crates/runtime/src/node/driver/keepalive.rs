@@ -64,10 +64,13 @@ mod tests {
 
     #[test]
     fn a_heartbeat_is_repeated_only_during_work_and_not_for_long() {
-        let (keepalive, pause) = (Keepalive::default(), Duration::from_secs(1));
-        let (peer, ballot) = (Id::from(1), Ballot { round: 1, node: Id::from(0) });
+        let keepalive = Keepalive::default();
+        let pause = Duration::from_secs(1);
+        let peer = Id::from(1);
+        let ballot = Ballot { round: 1, node: Id::from(0) };
         let heartbeat = Message::Heartbeat { ballot, decided: 3, round: 2 };
-        let (before, outbound) = (now(), SharedOutbound::<paxos_model::kv::Kv>::default());
+        let before = now();
+        let outbound = SharedOutbound::<paxos_model::kv::Kv>::default();
         outbound.lock().release(
             smallvec![(smallvec![peer], heartbeat.clone()), (smallvec![peer], Message::Prepare { ballot })],
             before,

@@ -41,7 +41,8 @@ impl<M: Hosted> ReplicaDriver<M> {
                     measured.lacks_memory && !state.gateway.writes.values().any(|write| is_value(&write.act));
             }
             Step::Timer(Timer::Resend) => {
-                let (admitted, vitals) = (self.router.clients().admitted(), &self.router.vitals);
+                let admitted = self.router.clients().admitted();
+                let vitals = &self.router.vitals;
                 measured.flow = self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, vitals, now));
                 measured.saves_decisions |= self.unsaved.tick(self.replica.mode(), &self.stored, &state.durable);
                 measured.takes_snapshot = std::mem::take(&mut self.frees_log);

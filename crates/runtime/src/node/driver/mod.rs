@@ -225,7 +225,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         let is_from_peer = matches!(step, Step::Message(src, _) if src != Id::from(CLIENT));
         self.free_at_quorum.take_if(|_| !matches!(step, Step::Message(_, Message::Request { .. })));
         self.replica.measure(measured);
-        let (followed, applied) = (state.following, state.executor.applied);
+        let followed = state.following;
+        let applied = state.executor.applied;
         let was_leaving = is_leaving_leader(self.id, &state);
         let before = self.space.is_full().then(|| state.clone());
         let mut cow = Cow::Owned(state);
@@ -563,7 +564,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         // For the machine of a user, `kept_log.rs` weighs the cost of an early snapshot.
         self.store_wants_applied = completion.wants_applied && (M::IS_BUILT_IN || !M::IS_EMBEDDED);
         self.flow.iter_mut().for_each(|flow| flow.end_commit(completion.at));
-        let (was_refusing, was_full) = (self.space.free() == 0, self.space.is_full());
+        let was_refusing = self.space.free() == 0;
+        let was_full = self.space.is_full();
         self.follow_space(completion.usage.unwrap_or_else(|| self.router.vitals.space().0));
         match completion.outcome {
             Outcome::Committed(to_self, stored) => {

@@ -89,8 +89,10 @@ pub struct OutputRouter<M: Hosted = Kv> {
 
 impl<M: Hosted> OutputRouter<M> {
     pub(crate) fn with_memory(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>, memory: Gauge) -> Self {
-        let (vitals, clients) = (Arc::<Vitals>::default(), Arc::new(PendingRequests::new(memory)));
-        let (round_trips, (outbound, keepalive, granted)) = (RoundTrips::new(id, vitals.clone()), Default::default());
+        let vitals = Arc::<Vitals>::default();
+        let clients = Arc::new(PendingRequests::new(memory));
+        let round_trips = RoundTrips::new(id, vitals.clone());
+        let (outbound, keepalive, granted) = Default::default();
         let commit_seconds = metrics::histogram!("paxos_commit_seconds", group::labels(&[]));
         OutputRouter {
             commit_seconds,
@@ -150,7 +152,8 @@ impl<M: Hosted> OutputRouter<M> {
         if let Some(trace) = self.trace.as_ref().filter(|_| count > 0) {
             trace.releases(count);
         }
-        let (mut mine, mut answers) = (Vec::new(), Vec::new());
+        let mut mine = Vec::new();
+        let mut answers = Vec::new();
         // Equal messages to several nodes are joined, so that they are encoded once.
         let mut others = Addressed::<M>::new();
         for (dst, message) in messages.drain(..) {

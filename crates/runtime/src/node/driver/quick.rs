@@ -32,7 +32,8 @@ pub(in crate::node) fn is_quick_message<M: Hosted>(message: &MessageOf<M>) -> bo
 impl<M: Hosted> ReplicaDriver<M> {
     /// Whether a quick input would be admitted, and could start no long work.
     pub(in crate::node) fn has_only_quick_work(&self) -> bool {
-        let (state, is_quick) = (self.state(), |entry: &Entry<_>| are_quick::<M>(entry.operations()));
+        let state = self.state();
+        let is_quick = |entry: &Entry<_>| are_quick::<M>(entry.operations());
         let is_settled = match &state.role {
             Role::Leading(it) => it.proposals.len() <= FEW && it.proposals.values().all(|it| is_quick(&it.entry)),
             _ => state.following.is_some() && state.durable.arriving.is_none(),
@@ -66,7 +67,8 @@ mod tests {
 
     #[test]
     fn after_a_vote_for_a_large_delete_no_step_is_quick() {
-        let (id, configuration) = (0.into(), Configuration::of_voters(3));
+        let id = 0.into();
+        let configuration = Configuration::of_voters(3);
         let settings = Settings { id, configuration, options: Default::default(), inputs_max: 1 };
         let router = Arc::new(OutputRouter::<Mvcc>::new(id, Arc::new(NoPeers), None));
         let mut driver = ReplicaDriver::new(&settings, None, Usage { used: 0, limit: 1 << 30 }, router, 1, now());

@@ -14,7 +14,8 @@ use paxos_model::replica::message::{Act, Entry, Outcome};
 fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
     let begin = Instant::now();
     let id = Id::from(0);
-    let (configuration, options) = (Configuration::of_voters(1), Options::default());
+    let configuration = Configuration::of_voters(1);
+    let options = Options::default();
     let settings = Settings { id, configuration, options, inputs_max: 1 };
     let router = Arc::new(OutputRouter::<Kv>::new(id, Arc::new(NoPeers), None));
     let mut driver = ReplicaDriver::new(&settings, None, Usage { used: 0, limit: 100 }, router, 1, begin);
@@ -32,11 +33,13 @@ fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
 
 #[test]
 fn a_value_is_written_or_refused_at_once_when_the_memory_runs_out() {
-    let (now, id) = (Instant::now(), Id::from(0));
-    let (configuration, options) = (Configuration::of_voters(1), Options::default());
+    let now = Instant::now();
+    let id = Id::from(0);
+    let configuration = Configuration::of_voters(1);
+    let options = Options::default();
     let settings = Settings { id, configuration, options, inputs_max: 8 };
-    let (router, mut store) =
-        (Arc::new(OutputRouter::<Kv>::new(id, Arc::new(NoPeers), None)), MemoryStore::of_machine("c", 0));
+    let router = Arc::new(OutputRouter::<Kv>::new(id, Arc::new(NoPeers), None));
+    let mut store = MemoryStore::of_machine("c", 0);
     let mut driver = ReplicaDriver::new(&settings, None, Usage { used: 0, limit: 1 << 30 }, router.clone(), 1, now);
     driver.run_out(&Timer::Election, now);
     let [mut admitted, mut late] = [Pressure::Low, Pressure::Exhausted].map(|pressure| {

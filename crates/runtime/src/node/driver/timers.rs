@@ -82,7 +82,8 @@ mod tests {
     #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
     fn timers_run_out_in_order_and_once() {
         let now = Instant::now();
-        let (second, minute) = (Duration::from_secs(1), Duration::from_secs(60));
+        let second = Duration::from_secs(1);
+        let minute = Duration::from_secs(60);
         let mut timers = Timers::new(1);
         timers.set(Timer::Resend, minute..minute, now);
         timers.set(Timer::Flush, Duration::ZERO..Duration::ZERO, now);
@@ -105,7 +106,8 @@ mod tests {
     #[test]
     #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
     fn the_delays_of_a_seed_are_the_same_each_time() {
-        let (now, second) = (Instant::now(), Duration::from_secs(1));
+        let now = Instant::now();
+        let second = Duration::from_secs(1);
         let delays = |seed| {
             let mut timers = Timers::new(seed);
             let mut draw = || {

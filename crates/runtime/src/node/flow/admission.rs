@@ -139,7 +139,8 @@ impl Capacity {
 
     /// For a node that forwards to `peer`, and has `admitted` bytes of unanswered writes.
     pub(super) fn through(peer: Id, admitted: usize, conditions: &Conditions) -> Capacity {
-        let (link, round) = (conditions.link(peer), conditions.round(peer));
+        let link = conditions.link(peer);
+        let round = conditions.round(peer);
         let Some((probe, out)) = link.probe().zip(link.bandwidth_out()) else { return Capacity::unmeasured(round) };
         // A value comes back to its origin, as a proposal. That longer way needs a larger budget.
         let bandwidth = out.min(link.bandwidth_in());

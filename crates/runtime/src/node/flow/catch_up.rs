@@ -79,7 +79,8 @@ impl<M: Hosted> Transfer<M> {
         } else if before > 0 {
             return Window::default();
         }
-        let (link, bytes_max) = (conditions.link(member), conditions.options.bytes_max);
+        let link = conditions.link(member);
+        let bytes_max = conditions.options.bytes_max;
         let time = QUEUE_TIME + link.distance * 3 / 2 + 2 * (conditions.sync(member) + conditions.sync(conditions.id));
         let bytes = link.bandwidth_out().map_or(bytes_max, |bandwidth| carried(bandwidth.min(BANDWIDTH_MAX), time));
         let bytes = bytes.min(conditions.memory.share(shares::CATCH_UP, WINDOW_BYTES_MAX)).max(WINDOW_BYTES_MIN);

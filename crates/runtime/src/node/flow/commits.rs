@@ -89,7 +89,8 @@ mod tests {
 
     /// The estimate in MiB/s after many rounds of commits, each with its KiB and milliseconds.
     fn bandwidth_after(round: &[(usize, u64)]) -> u32 {
-        let (mut commits, mut now) = (Commits::default(), Instant::now());
+        let mut commits = Commits::default();
+        let mut now = Instant::now();
         for (kib, ms) in round.repeat(20) {
             commits.waiting_bytes = kib << 10;
             commits.begin(now);

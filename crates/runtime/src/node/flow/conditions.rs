@@ -76,7 +76,8 @@ impl Conditions {
     /// The same bytes for the disks of this node and of `peer`. Their latency counts in place of
     /// the time of their commits, which grows with the bytes in flight.
     pub(super) fn disk_target(&self, peer: Id) -> usize {
-        let (link, own) = (self.link(peer), self.commits.speed());
+        let link = self.link(peer);
+        let own = self.commits.speed();
         let other = link.probe().map_or(own, |probe| probe.load.disk);
         let bandwidth = DISK_BANDWIDTH_MIN.max(own.bandwidth.min(other.bandwidth).into());
         carried(bandwidth, QUEUE_TIME + 3 * link.distance + 5 * own.latency.get().max(other.latency.get()))

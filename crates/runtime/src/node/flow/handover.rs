@@ -49,7 +49,8 @@ impl<M: Hosted> FlowControl<M> {
         voters: impl Iterator<Item = Id>,
         vitals: &Vitals,
     ) -> Option<Id> {
-        let (own, now) = (self.conditions.id, self.conditions.now);
+        let own = self.conditions.id;
+        let now = self.conditions.now;
         if handover.asked.last().is_some_and(|(voter, at)| now < *at + self.answer_time(*voter, vitals)) {
             self.handover = Some(handover);
             return None;
@@ -64,7 +65,8 @@ impl<M: Hosted> FlowControl<M> {
 
     /// The best successor has the lowest rank.
     fn rank(&self, voter: Id, vitals: &Vitals) -> (bool, bool, Duration) {
-        let (conditions, link) = (&self.conditions, self.conditions.link(voter));
+        let conditions = &self.conditions;
+        let link = self.conditions.link(voter);
         // The last probe and the last tick may date from before the voter was back from a restart.
         let is_down = !link.is_connected
             || since(link.heard, conditions.now) >= conditions.silence(voter)
@@ -106,7 +108,9 @@ mod tests {
 
     #[test]
     fn voters_are_asked_one_at_a_time_the_nearest_first_and_those_that_lag_or_are_down_last() {
-        let (start, ms, vitals) = (now(), Duration::from_millis, Vitals::default());
+        let start = now();
+        let ms = Duration::from_millis;
+        let vitals = Vitals::default();
         let mut flow = FlowControl::<Kv>::new(0.into(), Default::default(), Default::default(), 0, start);
         let [down, behind, far, old, near] = [1, 2, 3, 4, 5].map(Id::from);
         for (peer, trip) in [(down, 1), (behind, 1), (far, 100), (old, 30), (near, 2)] {

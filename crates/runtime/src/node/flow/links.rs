@@ -89,8 +89,10 @@ impl Default for Meter {
 
 impl Meter {
     fn add(&mut self, bytes: usize, waited: Duration) {
-        let (waited, recent) = (waited.as_secs_f64().min(AVERAGED_SECONDS), self.recent + bytes as f64);
-        let (bytes, seconds) = (self.bytes + bytes as f64, self.seconds + waited);
+        let waited = waited.as_secs_f64().min(AVERAGED_SECONDS);
+        let recent = self.recent + bytes as f64;
+        let bytes = self.bytes + bytes as f64;
+        let seconds = self.seconds + waited;
         let averaged = AVERAGED_BYTES_MIN.max(recent / UTILIZATION_SECONDS);
         let excess = (bytes / averaged).max(seconds / AVERAGED_SECONDS).max(1.0);
         *self = Meter {
@@ -163,7 +165,8 @@ impl Link {
     }
 
     pub(super) fn reading(&self) -> Option<LinkReading> {
-        let (bytes_per_second, utilization) = (self.bandwidth_out()?, f64::from(self.probe()?.utilization) / 100.0);
+        let bytes_per_second = self.bandwidth_out()?;
+        let utilization = f64::from(self.probe()?.utilization) / 100.0;
         Some(LinkReading { round_trip_ms: in_ms(self.round_trip()), bytes_per_second, utilization })
     }
 

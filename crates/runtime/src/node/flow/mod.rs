@@ -186,7 +186,8 @@ impl<M: Hosted> FlowControl<M> {
     /// The flow for a flush.
     pub(super) fn flush(&self, state: &State<M>, now: Instant) -> Flow {
         let has_room = matches!(&state.role, Role::Leading(leader) if leader.proposals.len() < self.batches_max);
-        let (next_batch, next_round) = (self.batches.wait(now).filter(|_| has_room), self.read_rounds.wait(now));
+        let next_batch = self.batches.wait(now).filter(|_| has_room);
+        let next_round = self.read_rounds.wait(now);
         Flow {
             route: self.route.next_hop,
             batch_bytes: self.capacity.batch_bytes,
@@ -266,7 +267,8 @@ impl<M: Hosted> FlowControl<M> {
         self.capacity.backlog = self.capacity.backlog.max(draining);
         let Capacity { round, backlog, bandwidth, .. } = self.capacity;
         let peer = conditions.limiting_peer(members, |peer| conditions.round(peer)).unwrap_or(conditions.id);
-        let (distance, window) = (conditions.link(peer).distance, state.executor.window(&conditions.options));
+        let distance = conditions.link(peer).distance;
+        let window = state.executor.window(&conditions.options);
         let sync = conditions.round(peer) - distance;
         self.batches.spacing = spacing(distance, sync, window).filter(|_| !self.has_fixed_pipeline);
         self.batches_max = overlap::batches_max(distance, sync, self.batches.spacing);

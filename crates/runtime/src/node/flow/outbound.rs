@@ -149,7 +149,8 @@ impl<M: Hosted> Outbound<M> {
         let (from, arrived) = match message {
             Message::Fetch { from, arriving } => (*from, arriving.as_ref()),
             Message::Heartbeat { decided, .. } if *decided < state.durable.decided => {
-                let (lag, retry) = (&mut self.peers.entry(src).or_default().lag, Retry::new(src, conditions));
+                let lag = &mut self.peers.entry(src).or_default().lag;
+                let retry = Retry::new(src, conditions);
                 lag.take_if(|lag| lag.decided != *decided);
                 if !lag.get_or_insert(LeaderLag { decided: *decided, retry, is_due: false }).is_due {
                     return Some(Window::default());
@@ -185,14 +186,16 @@ impl<M: Hosted> Outbound<M> {
             }
             // The leader's own vote. Releases that send no probes have no use for it.
             Message::Accepted { ballot, .. } if dst != ballot.node => {
-                let (link, idle) = (conditions.link(dst), since(peer.forwarded_write, conditions.now));
+                let link = conditions.link(dst);
+                let idle = since(peer.forwarded_write, conditions.now);
                 let helps = link.distance >= LONG_ROUND_TRIP || idle < FORWARDING_TIME;
                 return helps && link.probe().is_some() && peer.takes_proposals();
             }
             Message::Promise { ballot, votes, .. } if !votes.is_empty() => match &mut peer.promise {
                 Some(promise) if promise.ballot == *ballot => return std::mem::take(&mut promise.is_due),
                 promise => {
-                    let (bytes, retry) = (sizes::of_message::<M>(message), Retry::new(dst, conditions));
+                    let bytes = sizes::of_message::<M>(message);
+                    let retry = Retry::new(dst, conditions);
                     *promise = Some(SentPromise { ballot: *ballot, bytes, retry, is_due: false });
                 }
             },

@@ -62,7 +62,8 @@ impl Retry {
     /// Call this on each tick. Returns whether to repeat the messages now. They have `bytes` bytes,
     /// and the peer needs `answer_time` beside its own syncs.
     pub(super) fn is_due(&mut self, conditions: &Conditions, bytes: usize, answer_time: Duration) -> bool {
-        let (link, Conditions { commits, now, options, .. }) = (conditions.link(self.peer), conditions);
+        let link = conditions.link(self.peer);
+        let Conditions { commits, now, options, .. } = conditions;
         if link.is_connected && link.connections != self.connection {
             *self = Retry::new(self.peer, conditions);
             return true;

@@ -74,7 +74,8 @@ fn no_datagram_overtakes_a_large_message() {
 
 #[test]
 fn the_extremes_of_a_probe_overflow_nothing() {
-    let (mut pair, most) = (Pair::new(), Micros::of(Duration::MAX));
+    let mut pair = Pair::new();
+    let most = Micros::of(Duration::MAX);
     let load = Load { sync: most, round: most, backlog: most, budget: u32::MAX, ..Load::default() };
     for (stamp, echo, bandwidth) in [(0, u64::MAX, 0), (u64::MAX, 0, u32::MAX), (u64::MAX, pair.stamp, 0)] {
         let probe = Probe { stamp, echo, echo_age: most, bandwidth, load, ..Probe::default() }.encode();
@@ -98,6 +99,7 @@ fn a_disk_with_a_high_latency_gets_many_bytes_and_one_with_a_low_bandwidth_few()
         }
         conditions.disk_target(0.into()) >> 20
     };
-    let (slow_syncs, slow_writes) = (target(1000, 200 << 20), target(10, 4 << 20));
+    let slow_syncs = target(1000, 200 << 20);
+    let slow_writes = target(10, 4 << 20);
     assert!(slow_syncs >= 8 && slow_writes <= 2, "{slow_syncs} and {slow_writes} MiB");
 }

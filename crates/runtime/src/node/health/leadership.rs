@@ -223,7 +223,8 @@ impl Leadership {
         let this_node = usize::from(self.id);
         match event {
             Event::Follows(ballot, how) => {
-                let (leader, name) = (usize::from(ballot.node), self.name(ballot));
+                let leader = usize::from(ballot.node);
+                let name = self.name(ballot);
                 let how = match how {
                     How::Elected => "leader elected",
                     How::Found => "leader found",
@@ -232,7 +233,9 @@ impl Leadership {
                 tracing::info!(this_node, leader, %ballot, "{how}: {name} leads");
             }
             Event::Moved(from, ballot) => {
-                let (leader, to, from) = (usize::from(ballot.node), self.name(ballot), self.name(from));
+                let leader = usize::from(ballot.node);
+                let to = self.name(ballot);
+                let from = self.name(from);
                 tracing::info!(
                     this_node,
                     leader,
@@ -246,7 +249,8 @@ impl Leadership {
                 "quorum lost: this node led, and leads no longer, because it heard fewer than a majority of the nodes"
             ),
             Event::Lost(ballot, why) => {
-                let (leader, name) = (usize::from(ballot.node), self.name(ballot));
+                let leader = usize::from(ballot.node);
+                let name = self.name(ballot);
                 let reason = match why {
                     Why::Silent | Why::NoQuorum => format!("{name} was not heard for an election timeout"),
                     Why::Outbid(higher) => format!("{} began the higher ballot {higher}", self.name(higher)),
@@ -264,7 +268,8 @@ impl Leadership {
                 time.as_secs()
             ),
             Event::QuorumRegained(ballot, time) => {
-                let (leader, name) = (usize::from(ballot.node), self.name(ballot));
+                let leader = usize::from(ballot.node);
+                let name = self.name(ballot);
                 let seconds = time.as_secs();
                 tracing::info!(this_node, leader, %ballot, seconds, "quorum regained after {seconds} s: {name} leads");
             }
@@ -305,7 +310,8 @@ mod tests {
 
     #[test]
     fn a_killed_leader_is_lost_and_its_successor_found() {
-        let (old, new) = (ballot(1, 0), ballot(2, 2));
+        let old = ballot(1, 0);
+        let new = ballot(2, 2);
         let views =
             [(0, None, old), (10, Some(old), old), (20, Some(old), old), (900, None, old), (950, Some(new), new)];
         let expected =
@@ -315,7 +321,8 @@ mod tests {
 
     #[test]
     fn a_handover_is_one_line_unless_the_successor_fails() {
-        let (old, new) = (ballot(1, 0), ballot(2, 1));
+        let old = ballot(1, 0);
+        let new = ballot(2, 1);
         let begun = [(0, Some(old), old), (10, None, new)];
         let won = [&begun[..], &[(30, Some(new), new)]].concat();
         assert_eq!(events(&won), [Event::Follows(old, How::Found), Event::Moved(old, new)]);
@@ -325,7 +332,8 @@ mod tests {
 
     #[test]
     fn a_lost_quorum_is_told_once_and_so_is_its_return() {
-        let (own, other) = (ballot(1, 1), ballot(1, 0));
+        let own = ballot(1, 1);
+        let other = ballot(1, 0);
         let back = ballot(3, 2);
         let led = [(0, Some(own), own), (600, None, own), (5000, None, own), (9600, Some(back), back)];
         let regained = Event::QuorumRegained(back, 9 * SECOND);
@@ -351,10 +359,14 @@ mod tests {
 
     #[test]
     fn a_new_ballot_of_the_same_leader_is_no_change() {
-        let [first, second, third, other] = [ballot(1, 0), ballot(2, 0), ballot(3, 0), ballot(4, 2)];
+        let first = ballot(1, 0);
+        let second = ballot(2, 0);
+        let third = ballot(3, 0);
+        let other = ballot(4, 2);
         let views =
             [(Some(first), first), (Some(second), second), (None, third), (Some(third), third), (Some(other), other)];
-        let (now, changes) = (Instant::now(), Arc::new(AtomicU64::new(0)));
+        let now = Instant::now();
+        let changes = Arc::new(AtomicU64::new(0));
         let mut leadership =
             Leadership { changes: Counter::from_arc(changes.clone()), ..Leadership::new(Id::from(1), now) };
         let events = views.map(|(following, promised)| leadership.changed(View { following, promised }, now));

@@ -5,7 +5,8 @@ use paxos_model::replica::settings::Settings;
 
 /// A sentence for each member whose role differs. The slot tells repeated changes apart.
 pub(crate) fn between(before: &Settings, after: &Settings) -> Vec<String> {
-    let (old, (slot, new)) = (&before.latest().members, after.configurations.latest());
+    let old = &before.latest().members;
+    let (slot, new) = after.configurations.latest();
     let gone = old.keys().filter(|node| !new.members.contains_key(*node)).map(|node| (node, "is removed"));
     let changed = new.members.iter().filter_map(|(node, role)| match (old.get(node), role) {
         (None, Role::Learner) => Some((node, "joins as a learner")),

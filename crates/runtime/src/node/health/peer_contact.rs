@@ -72,7 +72,8 @@ impl PeerContact {
         if let Some(since) = known.silent.take()
             && known.limit.admits(now)
         {
-            let (this_node, peer) = (usize::from(self.node), usize::from(peer));
+            let this_node = usize::from(self.node);
+            let peer = usize::from(peer);
             let seconds = now.saturating_duration_since(since).as_secs();
             tracing::info!(this_node, peer, seconds, "node {peer} is back: it was silent for {seconds} s");
         }
@@ -130,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_peer_is_silent_once_it_should_have_been_heard_and_back_with_its_next_message() {
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         let mut contact = PeerContact::new(Id::from(0), (0..3).map(Id::from), second, start);
         let silent = |contact: &PeerContact| -> Vec<usize> {
             contact.peers.iter().filter(|(_, peer)| peer.silent.is_some()).map(|(id, _)| usize::from(*id)).collect()

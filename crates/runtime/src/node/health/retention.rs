@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn a_loss_is_reported_only_while_the_retention_covers_it() {
-        let (now, trim) = (crate::node::driver::timers::now(), RetentionLoss { revision: 5, lacked_memory: true });
+        let now = crate::node::driver::timers::now();
+        let trim = RetentionLoss { revision: 5, lacked_memory: true };
         for (then, later, wanted) in [(None, 5, None), (Some(6), 5, None), (Some(5), 5, Some(trim)), (Some(5), 6, None)]
         {
             let mut retained = Retained { oldest: then, loss: None };

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn only_the_vote_for_the_measured_proposal_ends_the_measurement() {
-        let (trips, peer) = (RoundTrips::new(Id::from(0), Arc::default()), Id::from(1));
+        let trips = RoundTrips::new(Id::from(0), Arc::default());
+        let peer = Id::from(1);
         let ballot = Ballot { round: 1, node: Id::from(0) };
         let awaited = || trips.peers.lock()[&peer].awaited.map(|(_, slot, _)| slot);
         for slot in [5, 6] {

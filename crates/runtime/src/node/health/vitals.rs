@@ -307,7 +307,8 @@ impl Vitals {
 
     /// When the latest sync ended, or now if one hangs.
     pub(crate) fn last_sync(&self) -> Option<Instant> {
-        let (measured, now) = (self.measured.lock(), now());
+        let measured = self.measured.lock();
+        let now = now();
         measured.hanging(now).map(|_| now).or(measured.syncs.0.front().map(|(end, _)| *end))
     }
 
@@ -339,7 +340,8 @@ impl Vitals {
     }
 
     pub fn read(&self) -> Reading {
-        let (measured, now) = (self.measured.lock(), now());
+        let measured = self.measured.lock();
+        let now = now();
         let ms_ago = |at: Instant| now.saturating_duration_since(at).as_millis() as u64;
         let trip_ms = |of| measured.round_trips.get(&of)?.median(SAMPLE_AGE_MAX, now).map(in_ms);
         let contact = |(peer, heard): &(Id, Instant)| Contact {
@@ -388,7 +390,8 @@ mod tests {
 
     #[test]
     fn an_unfinished_probe_counts_sooner_than_a_long_commit() {
-        let (start, second) = (now(), Duration::from_secs(1));
+        let start = now();
+        let second = Duration::from_secs(1);
         let probing = Measured { probing: Some((start, 2)), ..Measured::default() };
         let committing = Measured { committing_since: Some(start), ..Measured::default() };
         assert_eq!([&probing, &committing].map(|it| it.hanging(start + second)), [Some(second / 2), None]);
@@ -397,7 +400,9 @@ mod tests {
 
     #[test]
     fn one_long_sync_does_not_move_the_median_and_old_ones_do_not_count() {
-        let (mut samples, start, ms) = (Samples::default(), now(), Duration::from_millis);
+        let mut samples = Samples::default();
+        let start = now();
+        let ms = Duration::from_millis;
         let medians = [900, 1, 2, 200, 200].map(|time| {
             samples.add(start, start + ms(time));
             samples.median(SAMPLE_AGE_MAX, start)

@@ -89,8 +89,9 @@ impl<M: Hosted> StatePublisher<M> {
             return;
         }
         if self.channel.published.receiver_count() > 0 {
-            let (machine, sessions, settings) =
-                (state.machine.for_tasks(), state.sessions.clone(), state.settings.clone());
+            let machine = state.machine.for_tasks();
+            let sessions = state.sessions.clone();
+            let settings = state.settings.clone();
             self.publish(Executor { applied: state.applied, machine, sessions, settings });
         } else if self.slot.take().is_some() {
             self.channel.published.send_replace(Published::Nothing);

@@ -73,7 +73,8 @@ impl<M: Hosted> Delegator<M> {
     }
 
     fn send(&self, dst: Id, frame: &Frame<M::Command, M::Reply>) -> bool {
-        let (body, peers) = (in_bytes(frame, vec![TAG]), self.peers.upgrade());
+        let body = in_bytes(frame, vec![TAG]);
+        let peers = self.peers.upgrade();
         body.len() <= FRAME_BYTES_MAX && peers.is_some_and(|peers| peers.send_delegation(dst, body))
     }
 }
@@ -94,11 +95,13 @@ impl<M: Hosted> NodeHandle<M> {
         session: InSession,
         command: M::Command,
     ) -> Option<impl Future<Output = Option<M::Reply>> + Send> {
-        let ((waiter, reply), delegator) = (oneshot::channel(), &*self.delegator);
+        let (waiter, reply) = oneshot::channel();
+        let delegator = &*self.delegator;
         let ticket = delegator.waiting.lock().begin(waiter);
         let end = EndOnDrop(delegator, ticket);
         delegator.send(leader, &Frame::Request { ticket, session, command }).then_some(async move {
-            let (_end, time) = (end, Duration::from_millis(self.timeouts().extend_ms(TIMEOUT_MS).into()));
+            let _end = end;
+            let time = Duration::from_millis(self.timeouts().extend_ms(TIMEOUT_MS).into());
             tokio::time::timeout(time, reply).await.ok()?.ok()?
         })
     }
@@ -129,7 +132,8 @@ impl<M: Hosted> NodeHandle<M> {
         let Ok(answer) = self.request(request, self.timeouts().extend_ms(TIMEOUT_MS)) else {
             return count_dropped("inputs_full");
         };
-        let (delegator, status) = (self.delegator.clone(), self.status());
+        let delegator = self.delegator.clone();
+        let status = self.status();
         tokio::spawn(async move {
             let reply = match answer.await {
                 Ok(ClientAnswer::Outcome(Outcome::Done(Done::Applied(reply)))) => Some(reply),

@@ -366,11 +366,15 @@ impl<M: Hosted> PendingRequests<M> {
             return None;
         }
         let waiting = table.waiting.get_mut(&number)?;
-        let (deadline, bytes, before) = (waiting.deadline, waiting.bytes, waiting.due());
+        let deadline = waiting.deadline;
+        let bytes = waiting.bytes;
+        let before = waiting.due();
         waiting.admitted_at = Some(now);
         let waited = waiting.queued_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
         waiting.was_held = waited >= ABANDONED_TIME;
-        let (due, cost, queued_bytes) = (waiting.due(), waiting.cost(), table.queued_bytes + table.outside_bytes);
+        let due = waiting.due();
+        let cost = waiting.cost();
+        let queued_bytes = table.queued_bytes + table.outside_bytes;
         table.queued_bytes -= bytes;
         table.admitted_bytes += cost;
         if cost > 0 {

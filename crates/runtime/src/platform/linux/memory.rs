@@ -48,7 +48,9 @@ pub(crate) fn process_memory() -> Option<ProcessMemory> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let page = rustix::param::page_size() as u64;
     let mut bytes = text.split(' ').map_while(|pages| Some(pages.parse::<u64>().ok()? * page));
-    let (address_space, resident, of_files) = (bytes.next()?, bytes.next()?, bytes.next()?);
+    let address_space = bytes.next()?;
+    let resident = bytes.next()?;
+    let of_files = bytes.next()?;
     Some(ProcessMemory { anonymous: resident.saturating_sub(of_files), data: bytes.nth(2)?, address_space })
 }
 

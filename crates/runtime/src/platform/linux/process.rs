@@ -8,7 +8,8 @@ use std::process::Command;
 
 pub(crate) fn process_statistics() -> procfs::ProcResult<ProcessStatistics> {
     let process = procfs::process::Process::myself()?;
-    let (stat, ticks) = (process.stat()?, procfs::ticks_per_second());
+    let stat = process.stat()?;
+    let ticks = procfs::ticks_per_second();
     Ok(ProcessStatistics {
         start_seconds: procfs::boot_time_secs()? + stat.starttime / ticks,
         cpu_seconds: (stat.utime + stat.stime) / ticks,

@@ -15,7 +15,8 @@ fn checked(status: c_int) -> io::Result<()> {
 
 /// The value of a kernel variable, padded with zeros.
 fn sysctl<const BYTES: usize>(name: &CStr) -> Option<[u8; BYTES]> {
-    let (mut value, mut bytes) = ([0; BYTES], BYTES);
+    let mut value = [0; BYTES];
+    let mut bytes = BYTES;
     // SAFETY: the call writes at most `bytes` bytes to `value`.
     let status =
         unsafe { libc::sysctlbyname(name.as_ptr(), value.as_mut_ptr().cast(), &mut bytes, ptr::null_mut(), 0) };

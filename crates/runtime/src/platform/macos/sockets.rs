@@ -13,7 +13,8 @@ const TCP_RXT_CONNDROPTIME: c_int = 0x80;
 const TCP_NOTSENT_LOWAT: c_int = 0x201;
 
 fn set_tcp_option(socket: &impl AsFd, option: c_int, value: u32) -> io::Result<()> {
-    let (socket, bytes) = (socket.as_fd().as_raw_fd(), size_of_val(&value) as libc::socklen_t);
+    let socket = socket.as_fd().as_raw_fd();
+    let bytes = size_of_val(&value) as libc::socklen_t;
     // SAFETY: the call reads `bytes` bytes of `value`.
     match checked(unsafe { libc::setsockopt(socket, libc::IPPROTO_TCP, option, (&raw const value).cast(), bytes) }) {
         // A connection that has ended refuses all options. Its next read or write reports the end.

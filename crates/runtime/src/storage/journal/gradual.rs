@@ -20,8 +20,10 @@ const OPERATION_PART: u64 = 1024;
 /// See [`paxos_model::storage::Disk::gradual_step`]. `bytes_min` is [`GRADUAL_BYTES_MIN`] in a
 /// node.
 pub(crate) fn step<M: Hosted>(stored: &Durable<M>, value: &Durable<M>, bytes_min: u64) -> Option<u64> {
-    let (own, new) = (stored.snapshot.applied, value.snapshot.applied);
-    let (mut operations, mut bytes) = (0, 0);
+    let own = stored.snapshot.applied;
+    let new = value.snapshot.applied;
+    let mut operations = 0;
+    let mut bytes = 0;
     for entry in (own..new).filter_map(|slot| value.log.get(&slot).or_else(|| stored.log.get(&slot))) {
         operations += entry.operations().len() as u64;
         bytes += entry_bytes::<M>(entry) as u64;

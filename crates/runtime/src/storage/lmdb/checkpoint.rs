@@ -17,7 +17,8 @@ impl<T: Send + 'static> Checkpoint<T> {
             return Ok(Checkpoint::Deferred(Some(Box::new(write))));
         }
         let timed = move || {
-            let (begin, ended) = (tokio::time::Instant::now(), write());
+            let begin = tokio::time::Instant::now();
+            let ended = write();
             metrics::histogram!("paxos_checkpoint_seconds", group::labels(&[])).record(begin.elapsed());
             ended
         };

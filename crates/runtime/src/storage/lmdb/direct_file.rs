@@ -33,7 +33,8 @@ impl DirectFile {
 impl Source for DirectFile {
     fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
         let skipped = at as usize % BLOCK;
-        let (first, length) = (at - skipped as u64, (skipped + bytes.len()).next_multiple_of(BLOCK));
+        let first = at - skipped as u64;
+        let length = (skipped + bytes.len()).next_multiple_of(BLOCK);
         let mut memory = vec![0; length + BLOCK];
         let aligned = memory.as_ptr().align_offset(BLOCK);
         let blocks = &mut memory[aligned..][..length];

@@ -63,7 +63,8 @@ impl Source for File {
 
 /// A data file before its first transaction: two meta pages, whose trees are empty.
 pub(crate) fn empty_file() -> Vec<u8> {
-    let (free, tables) = (PAGE_HEADER + 24, PAGE_HEADER + 24 + TREE_BYTES);
+    let free = PAGE_HEADER + 24;
+    let tables = PAGE_HEADER + 24 + TREE_BYTES;
     let mut file = vec![0; 2 * PAGE];
     for (number, page) in (0u64..).zip(file.chunks_mut(PAGE)) {
         let mut put = |at: usize, bytes: &[u8]| page[at..][..bytes.len()].copy_from_slice(bytes);
@@ -88,7 +89,8 @@ pub(crate) fn meta_page_places(file: &dyn Source) -> Checked<([u64; 2], usize)> 
 
 /// Reads both meta pages, the newest first.
 pub(crate) fn meta_pages(file: &dyn Source) -> Checked<[MetaPage; 2]> {
-    let (first, second) = (MetaPage::read(file, 0, None)?, MetaPage::read(file, 1, Some(MetaPage::page_size(file)?))?);
+    let first = MetaPage::read(file, 0, None)?;
+    let second = MetaPage::read(file, 1, Some(MetaPage::page_size(file)?))?;
     if second.page_size != first.page_size {
         return Err("its meta pages have different page sizes".into());
     }
@@ -170,20 +172,23 @@ impl MetaPage {
         if u64_at(header, 0) != page || u16_at(header, 10) != PAGE_IS_META {
             return Err(format!("page {page} is not a meta page"));
         }
-        let (magic, version) = (u32_at(meta, 0), u32_at(meta, 4));
+        let magic = u32_at(meta, 0);
+        let version = u32_at(meta, 4);
         if magic != MAGIC || version != VERSION {
             return Err(format!("meta page {page} is not LMDB's: magic {magic:08x}, version {version}"));
         }
         if u64_at(meta, 8) != 0 {
             return Err(format!("meta page {page} asks for a fixed address"));
         }
-        let (free, tables) = (TreeInfo::read(&meta[24..72])?, TreeInfo::read(&meta[72..120])?);
+        let free = TreeInfo::read(&meta[24..72])?;
+        let tables = TreeInfo::read(&meta[72..120])?;
         let free_pad = free.pad as usize;
         if free_pad != page_size || tables.pad != 0 || free.flags != INTEGER_KEYS || tables.flags != 0 {
             return Err(format!("meta page {page} has a page size of {free_pad} bytes, or unknown flags"));
         }
-        let (map_bytes, last_page, transaction) =
-            (u64_at(meta, 16), u64_at(meta, LAST_PAGE), u64_at(meta, LAST_PAGE + 8));
+        let map_bytes = u64_at(meta, 16);
+        let last_page = u64_at(meta, LAST_PAGE);
+        let transaction = u64_at(meta, LAST_PAGE + 8);
         if map_bytes > MAP_MAX || last_page < 1 || last_page >= map_bytes / page_size as u64 {
             return Err(format!("meta page {page} has {last_page} as the last page of a map of {map_bytes} bytes"));
         }
@@ -215,7 +220,8 @@ impl<'p> Page<'p> {
         if u64_at(bytes, 0) != number || u16_at(bytes, 10) != kind {
             return Err(bad("another page is stored at its position"));
         }
-        let (lower, upper) = (usize::from(u16_at(bytes, 12)), usize::from(u16_at(bytes, 14)));
+        let lower = usize::from(u16_at(bytes, 12));
+        let upper = usize::from(u16_at(bytes, 14));
         if lower <= PAGE_HEADER || lower % 2 != 0 || lower > upper || upper > bytes.len() {
             return Err(bad("its bounds are wrong"));
         }

@@ -343,7 +343,10 @@ impl Tables {
             snapshot: StateHeader::of(snapshot),
             arriving: arriving.as_ref().map(|arriving| (StateHeader::of(&arriving.executor), arriving.after.clone())),
         };
-        let (promised, promised_at, decided, incarnation) = (*promised, *promised_at, *decided, *incarnation);
+        let promised = *promised;
+        let promised_at = *promised_at;
+        let decided = *decided;
+        let incarnation = *incarnation;
         let marks = Marks { promised, promised_at, decided, incarnation, states };
         self.meta.put(txn, MARKS, &encode(MARKS, &marks))?;
         self.write_settings(txn, value)?;

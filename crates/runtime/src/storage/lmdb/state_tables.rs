@@ -105,7 +105,8 @@ impl StateTables {
         before: &Executor<M>,
         after: &Executor<M>,
     ) -> heed::Result<u64> {
-        let (mut bytes, mut record) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut record = Vec::new();
         for (place, item) in after.machine.changes(&before.machine) {
             let Some(key) = M::key(&place) else { continue };
             match item {

@@ -72,7 +72,8 @@ type Reader<'r> = &'r mut dyn FnMut(&[u8], Vec<u8>) -> Checked<bool>;
 /// pages on the way.
 pub(crate) fn records_from(file: &dyn Source, table: &str, from: &[u8], reader: Reader<'_>) -> Checked<()> {
     let [newest, _] = meta_pages(file)?;
-    let (mut walk, mut has_ended) = (Walk::new(file, &newest)?, false);
+    let mut walk = Walk::new(file, &newest)?;
+    let mut has_ended = false;
     let tree = walk.tables(&newest)?.remove(table).ok_or_else(|| format!("it lacks the table {table}"))?;
     walk.from = from;
     let walked = walk.tree(table, &tree, Ord::cmp, &mut |key, value| {
@@ -168,7 +169,8 @@ struct Walk<'f> {
 impl<'f> Walk<'f> {
     fn new(file: &'f dyn Source, meta: &MetaPage) -> Checked<Walk<'f>> {
         let length = file.length().map_err(|error| format!("its length cannot be read: {error}"))?;
-        let (page_size, last_page) = (meta.page_size, meta.last_page);
+        let page_size = meta.page_size;
+        let last_page = meta.last_page;
         Ok(Walk { file, page_size, pages_in_file: length / page_size as u64, last_page, taken: Vec::new(), from: &[] })
     }
 
@@ -188,7 +190,9 @@ impl<'f> Walk<'f> {
     /// list of tables and the table named `meta`.
     fn summary(&mut self, from: &MetaPage, whole: bool) -> Checked<CommitSummary> {
         let trees = self.tables(from)?;
-        let (mut meta, file, page_size) = (BTreeMap::new(), self.file, self.page_size);
+        let mut meta = BTreeMap::new();
+        let file = self.file;
+        let page_size = self.page_size;
         for (name, tree) in &trees {
             if tree.pad != 0 || tree.flags != 0 {
                 return Err(format!("table {name} has unknown flags"));
@@ -211,7 +215,9 @@ impl<'f> Walk<'f> {
 
     /// Fails if a page is used twice, or is both used and free.
     fn check_disjoint(&mut self, meta: &MetaPage) -> Checked<()> {
-        let (mut lists, file, page_size) = (Vec::new(), self.file, self.page_size);
+        let mut lists = Vec::new();
+        let file = self.file;
+        let page_size = self.page_size;
         self.tree("free", &meta.free, by_number, &mut |key, value| {
             if key.len() != 8 || !(1..=meta.transaction).contains(&u64_at(key, 0)) {
                 return Err("a list of free pages belongs to no transaction".into());
@@ -349,7 +355,8 @@ impl<'f> Walk<'f> {
                 0 => Value::Inline(node.data),
                 NODE_IS_TREE => Value::Tree(TreeInfo::read(node.data)?),
                 NODE_ON_OVERFLOW => {
-                    let (page, length) = (u64_at(node.data, 0), node.length);
+                    let page = u64_at(node.data, 0);
+                    let length = node.length;
                     counted.overflows += self.overflow_pages(page, length, number)?;
                     Value::Overflow { page, length }
                 }

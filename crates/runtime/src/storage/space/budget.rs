@@ -220,7 +220,8 @@ impl SpaceBudget {
         self.capacity = self.free.saturating_sub(reserve).saturating_add(file);
         self.unused.measure(file, self.used);
         if self.lacks_disk() && !before {
-            let (path, free) = (self.path.display(), self.capacity.saturating_sub(self.used));
+            let path = self.path.display();
+            let free = self.capacity.saturating_sub(self.used);
             tracing::warn!(%path, free, "the file system is nearly full: free some space, or delete keys");
         }
     }

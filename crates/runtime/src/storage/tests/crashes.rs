@@ -245,7 +245,8 @@ fn with_an_unnumbered_commit(bytes: usize) -> (Subject, Stored, [Vec<u8>; 2]) {
     }
     (0..2).for_each(|_| subject.step(&Step::Snapshot));
     (0..3).for_each(|_| subject.commit(vote(&subject.committed, 100)));
-    let (before, told) = (read(subject.path(), LMDB), subject.committed.clone());
+    let before = read(subject.path(), LMDB);
+    let told = subject.committed.clone();
     let mut value = Durable::clone(&told);
     value.snapshot.applied += 1;
     value.log.insert(value.decided, entry(7, bytes));
@@ -308,7 +309,8 @@ fn writes_the_journal(path: &Path, work: impl FnOnce()) -> bool {
     let bytes = fs::read(&file).unwrap();
     // Prepares the file so that a write can be detected: pages of zeros become holes, and the
     // modification time is set far back. Writing to a hole allocates a block.
-    let (sparse, long_ago) = (fs::File::create(&file).unwrap(), std::time::UNIX_EPOCH);
+    let sparse = fs::File::create(&file).unwrap();
+    let long_ago = std::time::UNIX_EPOCH;
     sparse.set_len(bytes.len() as u64).unwrap();
     for (place, page) in bytes.chunks(4096).enumerate().filter(|(_, page)| page.iter().any(|byte| *byte != 0)) {
         sparse.write_all_at(page, (place * 4096) as u64).unwrap();
@@ -316,8 +318,10 @@ fn writes_the_journal(path: &Path, work: impl FnOnce()) -> bool {
     sparse.sync_all().unwrap();
     sparse.set_modified(long_ago).unwrap();
     work();
-    let (now, whole) = (sparse.metadata().unwrap(), bytes.len() as u64);
-    let (is_written, has_holes) = (now.modified().unwrap() > long_ago, now.blocks() * 512 < whole);
+    let now = sparse.metadata().unwrap();
+    let whole = bytes.len() as u64;
+    let is_written = now.modified().unwrap() > long_ago;
+    let has_holes = now.blocks() * 512 < whole;
     assert!(!is_written || !has_holes, "it is written in part: {} of {whole} bytes", now.blocks() * 512);
     is_written
 }

@@ -64,7 +64,8 @@ fn make_before(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
     });
     if has_journal {
         // As the releases write it: unused sectors are zeros.
-        let (record, mut file) = (journal::encode(&Delta::of(&before, value).unwrap()), Vec::new());
+        let record = journal::encode(&Delta::of(&before, value).unwrap());
+        let mut file = Vec::new();
         for (index, part) in record.chunks(484).enumerate() {
             let fields = [0, index, record.len().div_ceil(484), part.len()].map(|field| (field as u32).to_le_bytes());
             let mut sector = [&base.to_le_bytes(), fields.as_flattened(), part].concat();

@@ -49,7 +49,8 @@ impl Subject {
     fn call(&mut self, request: Request) {
         let idempotency_key = Some(IdempotencyKey { name: self.random.random(), checksum: self.random.random() });
         let command = Command::from(Call { idempotency_key, ..Call::new(Caller::Token("hash".into()), request) });
-        let (reply, value) = (self.value.snapshot.machine.apply(&command), &mut self.value);
+        let reply = self.value.snapshot.machine.apply(&command);
+        let value = &mut self.value;
         assert!(matches!(&reply, Reply::Returned(it) if it.result.is_ok()), "{reply:?}");
         let done = imbl::OrdMap::unit(u64::MAX, Done::Applied(reply));
         let session = Session { owner: None, used: u64::MAX, acknowledged_below: u64::MAX, done };
@@ -143,7 +144,8 @@ fn every_commit_opens_again_and_passes_the_scrub() {
     for seed in first..first + std::env::var("STORAGE_SEEDS").map_or(1, |seeds| seeds.parse().unwrap()) {
         let directory = tempfile::tempdir().unwrap();
         let open = || DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 1 << 30).unwrap();
-        let (mut subject, mut store) = (Subject::new(seed), open());
+        let mut subject = Subject::new(seed);
+        let mut store = open();
         let mut steps = [Subject::bulk_load, Subject::bulk_delete, Subject::compact].repeat(4);
         steps.extend([Subject::largest_request, Subject::largest_reply, Subject::most_users, Subject::most_members]);
         steps.shuffle(&mut subject.random);

@@ -42,7 +42,8 @@ pub(super) fn put(key: &[u8], value: &[u8]) -> Command {
 
 /// Commits `value`, and reads it again after the store was closed. Returns the store's format.
 fn format_after(path: &Path, value: &Durable<Mvcc>) -> u32 {
-    let (open, value) = (|| DiskStore::<Mvcc>::of_machine(path, "c", 1, 1 << 30).unwrap(), Arc::new(value.clone()));
+    let open = || DiskStore::<Mvcc>::of_machine(path, "c", 1, 1 << 30).unwrap();
+    let value = Arc::new(value.clone());
     let mut store = open();
     store.load().expect("it is sound");
     store.commit(&value).expect("there is room");
@@ -132,7 +133,8 @@ fn a_store_that_history_has_filled_takes_the_values_that_are_under_way() {
         let directory = tempfile::tempdir().unwrap();
         let mut store = DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 16 << 20).unwrap();
         store.load().expect("it is sound");
-        let (mut value, mib) = (Durable::<Mvcc>::default(), vec![0; 1 << 20]);
+        let mut value = Durable::<Mvcc>::default();
+        let mib = vec![0; 1 << 20];
         value.snapshot.machine.raise_level(2);
         (0..15).for_each(|turn| drop(value.snapshot.machine.apply(&put(&[turn % keys], &mib))));
         (value.snapshot.applied, value.decided) = (1, 1);

@@ -42,7 +42,8 @@ impl OtherProcess {
 
     fn run(mut command: Command) -> OtherProcess {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (to, from) = (child.stdin.take().unwrap(), BufReader::new(child.stdout.take().unwrap()));
+        let to = child.stdin.take().unwrap();
+        let from = BufReader::new(child.stdout.take().unwrap());
         OtherProcess { child, to, from }
     }
 
@@ -138,7 +139,8 @@ fn a_reader_sees_the_last_commit_of_a_store_that_is_being_written() {
     let mut store = open(directory.path());
     store.load().unwrap();
     store.commit(&Arc::new(life(0))).unwrap();
-    let (committed, enough) = (AtomicU64::new(0), AtomicBool::new(false));
+    let committed = AtomicU64::new(0);
+    let enough = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             for number in 1.. {

@@ -45,7 +45,8 @@ pub(super) fn settings(members: usize, host_bytes: usize) -> Option<Arc<Settings
 #[test]
 fn a_store_opens_again_while_its_members_and_entries_grow_and_shrink() {
     let directory = tempfile::tempdir().unwrap();
-    let (path, mut random) = (directory.path(), StdRng::seed_from_u64(1));
+    let path = directory.path();
+    let mut random = StdRng::seed_from_u64(1);
     let mut stored = value(8, 1);
     for round in 0..40 {
         // The first round has the most members, with the longest host names.
@@ -72,14 +73,18 @@ fn a_store_opens_again_while_its_members_and_entries_grow_and_shrink() {
 fn the_verifier_accepts_every_commit_of_random_puts_and_deletes() {
     for seed in 0..3 {
         let directory = tempfile::tempdir().unwrap();
-        let (path, mut random) = (directory.path(), StdRng::seed_from_u64(seed));
+        let path = directory.path();
+        let mut random = StdRng::seed_from_u64(seed);
         drop(open_lmdb(path));
-        let (env, mut meta) = (map(path, Some(16 * ROOM)).unwrap(), verify(path).unwrap());
+        let env = map(path, Some(16 * ROOM)).unwrap();
+        let mut meta = verify(path).unwrap();
         for round in 0..60 {
             let mut txn = env.write_txn().unwrap();
-            let (small, large) = (table(&env, &mut txn, META), table(&env, &mut txn, "log"));
+            let small = table(&env, &mut txn, META);
+            let large = table(&env, &mut txn, "log");
             for _ in 0..random.random_range(1..8) {
-                let (key, record) = (vec![random.random_range(0..3)], vec![round; length(&mut random)]);
+                let key = vec![random.random_range(0..3)];
+                let record = vec![round; length(&mut random)];
                 small.put(&mut txn, &key, &record).unwrap();
                 meta.insert(key, record);
             }
@@ -102,7 +107,8 @@ fn the_verifier_accepts_every_commit_of_random_puts_and_deletes() {
 #[test]
 fn a_wrong_number_of_overflow_pages_is_found_where_a_record_has_spare_ones() {
     let directory = tempfile::tempdir().unwrap();
-    let (path, record) = (directory.path(), b"on five pages");
+    let path = directory.path();
+    let record = b"on five pages";
     drop(open_lmdb(path));
     change_tables(path, |env, txn| {
         let log = table(env, txn, "log");

@@ -43,7 +43,8 @@ fn write(store: &mut DiskStore<Mvcc>, value: &mut Durable<Mvcc>, keys: u8) -> Re
 }
 
 fn filled(path: &Path) -> (DiskStore<Mvcc>, Durable<Mvcc>) {
-    let (mut store, mut value) = (open(path).unwrap(), Durable::<Mvcc>::default());
+    let mut store = open(path).unwrap();
+    let mut value = Durable::<Mvcc>::default();
     value.snapshot.machine.raise_level(NEWEST_LEVEL);
     (0..4).for_each(|_| write(&mut store, &mut value, 20).unwrap());
     (store, value)
@@ -58,13 +59,16 @@ fn overwrite(file: &Path, at: usize, bytes: &[u8]) {
 fn a_running_store_finds_exactly_the_damage_that_a_restart_would() {
     let [directory, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let (store, _) = filled(directory.path());
-    let (scrub, file) = (store.scrub().unwrap(), directory.path().join(LMDB));
-    let (sound, mut found) = (fs::read(&file).unwrap(), 0);
+    let scrub = store.scrub().unwrap();
+    let file = directory.path().join(LMDB);
+    let sound = fs::read(&file).unwrap();
+    let mut found = 0;
     fs::copy(directory.path().join(journal::FILE), copy.path().join(journal::FILE)).unwrap();
     for at in (0..sound.len()).step_by(PAGE).flat_map(|page| [page + 10, page + 72, page + PAGE - 20]) {
         overwrite(&file, at, &[sound[at] ^ 4]);
         fs::copy(&file, copy.path().join(LMDB)).unwrap();
-        let (scrubbed, restarted) = (scrub.pass(&|_| true), open(copy.path()).err());
+        let scrubbed = scrub.pass(&|_| true);
+        let restarted = open(copy.path()).err();
         assert_eq!(matches!(scrubbed, Err(Stop::Damaged(_))), restarted.is_some(), "{at}: {scrubbed:?}, {restarted:?}");
         found += usize::from(restarted.is_some());
         overwrite(&file, at, &[sound[at]]);
@@ -80,7 +84,8 @@ fn a_sector_that_has_its_older_content_again_is_found() {
     let mut store = DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 1 << 30).unwrap();
     let mut value = Durable::default();
     store.commit(&Arc::new(value.clone())).unwrap();
-    let (file, mut journals) = (directory.path().join(journal::FILE), Vec::new());
+    let file = directory.path().join(journal::FILE);
+    let mut journals = Vec::new();
     for _ in 0..2 {
         journals.push(fs::read(&file).unwrap());
         value.incarnation += 1;
@@ -100,7 +105,8 @@ fn commits_beside_a_scrub_cause_no_finding_and_hide_none() {
     let directory = tempfile::tempdir().unwrap();
     let (mut store, mut value) = filled(directory.path());
     value.snapshot.machine.apply(&put(b"cold", &[0xab; 9000]));
-    let (scrub, file) = (store.scrub().unwrap(), directory.path().join(LMDB));
+    let scrub = store.scrub().unwrap();
+    let file = directory.path().join(LMDB);
     for is_damaged in [false, true] {
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| (0..150).for_each(|_| write(&mut store, &mut value, 4).unwrap()));
@@ -118,7 +124,8 @@ fn commits_beside_a_scrub_cause_no_finding_and_hide_none() {
 fn damaged_lists_of_free_pages_are_found_although_no_commit_lasts() {
     let directory = tempfile::tempdir().unwrap();
     let (store, _) = filled(directory.path());
-    let (scrub, file) = (store.scrub().unwrap(), directory.path().join(LMDB));
+    let scrub = store.scrub().unwrap();
+    let file = directory.path().join(LMDB);
     let [newest, _] = meta_pages(&fs::File::open(&file).unwrap()).unwrap();
     overwrite(&file, (newest.free.root as usize + 1) * PAGE - 1800, &[0; 1800]);
     let scrubbed = scrub.pass(&|_| scrub.writer.lock().as_mut().map(|commit| *commit += 1).is_some());

@@ -223,7 +223,8 @@ impl<M: Hosted> Writer<M> {
         }
         let taken = Taken::<M> { n: self.step, us: self.elapsed_us(), input, out };
         self.step += 1;
-        let (mut mode, measured) = (replica.mode(), replica.measured());
+        let mut mode = replica.mode();
+        let measured = replica.measured();
         // In trace format 4, this flag alone says whether the step saves.
         mode.saves_permissions &= !measured.is_full;
         self.write(&StepLine { step: WithInputs { taken, mode, measured } });

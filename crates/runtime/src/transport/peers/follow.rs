@@ -113,7 +113,8 @@ fn stop_awaiting_call(pins: &Pins) {
 pub(crate) async fn follow_store(pins: Arc<Pins>) {
     pins.roster.started().await;
     // Intervals are counted, so that the time in which a process is stopped does not count.
-    let (mut intervals, mut listened) = (interval_at(Instant::now() + INTERVAL, INTERVAL), Duration::ZERO);
+    let mut intervals = interval_at(Instant::now() + INTERVAL, INTERVAL);
+    let mut listened = Duration::ZERO;
     intervals.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {

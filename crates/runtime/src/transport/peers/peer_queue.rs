@@ -175,10 +175,13 @@ impl PeerQueue {
         let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
         let queued = Arc::new(QueuedBytes(0.into(), crate::telemetry::metrics::peer_queue_bytes(node, peer)));
         let writer = Arc::new(DirectWriter::default());
-        let (reached, urgent) = (ReachedAddress::default(), UrgentQueue::default());
+        let reached = ReachedAddress::default();
+        let urgent = UrgentQueue::default();
         let end = PeerQueueEnd { receiver, writer, queued, reached, urgent, links };
-        let (queued, writer) = (end.queued.clone(), end.writer.clone());
-        let (reached, urgent) = (end.reached.clone(), end.urgent.clone());
+        let queued = end.queued.clone();
+        let writer = end.writer.clone();
+        let reached = end.reached.clone();
+        let urgent = end.urgent.clone();
         let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
         (PeerQueue { sent_bytes, memory, sender, queued, writer, reached, urgent }, end)
     }

@@ -122,7 +122,8 @@ pub(crate) async fn reach(
     let listens =
         pins.is_restored && !call.is_probe && pins.admission.borrow().participation == Participation::Listening;
     let (connect_time, patience) = if listens { (CONNECT_TIME, FIRST_CALL_TIME) } else { (connect_time, patience) };
-    let (mut failed, mut late) = (Vec::new(), false);
+    let mut failed = Vec::new();
+    let mut late = false;
     for at in addresses {
         let introduced = async |encrypts| {
             let connected = timeout(connect_time, connect(at, pins.source)).await?;
@@ -293,7 +294,9 @@ mod tests {
         let book = AddressBook { me: hello(0, 0), addresses: BTreeMap::from([(1, "test".into())]) };
         let pins = Pins::open(None, 3, false).unwrap();
         let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (closed, silent, peer) = (listen().await, listen().await, listen().await);
+        let closed = listen().await;
+        let silent = listen().await;
+        let peer = listen().await;
         let addresses = [&closed, &silent, &peer].map(|listener| listener.local_addr().unwrap());
         drop(closed);
         let answering = tokio::spawn(async move {
@@ -305,7 +308,8 @@ mod tests {
             }
         });
         let patience = Duration::from_millis(300);
-        let (call, mut before) = (Call { node: 1, address: "test", is_probe: false }, None);
+        let call = Call { node: 1, address: "test", is_probe: false };
+        let mut before = None;
         for failed in [2, 0] {
             let mut name = Name::with(addresses.to_vec());
             let reached = reach(call, &mut name, before, patience, &book, &pins).await;

@@ -19,7 +19,8 @@ async fn accept_and_close(listener: &TcpListener) {
 
 #[tokio::test]
 async fn a_peer_is_first_looked_for_where_it_was_reached_last() {
-    let (old, new) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let old = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let new = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let [in_file, told] = [&old, &new].map(|listener| listener.local_addr().unwrap());
     let book = Arc::new(AddressBook { me: hello(0, 0), addresses: BTreeMap::from([(1, in_file.to_string())]) });
     let mut pins = Pins::open(None, 2, false).unwrap();

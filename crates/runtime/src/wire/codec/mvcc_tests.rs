@@ -19,7 +19,8 @@ fn call(request: Request) -> Command {
 fn promise(command: Command, count: u64) -> MessageOf<Mvcc> {
     let id = OperationId { session: SessionId { slot: u64::MAX, position: 0 }, sequence: u64::MAX };
     let operation = Operation::InSession { id, by_node: true, acknowledged_below: 1, act: Act::Apply(command) };
-    let (ballot, entry) = (Ballot { round: 1, node: 1.into() }, Entry::Batch([operation].into()));
+    let ballot = Ballot { round: 1, node: 1.into() };
+    let entry = Entry::Batch([operation].into());
     let votes = (0..count).map(|slot| Vote { slot, ballot, entry: entry.clone() }).collect();
     Message::Promise { ballot, first: 0, votes }
 }

@@ -269,9 +269,11 @@ proptest! {
     /// The same holds for the items of a snapshot.
     #[test]
     fn an_encoded_snapshot_item_is_no_larger_than_its_estimate(key in text(), val in text(), ver: u64, reply in done()) {
-        let (place, item) = (kv::StoreKey::Key(key), Versioned { val, ver });
+        let place = kv::StoreKey::Key(key);
+        let item = Versioned { val, ver };
         let reckoned = Kv::item_size(&place, &item);
-        let (place, piece): (SnapshotKeyOf<Kv>, SnapshotItemOf<Kv>) = (SnapshotKey::Item(place), SnapshotItem::Item(item));
+        let place: SnapshotKeyOf<Kv> = SnapshotKey::Item(place);
+        let piece: SnapshotItemOf<Kv> = SnapshotItem::Item(item);
         let bytes = postcard::to_stdvec(&(place, piece)).expect("it has a form in bytes");
         prop_assert!(bytes.len() <= reckoned, "{}", bytes.len());
         if let Done::Applied(reply) = &reply {

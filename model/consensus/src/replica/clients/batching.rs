@@ -62,7 +62,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 CoveragePoint::WindowFullOfBytes.hit();
                 break;
             }
-            let (waiting, most) = (leader.queue.len(), self.replica.options.batch_max);
+            let waiting = leader.queue.len();
+            let most = self.replica.options.batch_max;
             let gathered = waiting.min(most);
             let sizes = leader.queue.iter().take(gathered).map(operation_bytes::<S>);
             let count = fitting(sizes, self.batch_bytes());

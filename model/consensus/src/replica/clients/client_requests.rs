@@ -405,7 +405,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     fn answer(&mut self, client: Client, query: &S::Query) {
-        let (applied, answer) = (self.state.executor.applied, self.state.executor.machine.query(query));
+        let applied = self.state.executor.applied;
+        let answer = self.state.executor.machine.query(query);
         self.reply(client, Outcome::Answer { applied, answer });
     }
 

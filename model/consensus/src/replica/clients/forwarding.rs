@@ -63,7 +63,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if let Some(flow) = self.forwarding_flow() {
             LaterPoint::RequestsLackRoute.hit_if(flow.route.is_none());
             let Some(route) = flow.route else { return };
-            let (operations, reads) = (self.operations(true, usize::MAX), self.read_rounds(true));
+            let operations = self.operations(true, usize::MAX);
+            let reads = self.read_rounds(true);
             self.forward_to(route, operations, reads);
             if self.state.following.is_none_or(|leader| leader.node != route) {
                 LaterPoint::RequestsTakeDetour.hit();
@@ -142,7 +143,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         for (number, write) in gateway.writes.iter().filter(|(n, write)| repeats(**n, write) || !write.handed_on) {
             if let Some((id, acknowledged_below)) = write.id {
                 LaterPoint::PollRepeated.hit_if(write.handed_on && !self.is_due(*number));
-                let (by_node, act) = (write.by_node, write.act.clone());
+                let by_node = write.by_node;
+                let act = write.act.clone();
                 operations.push((Some(*number), Operation::InSession { id, by_node, acknowledged_below, act }));
             }
         }

@@ -62,7 +62,8 @@ fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>
     if const { matches!(S::FORM, Form::Nameless) } {
         return nameless_digest(state, after);
     }
-    let (mut hasher, mut bytes) = (Fnv::default(), 0);
+    let mut hasher = Fnv::default();
+    let mut bytes = 0;
     let mut items = state.pieces(after).peekable();
     while let Some((key, item)) = items.next() {
         bytes += Executor::<S>::piece_bytes(&key, &item);
@@ -81,7 +82,8 @@ fn nameless_digest<S: StateMachine>(
     state: &Executor<S>,
     after: Option<&SnapshotKeyOf<S>>,
 ) -> (u64, Option<SnapshotKeyOf<S>>) {
-    let (mut digest, mut items) = (Digest::default(), state.pieces(after).peekable());
+    let mut digest = Digest::default();
+    let mut items = state.pieces(after).peekable();
     let last = items.find(|item| {
         digest.push(&Some(item));
         digest.bytes >= COMPARED_BYTES
@@ -123,7 +125,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             return;
         }
         CoveragePoint::StatesCompared.hit();
-        let (slot, after) = (snapshot.applied, before.and_then(|before| before.up_to.clone()));
+        let slot = snapshot.applied;
+        let after = before.and_then(|before| before.up_to.clone());
         let (own, up_to) = digest(snapshot, after.as_ref());
         let digests = BTreeMap::from([(self.id, own)]);
         self.state.to_mut().comparison = Some(Comparison { slot, after: after.clone(), up_to, digests });

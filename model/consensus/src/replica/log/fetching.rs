@@ -20,7 +20,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             return;
         }
         LaterPoint::EntriesUnderWay.hit_if(window.next > from);
-        let (durable, mut from) = (&self.state.durable, from.max(window.next));
+        let durable = &self.state.durable;
+        let mut from = from.max(window.next);
         if from < self.first_for(dst) {
             self.send_snapshot_chunk(dst, arriving);
             return;
@@ -48,7 +49,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// ballot chose that entry. It must stop at once. Its followers would take its next heartbeat
     /// as the news that *its own* proposal was decided in that slot.
     pub(crate) fn on_decided(&mut self, src: Id, from: Slot, entries: Vec<Entry<S::Command>>) {
-        let (before, candidacy) = (self.state.durable.decided, self.candidacy());
+        let before = self.state.durable.decided;
+        let candidacy = self.candidacy();
         if entries.len() > 1 {
             CoveragePoint::DecidedOfSeveral.hit();
         }

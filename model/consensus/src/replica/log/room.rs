@@ -107,7 +107,8 @@ impl Grant {
     /// Call this after each commit of `stored` in place of `before`, and before the messages leave
     /// that waited for it.
     pub fn renew<S: StateMachine>(&mut self, before: &Durable<S>, stored: &Durable<S>, room: Room) {
-        let (from, owed) = (stored.decided, self.owed);
+        let from = stored.decided;
+        let owed = self.owed;
         // A leader may still use an earlier credit, even if a snapshot has replaced its slots here.
         let may_be_more = owed.bytes > room.held;
         let left = may_be_more.then(|| owed.left(stored, from)?.checked_sub(replaced_votes(before, stored))).flatten();
@@ -225,7 +226,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if count > 1 && credit >= self.replica.options.bytes_max as u64 {
             return Some(count);
         }
-        let (mut bytes, mut has_values) = (0, false);
+        let mut bytes = 0;
+        let mut has_values = false;
         let fits = |operation: &&Operation<S::Command>| {
             bytes += operation_bytes::<S>(operation) as u64;
             has_values |= adds_data::<S>(operation);

@@ -99,10 +99,12 @@ fn chunks_of<S: StateMachine>(
     let mut rest = snapshot.pieces(received).peekable();
     let under_way = if window.snapshot == snapshot.applied { window.items } else { 0 };
     let mut sent = rest.by_ref().take(under_way).last().map(|(key, _)| key).or_else(|| received.cloned());
-    let (mut chunks, mut last) = (Vec::new(), under_way > 0 && rest.peek().is_none());
+    let mut chunks = Vec::new();
+    let mut last = under_way > 0 && rest.peek().is_none();
     LaterPoint::ItemsUnderWay.hit_if(under_way > 0);
     while !last && chunks.len() < window.chunks {
-        let (mut pieces, mut bytes) = (Vec::new(), 0usize);
+        let mut pieces = Vec::new();
+        let mut bytes = 0usize;
         while let Some((key, item)) = rest.peek() {
             bytes = bytes.saturating_add(Executor::<S>::piece_bytes(key, item));
             if !pieces.is_empty() && bytes > window.chunk_bytes {
@@ -139,7 +141,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// This does not trigger a save. If the node crashes before its next save, it rebuilds the
     /// applied state from the previous snapshot and the log, which are still on disk.
     pub(crate) fn take_snapshot(&mut self) {
-        let (every, applied) = (self.state.executor.snapshot_every(&self.replica.options), self.state.executor.applied);
+        let every = self.state.executor.snapshot_every(&self.replica.options);
+        let applied = self.state.executor.applied;
         if every != 0 && applied.is_multiple_of(every) {
             // The longest of the doubled intervals that ends here.
             let slots = every << (applied / every).trailing_zeros();
@@ -501,7 +504,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// that the node has already sent to the leader may or may not have been applied, so the node
     /// tells their clients that the outcome is unknown.
     fn answer_passed_over(&mut self) {
-        let (executor, gateway) = (&self.state.executor, &self.state.gateway);
+        let executor = &self.state.executor;
+        let gateway = &self.state.gateway;
         let mut settled = Vec::new();
         if let (Some((session, life)), NodeSession::Opening) = (executor.session_of(self.id), gateway.session)
             && gateway.incarnation == Some(life)

@@ -116,7 +116,9 @@ impl<S: StateMachine> Executor<S> {
         let sessions = sessions.into_iter().flat_map(|from| self.sessions.range((from, Unbounded)));
         let sessions = sessions.map(|(id, session)| {
             let Session { owner, used, acknowledged_below, done: _ } = session;
-            let (owner, used, acknowledged_below) = (*owner, *used, *acknowledged_below);
+            let owner = *owner;
+            let used = *used;
+            let acknowledged_below = *acknowledged_below;
             (SnapshotKey::Session(*id), SnapshotItem::Session { owner, used, acknowledged_below })
         });
         let from = done.map_or(Unbounded, |id| Included(id.session));

@@ -115,7 +115,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     fn overfills_promise(&self, entry: &Entry<S::Command>) -> bool {
-        let (durable, bytes) = (&self.state.durable, entry_bytes::<S>(entry));
+        let durable = &self.state.durable;
+        let bytes = entry_bytes::<S>(entry);
         let voted = || durable.accepted.keys().map(|slot| entry_bytes::<S>(&durable.log[slot])).sum::<usize>();
         bytes > self.replica.options.bytes_max && bytes + voted() > VOTES_BYTES_MAX
     }

@@ -36,7 +36,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             (leader.contacts.contains(voter), voted, Reverse(*voter))
         };
         if let Some(successor) = others.max_by_key(follows) {
-            let (ballot, decided) = (leader.ballot, self.state.durable.decided);
+            let ballot = leader.ballot;
+            let decided = self.state.durable.decided;
             self.out.send(successor, Message::TakeOver { ballot, decided });
         }
     }

@@ -100,7 +100,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// any other acceptor, when its message to itself arrives. Returns the size of the entry.
     pub(crate) fn propose(&mut self, entry: Entry<S::Command>) -> usize {
         let leader = self.leader_mut();
-        let (ballot, slot) = (leader.ballot, leader.next);
+        let ballot = leader.ballot;
+        let slot = leader.next;
         leader.next += 1;
         leader.known.extend(entry.operations().iter().map(Operation::key));
         let bytes = entry_bytes::<S>(&entry);
@@ -129,7 +130,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     pub(crate) fn send_heartbeats(&mut self) {
         if let Role::Leading(leader) = &self.state.role {
-            let (ballot, decided, round) = (leader.ballot, self.state.durable.decided, leader.round);
+            let ballot = leader.ballot;
+            let decided = self.state.durable.decided;
+            let round = leader.round;
             for member in &self.members() {
                 if *member != self.id {
                     self.out.send(*member, Message::Heartbeat { ballot, decided, round });

@@ -48,7 +48,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// new ballot. The result is then false, because the replica sends heartbeats when it starts to
     /// lead in that ballot.
     pub(crate) fn decide_chosen(&mut self) -> bool {
-        let (ballot, mut any) = (self.state.durable.promised, false);
+        let ballot = self.state.durable.promised;
+        let mut any = false;
         while let Role::Leading(leader) = &self.state.role {
             let chosen =
                 |slot: Slot, proposal: &Proposal<_>| self.all_configurations().at(slot).is_quorum(&proposal.votes);

@@ -73,7 +73,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(crate) fn prepare(&mut self) {
         let ballot = self.next_ballot();
         self.promise(ballot);
-        let (decided, votes) = (self.state.durable.decided, self.votes_of_candidate());
+        let decided = self.state.durable.decided;
+        let votes = self.votes_of_candidate();
         self.state.to_mut().role = Role::Preparing(Proposer::new(ballot, self.id, decided, votes));
         self.send_prepares();
         self.lead_if_promised();
@@ -146,7 +147,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.fetch(source);
             return;
         }
-        let (ballot, mut votes) = (proposer.ballot, proposer.votes.clone());
+        let ballot = proposer.ballot;
+        let mut votes = proposer.votes.clone();
         let end = votes.keys().next_back().map_or(decided, |last| (last + 1).max(decided));
         self.lead(ballot, decided);
         for slot in decided..end {

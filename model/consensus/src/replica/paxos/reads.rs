@@ -98,7 +98,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 return;
             }
             CoveragePoint::ReadConfirmed.hit();
-            let (round, slot, reads) = (*round, *slot, reads.clone());
+            let round = *round;
+            let slot = *slot;
+            let reads = reads.clone();
             let waiting = !leader.reads.is_empty();
             self.leader_mut().rounds.remove(&round);
             if waiting {

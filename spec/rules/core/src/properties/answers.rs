@@ -70,7 +70,8 @@ pub fn miscounted<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &Stat
 
 /// No client waits for an operation that the node knows to be done.
 pub fn known<S: Judged>(node: Id, state: &State<S>) -> Option<String> {
-    let (gateway, executor) = (&state.gateway, &state.executor);
+    let gateway = &state.gateway;
+    let executor = &state.executor;
     let done = |(id, by_node): &&(OperationId, bool)| {
         let session = executor.sessions.get(&id.session);
         session.is_some_and(|session| session.owner.is_some() == *by_node && session.done.contains_key(&id.sequence))
@@ -238,7 +239,8 @@ pub fn misfit<M: Specified>(
     let name = write.and_then(|(name, _)| name);
     let fits = fits && is_caused(seen, (before, after), (client, attempt), name, outcome);
     (!fits).then(|| {
-        let (client, want) = (usize::from(client), item.want.in_words());
+        let client = usize::from(client);
+        let want = item.want.in_words();
         format!(
             "answers client {client}, which asked for `{want}`, wrongly: {}",
             display::outcome_of::<AuditOf<M>>(outcome)
@@ -272,7 +274,8 @@ fn is_caused<M: Specified>(
         }
         Outcome::Refused(Refusal::Deadline) | Outcome::Unknown(Uncertainty::Deadline) => match seen.input {
             Input::Timeout(Timer::Deadline(number)) => {
-                let (writes, reads) = (&before.gateway.writes, &before.gateway.reads);
+                let writes = &before.gateway.writes;
+                let reads = &before.gateway.reads;
                 let client = writes.get(number).map(|write| write.client);
                 let client = client.or_else(|| reads.get(number).map(|read| read.client));
                 client.is_some_and(|client| (client.id, client.number) == attempt)

@@ -58,7 +58,8 @@ pub(crate) fn broken_within<S: Judged>(
 }
 
 fn held<S: Judged>(options: &Options, configuration: &Configuration, state: &State<S>) -> Option<String> {
-    let (gateway, sessions) = (&state.gateway, &state.executor.sessions);
+    let gateway = &state.gateway;
+    let sessions = &state.executor.sessions;
     let replies = sessions.values().map(|session| session.done.len()).max();
     let (queue, reads) = match &state.role {
         Role::Leading(leader) => (leader.queue.len(), leader.reads.len()),

@@ -63,8 +63,10 @@ pub struct Answering<M: Specified = Kv> {
 impl<M: Specified> Effect<M> {
     /// The effect of a step.
     pub fn of(seen: &Seen<'_, AuditOf<M>>) -> Self {
-        let (stored_before, stored_after) = (stored_or_empty(seen.stored_before), stored_or_empty(seen.stored_after));
-        let (before, after) = (seen.before, seen.after);
+        let stored_before = stored_or_empty(seen.stored_before);
+        let stored_after = stored_or_empty(seen.stored_after);
+        let before = seen.before;
+        let after = seen.after;
         let is_new = |(slot, ballot): &(&Slot, &Ballot)| stored_before.accepted.get(*slot) != Some(*ballot);
         let newly = stored_after.accepted.iter().filter(is_new);
         let from = if seen.is_restart() { 0 } else { before.durable.decided };

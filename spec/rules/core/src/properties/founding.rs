@@ -55,7 +55,8 @@ fn raising<C: Value>(settings: Settings) -> Operation<C> {
 
 /// The operation that `replica` may propose unasked if it starts with the store `first`.
 pub(crate) fn operation_of<S: StateMachine>(replica: &Replica<S>, first: &Durable<S>) -> Operation<S::Command> {
-    let (file, Options { window, horizon, snapshot_every, .. }) = (replica.configurations.at(0), &replica.options);
+    let file = replica.configurations.at(0);
+    let Options { window, horizon, snapshot_every, .. } = &replica.options;
     raising(Settings {
         level: 1,
         cluster_id: first.incarnation,
@@ -128,7 +129,8 @@ pub(crate) fn broken<M: Specified>(
     let has_promised = |voter: &Id| replicas[usize::from(*voter)].durable.promised > Ballot::default();
     let promised: Vec<Id> = judge.configuration.voters().filter(has_promised).collect();
     let new = promised.iter().filter(|voter| founders.contains(voter)).count();
-    let (voters, is_new) = (judge.configuration.voters().count(), new == promised.len());
+    let voters = judge.configuration.voters().count();
+    let is_new = new == promised.len();
     let proposed = record.proposals.iter().map(|(slot, _, entry)| (*slot, entry));
     let chosen = record.chosen.iter().flat_map(|(slot, entries)| entries.iter().map(|entry| (*slot, entry)));
     for (slot, entry) in proposed.chain(chosen) {

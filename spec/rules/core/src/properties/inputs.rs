@@ -15,7 +15,8 @@ pub(super) fn unsaved<S: Judged>(mode: Mode, measured: &Measurements, seen: &See
     if measured.is_full || stored == seen.after.durable.decided {
         return None;
     }
-    let (before, after) = (&seen.before.executor.machine, &seen.after.executor.machine);
+    let before = &seen.before.executor.machine;
+    let after = &seen.after.executor.machine;
     if mode.saves_permissions && before.permissions_version() != after.permissions_version() {
         return Some("applies a change of permissions, and does not save it".into());
     }
@@ -86,7 +87,9 @@ fn other_requests<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
     if flow.route.is_none() || matches!(seen.after.role, Role::Leading(_)) {
         return None;
     }
-    let (gateway, mut writes, mut rounds) = (&seen.before.gateway, Vec::new(), Vec::new());
+    let gateway = &seen.before.gateway;
+    let mut writes = Vec::new();
+    let mut rounds = Vec::new();
     for (_, message) in seen.sends {
         match message {
             Message::ReadIndex { read, .. } => rounds.push(read.number),
@@ -117,7 +120,10 @@ fn other_chunks<S: Judged>(window: Window, seen: &Seen<'_, S>) -> Option<String>
     let (_, Message::Fetch { from, .. } | Message::Heartbeat { decided: from, .. }) = seen.delivered()? else {
         return None;
     };
-    let (mut count, mut is_all, mut next_slot, mut last_key) = (0, true, window.next.max(*from), None);
+    let mut count = 0;
+    let mut is_all = true;
+    let mut next_slot = window.next.max(*from);
+    let mut last_key = None;
     for (_, message) in seen.sends {
         let follows = match message {
             Message::Decided { from, entries } if !entries.is_empty() => {

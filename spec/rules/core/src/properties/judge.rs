@@ -171,7 +171,8 @@ impl<M: Specified> Judge<M> {
                 record.votes.get(&(*slot, *ballot)).and_then(|values| values.keys().find(|other| *other != entry));
             let rival = rival.map(display::entry::<AuditOf<M>>);
             if !record.vote(effect.node, *slot, *ballot, entry, &self.rules(logged.as_ref(), *slot)) {
-                let (entry, rival) = (display::entry::<AuditOf<M>>(entry), rival.unwrap_or_default());
+                let entry = display::entry::<AuditOf<M>>(entry);
+                let rival = rival.unwrap_or_default();
                 let why = format!(
                     "node {node} votes for `{entry}` in slot {slot} at ballot {ballot}, which has `{rival}` there"
                 );
@@ -288,7 +289,8 @@ impl<M: Specified> Judge<M> {
                 }
             }
             if known.is_some_and(|known| known != *digest) {
-                let (node, applied) = (usize::from(effect.node), executor.applied);
+                let node = usize::from(effect.node);
+                let applied = executor.applied;
                 let why =
                     format!("node {node} has applied {applied} slots, and its state is not that of another replica");
                 broken.push((Rule::Prefix, why));
@@ -297,7 +299,8 @@ impl<M: Specified> Judge<M> {
         for (tag, count) in &effect.counts {
             record.performed.insert(*tag);
             if *count > 1 {
-                let (node, command) = (usize::from(effect.node), self.command(*tag));
+                let node = usize::from(effect.node);
+                let command = self.command(*tag);
                 broken.push((Rule::ExactlyOnce, format!("node {node} has applied `{command}` {count} times")));
             }
         }
@@ -337,7 +340,8 @@ impl<M: Specified> Judge<M> {
             };
             let index = item_of(*number);
             let Some(item) = self.item(*client, index) else {
-                let (node, client) = (usize::from(seen.node), usize::from(*client));
+                let node = usize::from(seen.node);
+                let client = usize::from(*client);
                 let why = format!(
                     "node {node} answers client {client}, which did not ask: {}",
                     display::outcome_of::<AuditOf<M>>(outcome)
@@ -345,7 +349,8 @@ impl<M: Specified> Judge<M> {
                 broken.push((Rule::AnswersFit, why));
                 continue;
             };
-            let (rules, states) = ((&self.configuration, &*record), (seen.before, seen.after));
+            let rules = (&self.configuration, &*record);
+            let states = (seen.before, seen.after);
             if let Some(why) = answers::misfit(rules, seen, states, (*client, *number), item, outcome) {
                 broken.push((Rule::AnswersFit, format!("node {} {why}", usize::from(seen.node))));
             }
@@ -386,7 +391,8 @@ impl<M: Specified> Judge<M> {
             Outcome::Refused(_) => {
                 let progress = record.operations.entry((client, index)).or_default();
                 if !progress.open.remove(&number) {
-                    let (node, client) = (usize::from(seen.node), usize::from(client));
+                    let node = usize::from(seen.node);
+                    let client = usize::from(client);
                     let why =
                         format!("node {node} refuses request #{number} of client {client}, which waits for no answer");
                     broken.push((Rule::OneAnswer, why));
@@ -415,7 +421,8 @@ impl<M: Specified> Judge<M> {
                 && matches!(ret, RetOf::Reply(_) | RetOf::Session(_))
             {
                 let [earlier, now] = display::contrast([done, &ret], RetOf::in_words);
-                let (client, want) = (usize::from(client), item.want.in_words());
+                let client = usize::from(client);
+                let want = item.want.in_words();
                 let why = format!("client {client} is told {now} for `{want}`, after it was told {earlier}");
                 broken.push((Rule::ExactlyOnce, why));
             }

@@ -102,7 +102,8 @@ fn keeps<M: Specified>(
     let applied = |state: &State<AuditOf<M>>| Executor { settings: None, ..state.executor.clone() };
     let limits = |of: &Settings| (of.level, of.horizon, of.values());
     let own = had.registered.iter().filter(|(of, _)| *of == node);
-    let (was, is) = (&old.durable, &new.durable);
+    let was = &old.durable;
+    let is = &new.durable;
     let demands = [
         (settings.configurations.iter().all(is_alone), "it is not the only member"),
         (settings.complete_at() == 0, "it waits for a membership change"),

@@ -128,7 +128,8 @@ impl SequentialSpec for Store {
                     if tombstones <= *keep {
                         break;
                     }
-                    let (key, ver) = (key.clone(), *ver);
+                    let key = key.clone();
+                    let ver = *ver;
                     self.floor = self.floor.max(ver);
                     self.entries.remove(&key);
                 }

@@ -192,6 +192,7 @@ pub fn differ<M: Specified>(twin: &mut Twin, executor: &Executor<AuditOf<M>>) ->
     let times = |counts: &BTreeMap<u8, u8>, tag: u8| counts.get(&tag).copied().unwrap_or(0);
     let differs = |tag: &u8| times(counts, *tag) != times(&twin.counts, *tag);
     let tag = counts.keys().chain(twin.counts.keys()).copied().find(differs).unwrap_or_default();
-    let (has, implied) = (times(counts, tag), times(&twin.counts, tag));
+    let has = times(counts, tag);
+    let implied = times(&twin.counts, tag);
     Some(format!("has applied command {tag} {has} times, but the log implies {implied}"))
 }

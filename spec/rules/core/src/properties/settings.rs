@@ -65,7 +65,8 @@ pub fn beyond_level<S: Judged>(supported: u32, seen: &Seen<'_, S>) -> Option<Str
     let is_early = |message: &Message<_, _, _, _, _, _>| !message.is_of_first_release() && !raises(message);
     let early = seen.sends.iter().find(|(_, message)| level == 0 && is_early(message));
     early.map(|(dst, message)| {
-        let (dst, message) = (usize::from(*dst), display::message::<S>(message));
+        let dst = usize::from(*dst);
+        let message = display::message::<S>(message);
         format!("sends {message} to node {dst}, which may not know it at feature level 0")
     })
 }
@@ -93,7 +94,8 @@ fn overstated<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
 /// Whether a leader takes a node for caught up without a report that says so. A report counts in
 /// its own ballot, and until the leader's election timer fires.
 fn noted_without_report<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
-    let (leader, settings) = (leader_of(seen.after)?, seen.after.executor.settings.as_ref()?);
+    let leader = leader_of(seen.after)?;
+    let settings = seen.after.executor.settings.as_ref()?;
     let is_recent =
         |before: &&Leader<_>| before.ballot == leader.ballot && *seen.input != Input::Timeout(Timer::Election);
     let before = leader_of(seen.before).filter(is_recent);
@@ -111,7 +113,8 @@ fn noted_without_report<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
 /// Whether a leader queues or proposes a new promotion of a learner that it has not noted as caught
 /// up. What it takes over from earlier ballots is not new.
 fn promoted_unnoted<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
-    let (leader, members) = (leader_of(seen.after)?, &seen.after.executor.settings.as_ref()?.latest().members);
+    let leader = leader_of(seen.after)?;
+    let members = &seen.after.executor.settings.as_ref()?.latest().members;
     let before = leader_of(seen.before).filter(|before| before.ballot == leader.ballot);
     let proposed = leader.proposals.range(before.map_or(leader.next, |before| before.next)..);
     let operations = leader.queue.iter().chain(proposed.flat_map(|(_, proposal)| proposal.entry.operations()));

@@ -82,7 +82,8 @@ fn broken_in_memory<S: Judged>(
 
 /// A replica takes over no snapshot that is older than what it has decided.
 fn goes_back<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
-    let (was, is) = (before.durable.decided, after.durable.decided);
+    let was = before.durable.decided;
+    let is = after.durable.decided;
     (is < was && !seen.is_restart()).then(|| format!("knew {was} slots to be decided, and goes back to {is}"))
 }
 
@@ -107,7 +108,8 @@ fn since<S: Judged>(state: &State<S>) -> Slot {
 /// The caller must rule out that the snapshot came from a node with a different snapshot interval,
 /// or was made for a node that joins. Such a snapshot may rightly be at another slot.
 pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Option<String> {
-    let (decided, has) = (state.durable.decided, state.durable.snapshot.applied);
+    let decided = state.durable.decided;
+    let has = state.durable.snapshot.applied;
     let Some(slot) = due(options, state) else {
         let since = since(state);
         return (has >= since).then(|| format!("has a snapshot of slot {has}, but none is due since slot {since}"));
@@ -186,7 +188,8 @@ fn cut_elsewhere<S: Judged>(
         let is_left = !after.serving.contains_key(node);
         let is_silent = counts_tick && served.silent >= options.patience;
         (is_left != (is_silent || needs > options.kept_bytes + served.given)).then(|| {
-            let (other, verb) = (usize::from(*node), if is_left { "stops" } else { "goes on" });
+            let other = usize::from(*node);
+            let verb = if is_left { "stops" } else { "goes on" };
             let max = options.kept_bytes + served.given;
             format!("{verb} keeping the log for node {other}, which needs {needs} bytes of at most {max}")
         })
@@ -228,9 +231,11 @@ fn miscounted<S: Judged>(before: &State<S>, after: &State<S>, extent: Extent) ->
             Sent::Entries(_) => before.serving.get(node).map_or(0, |served| served.given),
         };
         let counted = (served.behind, served.given);
-        let (behind, given) = (behind.sum::<usize>(), given);
+        let behind = behind.sum::<usize>();
+        let given = given;
         (counted != (behind, given)).then(|| {
-            let (node, (lacks, has)) = (usize::from(*node), counted);
+            let node = usize::from(*node);
+            let (lacks, has) = counted;
             format!(
                 "counts {lacks} bytes lacking and {has} bytes given at node {node}, but these are {behind} and {given}"
             )
@@ -247,7 +252,8 @@ fn gone_too_soon<S: Judged>(seen: &Seen<'_, S>, state: &State<S>) -> Option<Stri
         && (first..served.needs()).contains(from)
         && !(*from == 0 && state.executor.level() > 0 && matches!(served.sent, Sent::Parts(..)))
     {
-        let (other, needs) = (usize::from(src), served.needs());
+        let other = usize::from(src);
+        let needs = served.needs();
         return Some(format!("keeps only the slots from {needs} on for node {other}, which asks for slot {from}"));
     }
     let (node, served) = state.serving.iter().find(|(_, served)| first > served.needs())?;
@@ -269,7 +275,8 @@ fn gone_too_soon<S: Judged>(seen: &Seen<'_, S>, state: &State<S>) -> Option<Stri
 fn given_up<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let stored = stored_or_empty(seen.stored_before);
     let had = if seen.is_restart() { &stored.arriving } else { &before.durable.arriving };
-    let (was, is) = (had.as_ref()?, after.durable.arriving.as_ref());
+    let was = had.as_ref()?;
+    let is = after.durable.arriving.as_ref();
     let slot = was.executor.applied;
     let goes_on = is.map_or(after.durable.decided >= slot, |is| is.executor.applied == slot && is.after >= was.after);
     // The node that is sending the snapshot may replace it with a later one. A receiver that has
@@ -297,7 +304,8 @@ fn helped_on<S: Judged>(
         // An early snapshot may end the transfer in the same tick, which `cut_elsewhere` judges.
         let is_cut = now.is_none() && after.durable.snapshot.applied > before.durable.snapshot.applied;
         (counts_tick && !ages && !is_cut).then(|| {
-            let (other, silent) = (usize::from(*node), earlier.silent);
+            let other = usize::from(*node);
+            let silent = earlier.silent;
             format!("does not count on from {silent} resend ticks without progress of node {other}")
         })
     };
@@ -394,7 +402,8 @@ fn not_continued<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: 
         let on_its_way = kept.is_some_and(|(_, sent, served)| after <= *sent && served.silent < served.again);
         (*from < first && *from < snapshot.applied && !on_its_way).then_some((snapshot.applied, after))
     };
-    let (latest, first) = (&before.durable.snapshot, before.durable.first());
+    let latest = &before.durable.snapshot;
+    let first = before.durable.first();
     let expected = due(latest, first);
     let for_joining = if latest.applied > 0 && latest.level() > 0 { latest } else { &before.executor };
     let sent = seen.sends.iter().find_map(|(_, message)| match message {
@@ -403,10 +412,8 @@ fn not_continued<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: 
     });
     let right = sent == expected || before.executor.level() > 0 && sent == due(for_joining, first.max(1));
     (!right).then(|| {
-        let (src, sent) = (
-            usize::from(src),
-            sent.map_or("no part".into(), |(slot, _)| format!("a part of the snapshot of slot {slot}")),
-        );
+        let src = usize::from(src);
+        let sent = sent.map_or("no part".into(), |(slot, _)| format!("a part of the snapshot of slot {slot}"));
         let due =
             expected.map_or("none is due".into(), |(slot, _)| format!("the next part of that of slot {slot} is due"));
         format!("answers the fetch of node {src} with {sent}, but {due}")
@@ -417,7 +424,8 @@ fn not_continued<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: 
 fn hurried<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     seen.sends.iter().find_map(|(dst, message)| {
         let Message::Part { slot, after: place, .. } = message else { return None };
-        let (earlier, now) = (before.serving.get(dst)?, after.serving.get(dst)?);
+        let earlier = before.serving.get(dst)?;
+        let now = after.serving.get(dst)?;
         let Sent::Parts(snapshot, sent) = &earlier.sent else { return None };
         if snapshot.applied != *slot || place > sent {
             return None;
@@ -425,7 +433,8 @@ fn hurried<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -
         let silent = earlier.silent;
         let in_time = silent >= earlier.again && now.again >= (2 * silent).min(silent + 16) && now.silent == silent;
         (!in_time).then(|| {
-            let (dst, next) = (usize::from(*dst), now.again);
+            let dst = usize::from(*dst);
+            let next = now.again;
             format!("sends a part to node {dst} again after {silent} resend ticks, and next after {next}")
         })
     })
@@ -436,7 +445,8 @@ fn hurried<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -
 fn not_saved<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let Some((_, Message::Part { .. })) = seen.delivered() else { return None };
     let stored = stored_or_empty(seen.stored_after);
-    let (memory, earlier) = (&after.durable, &before.durable);
+    let memory = &after.durable;
+    let earlier = &before.durable;
     let changed = memory.snapshot != earlier.snapshot || memory.arriving != earlier.arriving;
     let saved = stored.snapshot == memory.snapshot && stored.arriving == memory.arriving;
     (changed && !saved).then(|| "takes a part of a snapshot, but does not save it".into())
@@ -446,7 +456,8 @@ fn not_saved<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>)
 /// `is_full` may take a chunk without saving it. Later steps may leave it at that, or catch up by
 /// the log instead, until the next save or restart.
 pub(super) fn may_have_unsaved_chunks<S: Judged>(is_full: bool, seen: &Seen<'_, S>) -> bool {
-    let (before, after) = (&seen.before.durable, &seen.after.durable);
+    let before = &seen.before.durable;
+    let after = &seen.after.durable;
     let takes_one = is_full && matches!(seen.delivered(), Some((_, Message::Part { .. })));
     let had_some = || before.arriving.as_ref() != seen.stored_before.as_ref().and_then(|it| it.arriving.as_ref());
     let takes_none = || after.arriving.is_none() || after.arriving == before.arriving;

@@ -23,7 +23,8 @@ pub fn breaks_promises<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
 }
 
 fn breaks_promises_with<S: Judged>(is_full: bool, seen: &Seen<'_, S>) -> Option<String> {
-    let (before, after) = (stored_or_empty(seen.stored_before), stored_or_empty(seen.stored_after));
+    let before = stored_or_empty(seen.stored_before);
+    let after = stored_or_empty(seen.stored_after);
     let step = ReplicaStep { node: seen.node, before: &before, after: &after, state: seen.after, sends: seen.sends };
     transition::broken_with(snapshots::may_have_unsaved_chunks(is_full, seen), &step)
         .or_else(|| transition::heeds_another_ballot(seen, seen.before))
@@ -37,7 +38,8 @@ pub fn broken_anyway<S: Judged>(
     seen: &Seen<'_, S>,
     extent: Extent,
 ) -> Vec<(Rule, String)> {
-    let (before, after) = (seen.before, seen.after);
+    let before = seen.before;
+    let after = seen.after;
     let options = &*settings::options_of(&replica.options, after);
     let limits = settings::configuration_of(configuration, after);
     let acted = !seen.is_idle();

@@ -137,7 +137,8 @@ pub fn storage_goes_back<S: Judged>(before: &Durable<S>, after: &Durable<S>) -> 
 /// be ahead of storage only in knowing that more slots are decided, because decisions need not be
 /// stored at once, and by the chunks that it has taken with a full disk.
 fn not_stored<S: Judged>(has_unsaved_chunks: bool, step: &ReplicaStep<'_, S>) -> Option<String> {
-    let (memory, stored) = (&step.state.durable, step.after);
+    let memory = &step.state.durable;
+    let stored = step.after;
     if memory.promised != stored.promised {
         return Some(format!("has promised {} in memory, but stored {}", memory.promised, stored.promised));
     }
@@ -167,7 +168,8 @@ fn not_stored<S: Judged>(has_unsaved_chunks: bool, step: &ReplicaStep<'_, S>) ->
 }
 
 fn announced<S: Judged>(step: &ReplicaStep<'_, S>, message: &MessageOf<S>) -> Option<String> {
-    let (stored, memory) = (step.after, &step.state.durable);
+    let stored = step.after;
+    let memory = &step.state.durable;
     let own = |ballot: &paxos_model::replica::ballot::Ballot| ballot.node == step.node;
     match message {
         Message::Promise { ballot, first, votes } => {

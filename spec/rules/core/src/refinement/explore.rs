@@ -154,7 +154,8 @@ impl Instance {
     /// Every state that can be reached in at most this many steps.
     pub fn within(&self, steps: usize) -> HashSet<Protocol<u8>> {
         let (states, reached) = mpsc::channel();
-        let (instance, actions) = (self.clone(), self.actions().into_iter().map(|action| (String::new(), action)));
+        let instance = self.clone();
+        let actions = self.actions().into_iter().map(|action| (String::new(), action));
         let apply = move |(state, domain): &mut (Protocol<u8>, Arc<Domain>), (_, action): &(String, Action<u8>)| {
             let is_possible = state.take(domain, action).is_ok();
             if is_possible {

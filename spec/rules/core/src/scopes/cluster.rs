@@ -70,7 +70,8 @@ pub fn split<M, R, S>(
     outputs: impl IntoIterator<Item = Output<M, Timer, R, S>>,
     mut on_timer: impl FnMut(Timer, bool),
 ) -> (Option<S>, Vec<(Id, M)>) {
-    let (mut saved, mut sends) = (None, Vec::new());
+    let mut saved = None;
+    let mut sends = Vec::new();
     for output in outputs {
         match output {
             Output::Save(durable) => saved = Some(durable),

@@ -138,7 +138,8 @@ impl<W: Coarse> Space for Worlds<W> {
         if set.is_some_and(|set| visit.left[set] == 0) {
             return Ok(Next::Skipped);
         }
-        let (mut world, mut left) = (self.world(visit).into_owned(), visit.left.clone());
+        let mut world = self.world(visit).into_owned();
+        let mut left = visit.left.clone();
         set.iter().for_each(|set| left[*set] -= 1);
         let path = visit.path.iter().chain(visit.world.is_none().then_some(action)).cloned().collect();
         *findings = world.apply(action);
@@ -178,7 +179,10 @@ pub(crate) fn explore<W: Coarse + Send + Sync>(
     recovering: Vec<usize>,
     witnesses: &[&'static str],
 ) -> Found {
-    let (name, description, seats, witnesses) = ("", "", Vec::new(), witnesses.to_vec());
+    let name = "";
+    let description = "";
+    let seats = Vec::new();
+    let witnesses = witnesses.to_vec();
     CoarseScope::<W> { name, description, default: true, seats, script, moves, recovering, witnesses }.model().found()
 }
 
@@ -202,7 +206,8 @@ impl<W: Coarse> CoarseScope<W> {
         let set = |(steps, actions): &(u8, Vec<W::Action>)| format!("{steps} of {}", actions.len());
         let moves: Vec<String> = self.moves.iter().map(set).collect();
         let recovery = if self.recovering.is_empty() { "" } else { ", recovery checked" };
-        let (hosts, moves) = (self.seats.len(), moves.join(" and "));
+        let hosts = self.seats.len();
+        let moves = moves.join(" and ");
         let script = if self.script.is_empty() { "" } else { "a scripted beginning, then " };
         let counted = (!moves.is_empty()).then(|| format!("up to {moves} {} in every order", W::STEPS));
         let steps: Vec<String> = W::free_bounds(&self.script).into_iter().chain(counted).collect();
@@ -226,8 +231,8 @@ impl<W: Coarse> CoarseScope<W> {
     }
 
     fn model_with(&self, share: fn(W) -> Option<Shared>) -> SpaceModel {
-        let (mut world, mut worlds) =
-            (W::new(&self.seats), Worlds { scope: self.clone(), share, of_script: Findings::default() });
+        let mut world = W::new(&self.seats);
+        let mut worlds = Worlds { scope: self.clone(), share, of_script: Findings::default() };
         for action in &self.script {
             if worlds.has_begun() {
                 caught(|| world.apply(action))

@@ -49,7 +49,8 @@ pub(super) fn reasons<M: Specified>(
     steps: &[StepRecord<ParticipantOf<M>>],
     index: usize,
 ) -> Vec<(Rule, String)> {
-    let (referee, step) = (system.universe().ghost(), &steps[index]);
+    let referee = system.universe().ghost();
+    let step = &steps[index];
     let mut reasons = referee.reasons(system.view(&states[index]).record(), step);
     for (rule, why) in &mut reasons {
         match rule {
@@ -121,7 +122,8 @@ fn operations<M: Specified>(system: &SystemOf<M>, states: &[State]) -> String {
             (Some(answered), Some(told)) => format!("answered {}: {}", step(answered), told.in_words()),
             _ => "not answered".into(),
         };
-        let (client, wanted) = (usize::from(client), want(&item.want));
+        let client = usize::from(client);
+        let wanted = want(&item.want);
         text += &format!("\n- client {client}: {wanted}, reached a node {}, {answered}", step(reached));
     }
     text

@@ -303,7 +303,8 @@ impl World {
     /// A node that has served a local read goes on with them, and never shows an older state.
     fn read_locally(&mut self, at: usize) {
         let Some(shown) = self.nodes[at].shown else { return };
-        let (node, query) = (&self.nodes[at], Query::Get("k".into()));
+        let node = &self.nodes[at];
+        let query = Query::Get("k".into());
         self.answer = node.retained.answer(&node.state, &query);
         if self.answer.is_some() {
             self.found.seen.insert(RETAINED_READ);
@@ -353,7 +354,8 @@ impl Coarse for World {
             node.grant = Grant::at_start(&node.stored, node.room());
             node
         };
-        let (nodes, (network, found)) = ((0..NODES).map(node).collect(), Default::default());
+        let nodes = (0..NODES).map(node).collect();
+        let (network, found) = Default::default();
         World { replica, nodes, network, answer: None, found }
     }
 
@@ -397,7 +399,8 @@ impl Coarse for World {
 
     /// The faults end, and nobody frees any space. The values that wait go on waiting.
     fn judge_recovery(&self, _: &[usize]) -> Findings {
-        let (mut world, mut found) = (self.clone(), Findings::default());
+        let mut world = self.clone();
+        let mut found = Findings::default();
         world.run(&members("012"));
         let has_space = world.nodes.iter().filter(|node| node.free > RESERVE).count() > NODES / 2;
         found.require(DELETE_IS_ANSWERED, world.recovers(has_space), || {

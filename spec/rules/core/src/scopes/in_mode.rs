@@ -53,7 +53,8 @@ impl<M: Specified> ScopeOf<M> {
     /// This scope with all replicas in `mode`.
     #[doc(hidden)]
     pub fn in_mode(self, mode: Mode) -> ScopeInMode<M> {
-        let (modes, level) = (vec![mode; self.replicas], AuditOf::<M>::highest_level());
+        let modes = vec![mode; self.replicas];
+        let level = AuditOf::<M>::highest_level();
         ScopeInMode { scope: self, modes, level, measured: Vec::new(), recovers: false, machine_witnesses: Vec::new() }
     }
 

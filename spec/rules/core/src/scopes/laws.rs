@@ -121,7 +121,8 @@ fn put_together<M: StateMachine>(items: &Items<M>) -> M {
 
 /// Two machines are equal exactly if their items are.
 fn unequal<M: StateMachine>(one: &M, other: &M) -> Option<String> {
-    let (equal, same) = (one == other, items_of(one) == items_of(other));
+    let equal = one == other;
+    let same = items_of(one) == items_of(other);
     (equal != same).then(|| {
         let (says, are) = if equal { ("equal", "not") } else { ("different", "equal") };
         format!("`==` calls two states {says} whose items are {are}: {one:?} and {other:?}")
@@ -155,7 +156,8 @@ fn misstated<M: Checkable>(machine: &M) -> Option<String> {
         return Some(format!("two equal states have different hashes: {machine:?}"));
     }
     M::queries().iter().find_map(|query| {
-        let (answer, again) = (machine.query(query), whole.query(query));
+        let answer = machine.query(query);
+        let again = whole.query(query);
         let differs = || format!("the same state answers `{query:?}` with {answer:?} and with {again:?}");
         (answer != again)
             .then(differs)

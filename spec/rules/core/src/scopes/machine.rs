@@ -94,7 +94,8 @@ pub fn carry_out(machine: &mut Kv, store: &mut Store, command: &Command) -> Opti
 
 fn replies_otherwise(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
     fields::note("Command", || command);
-    let (reply, wanted) = (Ret::Reply(machine.apply(command)), store.invoke(&Op::Command(command.clone())));
+    let reply = Ret::Reply(machine.apply(command));
+    let wanted = store.invoke(&Op::Command(command.clone()));
     let [reply, wanted] = (reply != wanted).then(|| contrast([&reply, &wanted], Ret::in_words))?;
     Some(format!("the machine replies `{reply}` instead of `{wanted}`"))
 }
@@ -102,7 +103,8 @@ fn replies_otherwise(machine: &mut Kv, store: &mut Store, command: &Command) -> 
 fn answers_otherwise(machine: &Kv, store: &mut Store) -> Option<String> {
     queries().into_iter().find_map(|query| {
         fields::note("Query", || &query);
-        let (answer, wanted) = (Ret::Answer(machine.query(&query)), store.invoke(&Op::Query(query.clone())));
+        let answer = Ret::Answer(machine.query(&query));
+        let wanted = store.invoke(&Op::Query(query.clone()));
         let [answer, wanted] = (answer != wanted).then(|| contrast([&answer, &wanted], Ret::in_words))?;
         Some(format!("the machine answers a read of {} with `{answer}` instead of `{wanted}`", display::query(&query)))
     })
@@ -142,7 +144,8 @@ fn item_in_words(key: &StoreKey, item: Option<&Versioned>) -> String {
 /// Checks that the changes which the machine reports from `before` to `after` are exactly the items
 /// that differ, and describes any mismatch.
 fn changes_otherwise(before: &Kv, after: &Kv) -> Option<String> {
-    let (old, new): (VecMap<_, _>, VecMap<_, _>) = (before.items(None).collect(), after.items(None).collect());
+    let old: VecMap<_, _> = before.items(None).collect();
+    let new: VecMap<_, _> = after.items(None).collect();
     let places: VecSet<&StoreKey> = old.keys().chain(new.keys()).collect();
     let differ = places.into_iter().filter(|place| old.get(place) != new.get(place));
     let wanted: Vec<_> = differ.map(|place| (place.clone(), new.get(place).cloned())).collect();

@@ -248,7 +248,8 @@ impl<M: Specified> ScopeOf<M> {
         let crashes = self.restarts.filter(|_| !self.restarting.is_empty()).unwrap_or(0);
         let fewer_crashes = format!("fewer restarts (--crashes {})", crashes / 2);
         // Without clients, one value must be left to decide.
-        let (values, values_min) = (self.values(), usize::from(scripts == 0));
+        let values = self.values();
+        let values_min = usize::from(scripts == 0);
         let fewer_values = format!("fewer values (--values {})", values / 2);
         let all = [
             (restarts, "a fixed number of restarts, not any (--crashes 1)"),
@@ -312,7 +313,8 @@ impl<M: Specified> ScopeOf<M> {
         }
         bounds.push(if scripts > 0 { plural(scripts, "client") } else { "no clients".into() });
         let Options { window, snapshot_every, pre_vote, .. } = self.options;
-        let (values, timers) = (self.values(), self.timers.names());
+        let values = self.values();
+        let timers = self.timers.names();
         bounds.extend((values > 0).then(|| plural(values, "value")));
         bounds.extend((window != 1).then(|| format!("window {window}")));
         bounds.extend(

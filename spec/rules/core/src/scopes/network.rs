@@ -59,7 +59,8 @@ pub(super) fn may_remove<M: Specified>(
     message: &MsgOf<M>,
     by_kind: bool,
 ) -> bool {
-    let (promised, decided) = (state.durable.promised, state.durable.decided);
+    let promised = state.durable.promised;
+    let decided = state.durable.decided;
     match *message {
         // A follower may heed the vote of a leader later, once it follows and has voted itself.
         Message::Accepted { ballot, slot } if ballot.node != node.into() => {
@@ -137,7 +138,8 @@ impl Losses {
                 |src, dst, _| usize::from(src).min(usize::from(dst)) == 0 && usize::from(src).max(usize::from(dst)) == 2
             }
             Losses::FirstApart => |src, dst, _| {
-                let (low, high) = (usize::from(src).min(usize::from(dst)), usize::from(src).max(usize::from(dst)));
+                let low = usize::from(src).min(usize::from(dst));
+                let high = usize::from(src).max(usize::from(dst));
                 low == 0 && (1..3).contains(&high)
             },
         }

@@ -27,7 +27,8 @@ impl<M: Specified> ScopeOf<M> {
             Some(TimerNames(names)) => names.iter().any(|other| other == name),
             None => name == "election",
         };
-        let (slots, window) = (bounds.slots.unwrap_or(2), bounds.window.unwrap_or(1));
+        let slots = bounds.slots.unwrap_or(2);
+        let window = bounds.window.unwrap_or(1);
         if slots == 0 || window == 0 {
             return Err("`slots` and `window` must be at least 1".into());
         }

@@ -244,7 +244,8 @@ impl<M: Specified> Referee<M> {
                 let stored = all.get(usize::from(*voter)).and_then(|local| local.stored.as_ref());
                 stored.is_some_and(|stored| stored.decided >= ruling)
             };
-            let (voters, count) = (latest.voters().filter(has_all).count(), latest.voters().count());
+            let voters = latest.voters().filter(has_all).count();
+            let count = latest.voters().count();
             let node = local.node;
             let has_left = state.has_left(node.into());
             if has_left && (latest.members.contains_key(&Id::from(node)) || node >= settings.next_number) {

@@ -85,7 +85,9 @@ struct Typed<S: Space> {
 
 impl<S: Space> Typed<S> {
     fn erase(space: &Arc<S>, before: Option<&Arc<S::State>>, state: S::State) -> Arc<dyn AnyState> {
-        let (space, state, actions) = (space.clone(), Arc::new(state), OnceLock::new());
+        let space = space.clone();
+        let state = Arc::new(state);
+        let actions = OnceLock::new();
         Arc::new(Typed { space, before: before.unwrap_or(&state).clone(), state, actions })
     }
 
@@ -256,9 +258,11 @@ impl SpaceModel {
             let is_full = options.memory_mib.is_some_and(|mib| resident_bytes() >> 20 >= mib);
             deadline.filter(|end| now() >= *end).map(|_| OUT_OF_TIME).or(is_full.then_some(OUT_OF_MEMORY))
         };
-        let (mut limit, (done, ended)) = (reached(), channel());
+        let mut limit = reached();
+        let (done, ended) = channel();
         let stop = Arc::new(AtomicBool::new(limit.is_some()));
-        let (options, is_at_limit) = (options.clone(), stop.clone());
+        let options = options.clone();
+        let is_at_limit = stop.clone();
         let model = SpaceModel { options, tally: Arc::default(), is_at_limit, ..self.clone() };
         let checker = model.checker().threads(threads).spawn_bfs();
         std::thread::spawn(move || drop(done.send(checker.join())));
@@ -325,7 +329,8 @@ impl SpaceModel {
     }
 
     fn judge<T>(&self, run: impl FnOnce(&mut Findings) -> Check<T>) -> (Option<T>, Discovered) {
-        let (mut findings, first) = (Findings::default(), self.properties[0]);
+        let mut findings = Findings::default();
+        let first = self.properties[0];
         let result = match catch_unwind(AssertUnwindSafe(|| run(&mut findings))) {
             Ok(result) => result.map_err(|why| (first, why)),
             Err(said) => Err((NO_PANIC, format!("it panics: {}", panic_text(&*said)))),
@@ -399,7 +404,8 @@ impl Model for SpaceModel {
         }
         let (next, discovered) = self.judge(|findings| inner.take(number, findings));
         if !matches!(next, Some(Next::Skipped)) {
-            let ((fingerprint, budget), mut tally) = (&state.key, self.tally());
+            let (fingerprint, budget) = &state.key;
+            let mut tally = self.tally();
             match tally.budgets.get_mut(fingerprint).filter(|_| self.options.reductions) {
                 Some(all) => all.iter_mut().for_each(|(of, steps)| *steps += usize::from(of == budget)),
                 None => tally.steps += 1,
@@ -410,7 +416,8 @@ impl Model for SpaceModel {
     }
 
     fn within_boundary(&self, state: &State) -> bool {
-        let ((fingerprint, budget), mut tally) = (&state.key, self.tally());
+        let (fingerprint, budget) = &state.key;
+        let mut tally = self.tally();
         tally.is_cut |= !state.by_step.is_empty() && !self.is_shown;
         if budget.is_empty() || !state.by_step.is_empty() {
             return true;

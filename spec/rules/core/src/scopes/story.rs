@@ -110,7 +110,8 @@ impl<S: Words> Told<'_, S> {
                 (format!("{actor}: its {label} timer runs out"), StepKind::Timeout { node: actor.clone(), label })
             }
             Input::Deliver { src, msg } => {
-                let (src, label) = (who(usize::from(*src)), display::message::<S>(msg));
+                let src = who(usize::from(*src));
+                let label = display::message::<S>(msg);
                 let what = format!("{actor} receives {label} from {src}");
                 (what, StepKind::Deliver { src, dst: actor.clone(), label })
             }

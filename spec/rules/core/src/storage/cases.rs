@@ -233,7 +233,8 @@ fn explore() -> Found {
 }
 
 fn follow(scope: &Scope, script: Script) -> Check {
-    let (mut codec, mut wants) = (Codec::default(), false);
+    let mut codec = Codec::default();
+    let mut wants = false;
     let State { mut node, mut files, .. } = scope.begin(&mut codec)?;
     for (number, (step, choices, expected)) in script.iter().enumerate() {
         let mut run = Run::new(files, Choices::of(choices), &mut codec);
@@ -248,7 +249,8 @@ fn follow(scope: &Scope, script: Script) -> Check {
             told.push(format!("WantsApplied({wants})"));
         }
         if told.join(" ") != *expected {
-            let (step, told) = (super::words::step(*step, &[]), told.join(" "));
+            let step = super::words::step(*step, &[]);
+            let told = told.join(" ");
             return Err(format!("in step {number} {step}, and storage does `{told}` instead of `{expected}`"));
         }
         files = run.files;
@@ -259,7 +261,8 @@ fn follow(scope: &Scope, script: Script) -> Check {
 /// Sectors 0 and 1 have record 0, sector 2 has record 1, and sectors 3 and 4 have record 2.
 fn altered_files() -> Check {
     let scope = Scope { script: &[Commit(Votes(1)), Commit(Promise), Commit(Votes(1))], sectors: (12, 12), ..PLAIN };
-    let (mut codec, blank) = (Codec::default(), Scope { script: &[], ..scope }.begin(&mut Codec::default())?.files);
+    let mut codec = Codec::default();
+    let blank = Scope { script: &[], ..scope }.begin(&mut Codec::default())?.files;
     let sound = scope.begin(&mut codec)?.files;
     let hex = |at: usize| sound.journal[at].cached.map(|byte| format!("{byte:02x}")).concat();
     let released = [
@@ -405,7 +408,8 @@ fn sound_value() -> Value {
 type Change = fn(&mut Durable<Kv>);
 
 fn compared_values() -> Check {
-    let (saved, file) = (sound_value(), Configurations::new(Configuration::of_voters(3)));
+    let saved = sound_value();
+    let file = Configurations::new(Configuration::of_voters(3));
     let changes: [(Change, bool); 6] = [
         (|_| (), true),
         (|value| value.incarnation += 1, false),

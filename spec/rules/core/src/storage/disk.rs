@@ -65,7 +65,8 @@ pub(super) struct Files {
 impl Files {
     /// A new store: its journal has only zeros.
     pub(super) fn new(start: Start, format: Format) -> Files {
-        let (journal, database) = (vec![Sector::default(); start.sectors], Database { value: None, start, format });
+        let journal = vec![Sector::default(); start.sectors];
+        let database = Database { value: None, start, format };
         Files { journal, database, unsettled: None, checkpoint: None, needed: format, room: Room::Ample, faults: 0 }
     }
 
@@ -259,7 +260,8 @@ impl Disk<Kv> for Run<'_> {
         if value.log.len() > self.log_max {
             return Err(Fault::Full("the log is too long".into()));
         }
-        let (before, format) = (self.start(), self.files.needed);
+        let before = self.start();
+        let format = self.files.needed;
         let start = Start::after(before.base + 1, if format == Format::Linear { before.sectors } else { sectors });
         let result = self.attempt(Action::Commit(value.snapshot.applied, value.first()));
         self.end_transaction(result, Database { value: Some(value.clone()), start, format })

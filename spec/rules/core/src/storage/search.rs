@@ -68,7 +68,9 @@ struct Disks(Scope, Vec<&'static str>, Mutex<Codec>);
 
 impl Scope {
     pub(super) fn limits(&self) -> Limits {
-        let (ring, ring_max, entry) = (self.sectors.0 * SECTOR, self.sectors.1 * SECTOR, entry_bytes::<Kv>(&chosen(0)));
+        let ring = self.sectors.0 * SECTOR;
+        let ring_max = self.sectors.1 * SECTOR;
+        let entry = entry_bytes::<Kv>(&chosen(0));
         Limits {
             sector: SECTOR,
             linear: ring,
@@ -128,11 +130,13 @@ impl Space for Disks {
     type Action = Outcome;
 
     fn actions(&self, state: &State) -> Vec<Outcome> {
-        let (mut all, mut codec) = (Vec::new(), self.2.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut all = Vec::new();
+        let mut codec = self.2.lock().unwrap_or_else(PoisonError::into_inner);
         for step in self.0.steps(state) {
             let mut outcomes = Some(Choices::default());
             while let Some(choices) = outcomes {
-                let (mut node, mut run) = (state.node.clone(), Run::new(state.files.clone(), choices, &mut codec));
+                let mut node = state.node.clone();
+                let mut run = Run::new(state.files.clone(), choices, &mut codec);
                 run.moments = (state.crashes > 0).then(Vec::new);
                 let result = take(&mut node, step, &mut run);
                 let Run { files, choices, actions, moments, .. } = run;

@@ -67,7 +67,8 @@ impl Node {
 
     /// Takes a step, and returns whether recovery has refused the store in it.
     pub(super) fn take(&mut self, step: Step, disk: &mut Run<'_>) -> Result<bool, String> {
-        let (before, mut result) = (disk.files.faults, Ok(()));
+        let before = disk.files.faults;
+        let mut result = Ok(());
         match (step, &mut self.process) {
             (Step::Commit(save), Some(_)) => result = self.commit(save, disk)?,
             (Step::Offer, Some((storage, value))) => {
@@ -131,7 +132,8 @@ impl Node {
 
     fn commit(&mut self, save: Save, disk: &mut Run<'_>) -> Result<Result<(), Fault>, String> {
         let (mut storage, before) = self.process.take().expect("it runs");
-        let (mut value, faults) = (save.after(&before), disk.files.faults);
+        let mut value = save.after(&before);
+        let faults = disk.files.faults;
         let result = storage.commit(disk, &value);
         let has_fault = disk.files.faults < faults;
         self.allowed.push(value.clone());
@@ -176,7 +178,8 @@ impl Node {
 /// Whether a damaged sector belongs to a record that the database lacks, or directly follows the
 /// last of them. It goes by the headers as they were before the damage.
 fn has_needed_damage(files: &Files) -> bool {
-    let (start, mut end) = (files.database.start, 0);
+    let start = files.database.start;
+    let mut end = 0;
     let sector = |offset: usize| &files.journal[(start.sector + offset) % start.sectors];
     if files.journal.len() < start.sectors {
         return false;

@@ -140,7 +140,8 @@ impl Replicas {
     /// Asks the first of `group`, which tries to lead. Returns the revision and the lease of the
     /// answer.
     fn ask(&mut self, replica: &Replica<Mvcc>, group: &[usize], request: mvcc::Request) -> Option<(Revision, LeaseId)> {
-        let (first, mut answer) = (*group.first()?, None);
+        let first = *group.first()?;
+        let mut answer = None;
         let request = Request::Write { session: None, act: Act::Apply(Call::new(Caller::Anonymous, request).into()) };
         let message = Message::Request { number: 0, timeout_ms: 1, request };
         let timers = [Timer::Election, Timer::Resend, Timer::Resend].into_iter().cycle().take(12).map(Input::Timeout);
@@ -267,7 +268,8 @@ impl World {
 
     /// The new store of node 0, whose file has so many nodes, and the ID of its old cluster.
     fn recovered(&self, file: usize, stored: Durable<Mvcc>, clock: i64) -> (Durable<Mvcc>, Option<u64>) {
-        let (replica, stored) = (replica(file), Arc::new(stored));
+        let replica = replica(file);
+        let stored = Arc::new(stored);
         let cluster = replica.with_votes(0.into(), stored.clone()).settings.map(|settings| settings.cluster_id);
         (Mvcc::recover((&replica, 0), stored, (self.clock as u64, &[]), RevisionJump::default(), clock), cluster)
     }
@@ -360,7 +362,8 @@ impl Coarse for World {
         (0..3)
             .for_each(|node| old.start(&replica(3), node, Durable::of_founder_at(7 << node << 40, mvcc::NEWEST_LEVEL)));
         let identities = (0..3).map(|node| (node, Identity::start(node.into(), record(node), None))).collect();
-        let (survivor, replaced) = ((record(0), false), Vec::new());
+        let survivor = (record(0), false);
+        let replaced = Vec::new();
         World {
             old,
             identities,
@@ -399,7 +402,8 @@ impl Coarse for World {
             StartOld(node) => self.start_old(node, &mut found),
         }
         for node in 0..3 {
-            let (is_replaced, takes_part) = (self.replaced.contains(&node), self.takes_part(node));
+            let is_replaced = self.replaced.contains(&node);
+            let takes_part = self.takes_part(node);
             let is_stopped = !(self.identities.contains_key(&node) || node == 0 && self.survivor.1);
             found.seen.extend((node > 0 && !takes_part).then_some(OLD_FENCED));
             found.require(OLD_CLUSTER_ENDS, is_replaced != takes_part || is_stopped, || match is_replaced {

@@ -109,7 +109,8 @@ impl World {
         let group = Vec::from_iter(group.bytes().map(|digit| usize::from(digit - b'0')));
         cluster::exchange((group[0], input), |network, at, input| {
             let Some(node) = self.nodes.get_mut(at).filter(|_| group.contains(&at)) else { return };
-            let (mut replica, is_tick) = (replica(3), input == Input::Timeout(Timer::Resend));
+            let mut replica = replica(3);
+            let is_tick = input == Input::Timeout(Timer::Resend);
             let saves_decisions = is_tick && node.unsaved.tick(replica.mode(), &node.stored, &node.state.durable);
             replica.measure(Measurements { saves_decisions, ..measured });
             let is_part = matches!(input, Input::Deliver { msg: Message::Part { .. }, .. });
@@ -163,7 +164,8 @@ impl Coarse for World {
     }
 
     fn apply(&mut self, step: &Step) -> Findings {
-        let (mut found, mut measured) = (Findings::default(), Measurements::default());
+        let mut found = Findings::default();
+        let mut measured = Measurements::default();
         let (group, input) = match *step {
             Elect(group) => (group, Input::Timeout(Timer::Election)),
             Tick(group) => (group, Input::Timeout(Timer::Resend)),
@@ -197,7 +199,8 @@ impl Coarse for World {
     }
 
     fn judge_recovery(&self, _: &[usize]) -> Findings {
-        let (mut found, served) = (Findings::default(), self.nodes[0].served());
+        let mut found = Findings::default();
+        let served = self.nodes[0].served();
         let Node { state, stored, .. } = &self.nodes[0];
         let lost = self.lost(if self.has_fetched { &self.at_ticks[0] } else { &served });
         found.require(KEEPS_SERVED, lost.is_none(), || format!("{}, after a kill", lost.unwrap_or_default()));

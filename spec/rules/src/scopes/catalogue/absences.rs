@@ -131,7 +131,8 @@ fn outbidding() -> Vec<Scope> {
 /// ballots, and helps to choose a write. Node 1 then gets a third promise from node 3, which lacks
 /// that write, and learns of both changes from it.
 fn promise_of_a_lost_disk(name: &'static str, description: &'static str, options: Options) -> Scope {
-    let (client, all) = (5, [0, 1, 2, 3, 4]);
+    let client = 5;
+    let all = [0, 1, 2, 3, 4];
     let mut demoted = vec![elect_without(1, &[0, 3, 4]); 3];
     demoted.extend([Play::ReplaceDisk(2, 1 << 4), Play::AdmitWithout(client, vec![1, 2])]);
     let promoted = [vec![Play::FireWithout(0, Timer::Resend, vec![1])], promoting(client, &[1])].concat();

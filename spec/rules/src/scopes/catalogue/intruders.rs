@@ -16,7 +16,8 @@ const INTRUDER: usize = 5;
 /// its operations are validated when they are applied. Many other scopes send it from clients.
 fn lies() -> Vec<(Id, Msg)> {
     let high = Ballot { round: 9, node: INTRUDER.into() };
-    let (first, second) = (Ballot { round: 1, node: 0.into() }, Ballot { round: 2, node: 1.into() });
+    let first = Ballot { round: 1, node: 0.into() };
+    let second = Ballot { round: 2, node: 1.into() };
     let lie = match for_leader(0, &[9]).1 {
         Message::Forward { operations, .. } => Entry::Batch(operations),
         _ => Entry::Noop,

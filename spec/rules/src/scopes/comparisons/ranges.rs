@@ -88,7 +88,8 @@ impl Cluster<'_> {
 
     /// A write, a snapshot, and its comparison.
     fn round(&mut self) {
-        let (slot, late) = (self.nodes[0].state.durable.decided, self.compared.clone());
+        let slot = self.nodes[0].state.durable.decided;
+        let late = self.compared.clone();
         let msg = Message::Forward { operations: [operation(slot, write(slot, [("w", 1)]))].into(), relayed: true };
         self.settle(0, Input::Deliver { src: 1.into(), msg });
         self.fire(Timer::Flush);
@@ -123,7 +124,8 @@ fn run(
     faulty: &[usize],
 ) -> Result<(), Broken> {
     tally.situation();
-    let (file, options) = (configuration(&[0, 1, 2], learners), Options { pre_vote: false, ..Options::default() });
+    let file = configuration(&[0, 1, 2], learners);
+    let options = Options { pre_vote: false, ..Options::default() };
     let settings = Settings { snapshot_every: 1, ..Settings::of_file(&file, &options) };
     let replica = current_replica(file, options);
     let length = |key| if ranges > 1 && matches!(key, "b" | "d") { LONG } else { 1 };

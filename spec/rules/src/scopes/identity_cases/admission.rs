@@ -112,7 +112,8 @@ fn pins(tables: &Tables<'_>) {
 
     let t = tables.ask("the pin after a registration", |c| pin(&c.observed()).map(|p| (p.holder, p.floor, p.lost)));
     let t = t.given(|c| _ = c.registers(1, PEER));
-    let (registered, replaced) = (Registered(PEER, SINCE), Some((Registered(PEER, SINCE), SINCE, None)));
+    let registered = Registered(PEER, SINCE);
+    let replaced = Some((Registered(PEER, SINCE), SINCE, None));
     t.case("there is no pin", |c| c.record.pins.clear(), Some((registered, 0, None)));
     t.case("the store was met", |c| c.pin().lost = Some(Met(OTHER)), Some((registered, 0, None)));
     t.case("it was registered before", |c| c.pin().holder = Registered(PEER, 5), Some((Registered(PEER, 5), 0, None)));

@@ -36,9 +36,12 @@ pub(super) fn cases(tables: &Tables<'_>) {
 
 fn cluster(tables: &Tables<'_>, all: &[Member]) {
     let those = |kinds: &[Member]| Vec::from_iter((0..all.len()).filter(|node| kinds.contains(&all[*node])));
-    let (voters, learners) = (those(&[Voter, Unmet]), those(&[Learner, Returning, Unstarted]));
-    let (have_run, returning) = (those(&[Voter, Learner, Returning]), those(&[Returning]));
-    let (mut case, members) = (Case::healthy(), configuration(&voters, &learners));
+    let voters = those(&[Voter, Unmet]);
+    let learners = those(&[Learner, Returning, Unstarted]);
+    let have_run = those(&[Voter, Learner, Returning]);
+    let returning = those(&[Returning]);
+    let mut case = Case::healthy();
+    let members = configuration(&voters, &learners);
     let settings = case.settings();
     settings.configurations = Configurations::new(members.clone());
     (settings.level, settings.next_number) = (3, all.len());
@@ -49,7 +52,9 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
     }
     case.record.pins.clear();
     case.record = case.observed();
-    let (identity, view, repairs) = (case.identity(), &case.view, voters.len() + returning.len() >= 3);
+    let identity = case.identity();
+    let view = &case.view;
+    let repairs = voters.len() + returning.len() >= 3;
     tables.expect(&all, "whether node 0 may ask for a repair", case.record.is_repairable, repairs);
     for file in [all.len(), 6] {
         let knows_half = 2 * have_run.len() >= file;
@@ -61,7 +66,10 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
     let replica = current_replica::<Audit>(members.clone(), Options::default());
     let state = started(&replica, 0, Executor::default());
     for peer in 1..all.len() {
-        let (id, store, at, has_run) = (Id::from(peer), OWN + peer as u128, (all, peer), have_run.contains(&peer));
+        let id = Id::from(peer);
+        let store = OWN + peer as u128;
+        let at = (all, peer);
+        let has_run = have_run.contains(&peer);
         let pin = has_run.then(|| Pin::new(Holder::Registered(store, SINCE)));
         tables.expect(&at, "the peer's pin", case.record.pins.get(&id), pin.as_ref());
         tables.expect(&at, "whether they are a pair", is_pair(&replica, &state, 0.into(), id), voters == [0, peer]);
@@ -80,7 +88,8 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
         };
         tables.expect(&at, "the answer to an empty disk", identity.vacancy(&peer.to_string(), Some(id), view), vacancy);
 
-        let (mut old, own) = (identity.clone(), Predecessor { cluster: Some(7), survivor: id, store });
+        let mut old = identity.clone();
+        let own = Predecessor { cluster: Some(7), survivor: id, store };
         old.heed_successor((id, &peer.to_string()), &Predecessors::default().after(own), view);
         tables.expect(&at, "whether a successor at the peer's address fences", old.is_excluded(), has_run);
 

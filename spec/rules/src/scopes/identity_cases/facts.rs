@@ -35,7 +35,8 @@ fn inputs(tables: &Tables<'_>) {
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), [Excluded; 2]);
 
     let t = tables.ask("whether it takes election, resend and deadline timers, a prepare and a heartbeat", |c| {
-        let (part, ballot) = (c.identity().participation(&c.view), Ballot::default());
+        let part = c.identity().participation(&c.view);
+        let ballot = Ballot::default();
         let timers = [Timer::Election, Timer::Resend, Timer::Deadline(1)];
         let messages: [Msg; 2] = [Message::Prepare { ballot }, Message::Heartbeat { ballot, decided: 0, round: 0 }];
         let takes_timers = timers.map(|timer| part.takes_timer(&timer, c.view.applied));

@@ -50,7 +50,8 @@ fn copy() -> Option<Fence> {
 
 fn other_stores(tables: &Tables<'_>) {
     let t = tables.ask("the fence after a peer has named another store", |c| c.met().fence);
-    let (t, met) = (t.given(|c| c.says(Met(OTHER))), other_store(Some(Met(OTHER))));
+    let t = t.given(|c| c.says(Met(OTHER)));
+    let met = other_store(Some(Met(OTHER)));
     let blank = t.given(|c| _ = c.blank());
     blank.is("a blank store", met);
     blank.case("it awaits admission", |c| c.record.origin = Awaiting, met);
@@ -59,7 +60,8 @@ fn other_stores(tables: &Tables<'_>) {
     blank.case("the peer is fenced", |c| c.told.is_excluded = true, None);
 
     t.is("a member of the same cluster has only met that store", None);
-    let (member, later) = (t.given(|c| c.says(Registered(OTHER, 9))), other_store(Some(Registered(OTHER, 9))));
+    let member = t.given(|c| c.says(Registered(OTHER, 9)));
+    let later = other_store(Some(Registered(OTHER, 9)));
     member.is("its log has that store", later);
     let copied = member.given(|c| (c.pin().runs, c.told.runs) = (runs([1, 2]), runs([1, 3])));
     copied.is("it is a copy, and the node has met the original", None);
@@ -156,12 +158,14 @@ fn stray_calls(tables: &Tables<'_>) {
 
 fn pauses(tables: &Tables<'_>) {
     let t = tables.ask("the fence after a period without a call; the fence and the origin after a move", |c| {
-        let (mut waited, mut moved) = (c.identity(), c.identity());
+        let mut waited = c.identity();
+        let mut moved = c.identity();
         waited.end_listening_period(&c.view);
         moved.moved(&c.view);
         (waited.record().fence, moved.record().fence, moved.record().origin)
     });
-    let (t, stays) = (t.given(|c| c.record.fence = second_cluster()), |fence| (fence, fence, Implicit));
+    let t = t.given(|c| c.record.fence = second_cluster());
+    let stays = |fence| (fence, fence, Implicit);
     t.is("a release has fenced a cluster of three", stays(second_cluster()));
     t.case("a cluster of three serves", |c| c.record.fence = None, stays(None));
     let alone = t.given(|c| (c.settings().next_number, c.view.file) = (1, 1));
@@ -215,7 +219,8 @@ fn vacancies(tables: &Tables<'_>) {
     t.case("node 2 was removed", |c| _ = c.members(&[0, 1], &[]), with(Vacancy::Unknown));
     t.case("node 0 is fenced", |c| c.record.fence = other_store(None), [const { Vacancy::Unknown }; 3]);
 
-    let (open, taken) = (|node: usize| Vacancy::Open(node.into(), 7), |node: usize| Vacancy::Taken(node.into()));
+    let open = |node: usize| Vacancy::Open(node.into(), 7);
+    let taken = |node: usize| Vacancy::Taken(node.into());
     let first = || unmet(0, 7, &[0, 1]);
     let t = tables.ask("what a new node makes of all answers", |c| Vacancy::of_all(&c.vacancies));
     for (name, answers, result) in [
@@ -312,7 +317,8 @@ fn operator(tables: &Tables<'_>) {
             (record.init(force), record.fence, record.origin)
         })
     });
-    let (done, refused) = ((true, None, Explicit), |fence| (false, fence, Implicit));
+    let done = (true, None, Explicit);
+    let refused = |fence| (false, fence, Implicit);
     t.case("a store awaits it", |c| c.record.origin = Awaiting, [done; 2]);
     t.case("a store has joined a cluster", |c| c.record.origin = Existing, [(true, None, Existing); 2]);
     t.case("another cluster has fenced it", |c| c.record.fence = second_cluster(), [refused(second_cluster()), done]);

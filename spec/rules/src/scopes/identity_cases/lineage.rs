@@ -35,7 +35,8 @@ pub(super) fn cases(tables: &Tables<'_>) {
         let unproven = descends_from(&one.name, false, one.token);
         tables.expect(one, "whether it descends without predecessors", unproven, one.snapshot.is_some());
         for other in &all {
-            let (pair, is_related) = (&(one, other), one.token == other.token);
+            let pair = &(one, other);
+            let is_related = one.token == other.token;
             tables.expect(pair, "whether they are related", are_related(&one.name, &other.name), is_related);
             let differ = is_related && one.snapshot.zip(other.snapshot).is_some_and(|(one, other)| one != other);
             tables.expect(

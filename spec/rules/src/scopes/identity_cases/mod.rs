@@ -212,7 +212,8 @@ impl Tables<'_> {
         self.tally.situation();
         self.tally.step(1);
         if is != should {
-            let (why, line) = (format!("{question}: {is:?}, but it should be {should:?}"), Location::caller());
+            let why = format!("{question}: {is:?}, but it should be {should:?}");
+            let line = Location::caller();
             self.broken.get_or_init(|| (vec![format!("{situation:?} ({line})")], why));
         }
     }

@@ -65,7 +65,8 @@ fn asking(tables: &Tables<'_>) {
 
 fn agreeing(tables: &Tables<'_>) {
     let t = tables.ask("the next step of a repair", |c| {
-        let (is_at_its_address, original_answers) = (c.contact.is_at_its_address, c.contact.rival_answers);
+        let is_at_its_address = c.contact.is_at_its_address;
+        let original_answers = c.contact.rival_answers;
         let request = Request { peer: c.greeting(), is_at_its_address, original_answers, dialed_at: SINCE };
         c.identity().repair::<Tagged>(&request, &c.view).map(|act| match act {
             Act::Register { registration: new, .. } if new.store == registration(NEXT).store => "register",

@@ -39,7 +39,8 @@ fn losses(tables: &Tables<'_>) {
 fn successors(tables: &Tables<'_>) {
     let t = tables.ask("the holder and the floor after a call", |c| pin(&c.met()).map(|pin| (pin.holder, pin.floor)));
     t.case("the pinned store says that it is registered", |c| c.told.registered = 25, Some((Met(PEER), 0)));
-    let (ahead, kept) = (t.given(|c| (c.peer.store, c.told.registered) = (OTHER, 25)), Some((Met(PEER), 0)));
+    let ahead = t.given(|c| (c.peer.store, c.told.registered) = (OTHER, 25));
+    let kept = Some((Met(PEER), 0));
     let taken = Some((Registered(OTHER, 25), 25));
     ahead.is("another store is registered in a slot that the node lacks", taken);
     ahead.case("there is no pin", |c| c.record.pins.clear(), Some((Met(OTHER), 0)));
@@ -112,7 +113,8 @@ fn admissions(tables: &Tables<'_>) {
         tables.ask("the cluster, and whether it began at level 1", |c| (c.met().cluster, c.met().begins_at_level_1));
     let blank = t.given(|c| c.blank().says(Met(OWN)));
     blank.is("a witness has met a blank store", (Some(7), true));
-    let (blank, apart) = (blank.given(|c| c.told.begins_at_level_1 = false), (None, true));
+    let blank = blank.given(|c| c.told.begins_at_level_1 = false);
+    let apart = (None, true);
     blank.is("its cluster began at level 0", (Some(7), false));
     blank.case("the store has voted", |c| c.view.history = History::Voted, apart);
     blank.case("the peer is blank, too", |c| c.told.history = History::Blank, apart);

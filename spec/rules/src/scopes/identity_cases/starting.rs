@@ -18,7 +18,8 @@ pub(super) fn cases(tables: &Tables<'_>) {
 fn records(tables: &Tables<'_>) {
     let t = tables.ask("the origin, the time, the mark, whether a release has admitted it, and the pins", |c| {
         let marked = if c.told.begins_at_level_1 { Durable::<Audit>::of_founder(1) } else { Durable::default() };
-        let (stored, mut record) = (Durable { decided: c.view.stored, ..marked }, c.record.clone());
+        let stored = Durable { decided: c.view.stored, ..marked };
+        let mut record = c.record.clone();
         record.adopt(OWN, Opened::of(&stored, c.view.file == 0), 70);
         (record.origin, record.created, record.begins_at_level_1, record.is_admitted_by_release, record.pins.len())
     });
@@ -67,7 +68,8 @@ fn moves(tables: &Tables<'_>) {
     for moved in (2..=5).flat_map(|nodes| lists(&[false, true], nodes)) {
         let new =
             String::from_iter(moved.iter().zip('a'..).map(|(has, at)| if *has { at.to_ascii_uppercase() } else { at }));
-        let (old, have_all) = (new.to_lowercase(), !moved.contains(&false));
+        let old = new.to_lowercase();
+        let have_all = !moved.contains(&false);
         for files in [&[&*old, &new][..], &[&old, &new, &new]] {
             let abandoned = started(Case::healthy().at_level_0(), files).0.abandoned().len();
             tables.expect(&files, "how many addresses are abandoned", abandoned, usize::from(have_all) * moved.len());
@@ -90,7 +92,8 @@ fn moves(tables: &Tables<'_>) {
 
 fn peers(tables: &Tables<'_>) {
     let t = tables.ask("whether a peer's addresses are news, twice; whether a wait ends; what is then called", |c| {
-        let (mut calling, told) = (started(c, c.files).0, started(c, &["ab", "xy"]).0.told());
+        let mut calling = started(c, c.files).0;
+        let told = started(c, &["ab", "xy"]).0.told();
         ([calling.follow(&told), calling.follow(&told)], calling.listened(), called(&calling))
     });
     t.case("the node has not moved", |c| c.files = &["a"], ([false; 2], false, "abc".into()));
@@ -106,7 +109,8 @@ fn peers(tables: &Tables<'_>) {
         [calling.listened(), calling.awaits_call(), calling.was_called(), calling.awaits_call()]
     });
     let t = t.given(|c| c.files = &["a", "x"]);
-    let (by_time, by_call) = ([true, false, false, false], [false, true, true, false]);
+    let by_time = [true, false, false, false];
+    let by_call = [false, true, true, false];
     let has_store = |c: &mut Case, node: usize, store: &str| {
         c.settings().registered.push((node.into(), Registration { store: store.into(), ..Registration::default() }));
     };

@@ -58,7 +58,8 @@ pub(super) fn cases(tables: &Tables<'_>) {
     let t = tables.ask("which predecessors a node takes over", |c| {
         let one = Predecessors::default().after(own(c));
         let [seven, eight, nine] = [6, 7, 8].map(|more| (0..more).fold(one.clone(), |all, _| all.after(own(c))));
-        let (mut known, none) = (Predecessors::default(), Predecessors::default());
+        let mut known = Predecessors::default();
+        let none = Predecessors::default();
         [known.adopt(&none), known.adopt(&one), known.adopt(&eight), known == one, seven == eight, eight == nine]
     });
     t.is("it knows none at first, and keeps eight at most", [false, true, false, true, false, true]);

@@ -92,8 +92,8 @@ fn promotions(tally: &Tally) -> Result<(), Broken> {
     const DECIDED: Slot = 9;
     let file = configuration(&[0], &[1, 2]);
     let settings = Settings { window: 2, horizon: HORIZON, ..Settings::of_file(&file, &options()) };
-    let (replica, joining) =
-        (current_replica(file, options()), current_replica(Configuration::of_voters(0), options()));
+    let replica = current_replica(file, options());
+    let joining = current_replica(Configuration::of_voters(0), options());
     let snapshots: Vec<_> = (0..=DECIDED).map(|decided| applied(&settings, None, decided)).collect();
     let learner = |node, decided| Probe::start(tally, &joining, node, snapshots[decided as usize].clone(), "");
     let slots = || (DECIDED - HORIZON - 1..=DECIDED).chain([0]);
@@ -118,8 +118,8 @@ fn promotions(tally: &Tally) -> Result<(), Broken> {
                     let members = answering.iter().map(|n| (*n, learner(*n, 0), learner(*n, decided[*n])));
                     course.play(&mut leader, &questions, members.collect());
                     let is_near = |node: &usize| answering.contains(node) && next - decided[*node] <= HORIZON;
-                    let (sends, should) =
-                        (leader.forward(&change), course.are_recent() && promoted.iter().all(is_near));
+                    let sends = leader.forward(&change);
+                    let should = course.are_recent() && promoted.iter().all(is_near);
                     leader.expect("whether it proposes the change", proposes(&sends, &change), should)?;
                 }
             }
@@ -175,7 +175,8 @@ fn acts_wait_for_their_level(tally: &Tally, replica: &Replica<Audit>, settings: 
     ];
     for (level, act) in [0, 1].into_iter().flat_map(|level| acts.clone().map(|act| (level, act))) {
         tally.situation();
-        let (told, act) = (format!("the cluster is at feature level {level}"), operation(1, act));
+        let told = format!("the cluster is at feature level {level}");
+        let act = operation(1, act);
         let mut leader = elected(Probe::start(tally, replica, 0, applied(settings, None, level), &told));
         let sends = leader.forward(&act);
         leader.expect("whether it proposes the operation", proposes(&sends, &act), level == 1)?;

@@ -143,7 +143,8 @@ impl Situation<'_> {
         // In the first phase, one vote decides nothing.
         let voting = if self.decided == NAMED + 1 { &[None, Some(1), Some(2)][..] } else { &[None] };
         for (voted, heard) in voting.iter().flat_map(|voted| subsets(&OTHERS).map(move |heard| (*voted, heard))) {
-            let (mut node, ballot) = (node.clone(), node.ballot());
+            let ballot = node.ballot();
+            let mut node = node.clone();
             if let Some(voter) = voted {
                 node.deliver(voter, Message::Accepted { ballot, slot: self.decided });
             }
@@ -170,7 +171,8 @@ impl Situation<'_> {
     /// The read waits for all slots below `next`.
     fn confirms_reads(&self, node: &Probe<'_>, next: Slot) -> Result<(), Broken> {
         for (origin, vouches) in OTHERS.into_iter().map(|origin| (origin, true)).chain([(1, false)]) {
-            let (mut node, ballot) = (node.clone(), node.ballot());
+            let ballot = node.ballot();
+            let mut node = node.clone();
             let read = ReadId { origin: origin.into(), incarnation: 1, number: 1 };
             let answer =
                 |is_due: bool| Sends::from_iter(is_due.then_some((origin, Message::ReadSlot { read, slot: next })));
@@ -208,7 +210,9 @@ impl Situation<'_> {
     /// A leader decides on the votes of a quorum. It stops leading once it hears of another
     /// decision, by the log or by a snapshot.
     fn decides(&self, mut node: Probe<'_>) -> Result<(), Broken> {
-        let (ballot, slot, voters) = (node.ballot(), self.decided, &self.at(self.decided).voters);
+        let ballot = node.ballot();
+        let slot = self.decided;
+        let voters = &self.at(self.decided).voters;
         node.forward(&operation(slot, Act::OpenSession));
         for voting in subsets(&Vec::from_iter(voters.clone())) {
             let mut node = node.clone();
@@ -231,7 +235,9 @@ impl Situation<'_> {
     /// A follower decides on the vote of its leader only if the two are a quorum of that slot.
     fn takes_shortcut(&self, node: &Probe<'_>) -> Result<(), Broken> {
         for leader in OTHERS {
-            let (mut node, ballot, slot) = (node.clone(), Ballot { round: 2, node: leader.into() }, self.decided);
+            let mut node = node.clone();
+            let ballot = Ballot { round: 2, node: leader.into() };
+            let slot = self.decided;
             node.deliver(leader, Message::Heartbeat { ballot, decided: slot, round: 0 });
             node.deliver(leader, Message::Accept { ballot, slot, entry: Entry::Noop });
             for (dst, own) in node.deliver(leader, Message::Accepted { ballot, slot }) {
@@ -270,7 +276,8 @@ impl Situation<'_> {
     fn hears_no_leader(&self, mut node: Probe<'_>) -> Result<(), Broken> {
         let tells = |message: &Msg| *message == Message::Decided { from: self.decided, entries: Vec::new() };
         for src in 1..5 {
-            let (mut node, ballot) = (node.clone(), Ballot { round: 1, node: src.into() });
+            let mut node = node.clone();
+            let ballot = Ballot { round: 1, node: src.into() };
             let sends = node.deliver(src, Message::PreVote { ballot, promised: Ballot::default() });
             let is_granted = receivers(&sends, |message| *message == Message::PreVoted { ballot }).contains(&src);
             node.expect("whether it grants the pre-vote", is_granted, !self.is_removed(src))?;
@@ -294,7 +301,8 @@ impl Situation<'_> {
     fn changes_members(&self, mut node: Probe<'_>) -> Result<(), Broken> {
         node.fire(Timer::Election);
         for promising in subsets(&OTHERS).filter(|promising| self.old.is_quorum_with(promising)) {
-            let (mut node, first) = (node.clone(), node.ballot());
+            let first = node.ballot();
+            let mut node = node.clone();
             node.promise(&promising);
             node.deliver(3, Message::KnownLevel { ballot: first, level: NEWEST_LEVEL, decided: Some(NAMED) });
             let change = operation(NAMED, naming(NAMED, &self.new.configuration()));

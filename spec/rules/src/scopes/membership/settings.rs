@@ -175,7 +175,8 @@ impl Space for Operations {
     type Action = Step;
 
     fn actions(&self, pair: &Pair) -> Vec<Step> {
-        let (slot, logged) = (pair.executor.applied, pair.reference.settings.as_ref());
+        let slot = pair.executor.applied;
+        let logged = pair.reference.settings.as_ref();
         let (since, ruling, complete) = logged.map_or((0, 0, 0), |it| (it.since(), it.latest().0, it.complete_at()));
         // The slot matters to the unconditional ones only by whether a change is pending.
         let is_edge = slot == pair.first || slot == complete;
@@ -193,7 +194,8 @@ impl Space for Operations {
     }
 
     fn take(&self, before: &Pair, step: &Step, _: &mut Findings) -> Check<Next<Pair>> {
-        let (slot, mut pair) = (before.executor.applied, before.clone());
+        let slot = before.executor.applied;
+        let mut pair = before.clone();
         let (act, depth) = match step {
             Step::Act(act, depth) => (act, depth),
             Step::NoopsUntil(end) => {
@@ -241,7 +243,8 @@ impl Space for Operations {
 impl Operations {
     /// Checks what nodes and operators derive from the settings, and how the settings are sent.
     fn shows_otherwise(&self, executor: &Executor<Audit>, logged: &LoggedSettings) -> Option<String> {
-        let (state, settings) = (started(&self.replica, 0, executor.clone()), executor.settings.as_ref()?);
+        let state = started(&self.replica, 0, executor.clone());
+        let settings = executor.settings.as_ref()?;
         let is_wrong = |node: &Id| state.has_left(*node) != logged.has_left(*node, executor.applied);
         if let Some(node) = (0..5).map(Id::from).find(is_wrong) {
             return Some(format!("is wrong about whether {} may be switched off", display::node(node)));
@@ -264,7 +267,8 @@ impl Operations {
 }
 
 fn explore() -> Found {
-    let (replica, mut pair) = (current_replica(file(), Options::default()), Pair { first: 1, ..Pair::default() });
+    let replica = current_replica(file(), Options::default());
+    let mut pair = Pair { first: 1, ..Pair::default() };
     pair.apply(&Entry::Batch(openings(3).collect()));
     let operations = Operations { replica, unconditional: [raisings(), changes()].concat() };
     SpaceModel::new(operations, SCOPE.property, vec![(vec!["slot 0 opens 3 sessions".into()], Ok(pair))]).found()

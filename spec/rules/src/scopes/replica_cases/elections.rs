@@ -65,8 +65,8 @@ fn pre_votes(cluster: &Cluster<'_>) -> Result<(), Broken> {
 }
 
 fn acceptors(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    let (prepare, accept) =
-        (Message::Prepare { ballot: ballot(1) }, Message::Accept { ballot: ballot(1), slot: 1, entry: Entry::Noop });
+    let prepare = Message::Prepare { ballot: ballot(1) };
+    let accept = Message::Accept { ballot: ballot(1), slot: 1, entry: Entry::Noop };
     let mut promised = cluster.start(0, cluster.raised(1), "slot 0 is decided");
     promised.deliver(2, Message::Accept { ballot: Ballot { round: 1, node: 2.into() }, slot: 2, entry: Entry::Noop });
     promised.deliver(1, prepare.clone());
@@ -99,7 +99,8 @@ fn candidates(cluster: &Cluster<'_>) -> Result<(), Broken> {
     candidate.fire(Timer::Election);
     let promise = |first, votes| Message::Promise { ballot: candidate.ballot(), first, votes };
     for (first, should) in [(1, vec![]), (2, vec![(1, "Fetch")])] {
-        let (mut node, vote) = (candidate.clone(), Vote { slot: 1 + HORIZON, ballot: ballot(2), entry: Entry::Noop });
+        let mut node = candidate.clone();
+        let vote = Vote { slot: 1 + HORIZON, ballot: ballot(2), entry: Entry::Noop };
         node.expect_kinds("what it asks for, beyond its horizon", (1, promise(first, vec![vote])), should)?;
     }
     let mut node = candidate.clone();

@@ -149,7 +149,8 @@ fn backoff(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = cluster.empty(&replica, 0, "node 0 has decided nothing, and its first election timeout is 3 s");
     let mut backoff = Backoff::default();
     let seconds = |backoff: Backoff, cap| backoff.timeout(Duration::from_secs(3), Duration::from_secs(cap)).as_secs();
-    let (first, second) = (ballot(1).next(0.into()), ballot(1).next(0.into()).next(0.into()));
+    let first = ballot(1).next(0.into());
+    let second = ballot(1).next(0.into()).next(0.into());
     let promise = Message::Promise { ballot: second, first: 0, votes: Vec::new() };
     let ack = Message::HeartbeatAck { ballot: second, round: 0 };
     for (role, messages, should) in [
@@ -178,7 +179,8 @@ fn backoff_in_turns(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = cluster.with(Options { pre_vote: true, ..cluster.options() });
     for turns in lists(&[None, Some((0, false)), Some((1, false)), Some((1, true)), Some((2, false))], 4) {
         let mut node = cluster.empty(&replica, 0, "node 0 has decided nothing, and its first election timeout is 1 s");
-        let (mut backoff, mut should) = (Backoff::default(), 1);
+        let mut backoff = Backoff::default();
+        let mut should = 1;
         node.fire(Timer::Election);
         for turn in turns {
             if let Some((owner, leads)) = turn {

@@ -41,7 +41,8 @@ fn candidates(cluster: &Cluster<'_>) -> Result<(), Broken> {
     candidate.fire(Timer::Election);
     let learns = |snapshot: Executor<_>| {
         let mut node = candidate.clone();
-        let (slot, pieces) = (snapshot.applied, snapshot.pieces(None).collect());
+        let slot = snapshot.applied;
+        let pieces = snapshot.pieces(None).collect();
         node.deliver(1, Message::Part { slot, after: None, pieces, last: true });
         node
     };
@@ -55,7 +56,8 @@ fn candidates(cluster: &Cluster<'_>) -> Result<(), Broken> {
     }
     // A leader that learns of the change has begun its new ballot already.
     let mut leader = elected(cluster.start(0, cluster.raised(1), "slot 0 has raised the level"));
-    let (before, change) = (leader.ballot(), operation(1, naming(1, &configuration(&[0, 1], &[]))));
+    let before = leader.ballot();
+    let change = operation(1, naming(1, &configuration(&[0, 1], &[])));
     leader.forward(&change);
     leader.deliver(1, Message::Decided { from: 1, entries: vec![Entry::Batch([change].into())] });
     leader.expect("its ballot", leader.ballot(), before.next(0.into()))
@@ -78,13 +80,15 @@ fn leaders(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut leader = elected(cluster.start(0, cluster.changed(&[1, 2], &[0, 3], 2), "slot 1 has demoted node 0"));
     leader.deliver(3, Message::KnownLevel { ballot: leader.ballot(), level: 1, decided: None });
     for (voters, should) in [([1, 2, 0], true), ([1, 2, 3], false)] {
-        let (mut leader, change) = (leader.clone(), operation(2, naming(2, &configuration(&voters, &[]))));
+        let mut leader = leader.clone();
+        let change = operation(2, naming(2, &configuration(&voters, &[])));
         let sends = leader.forward(&change);
         leader.expect("whether it promotes a node that has reported no slot", proposes(&sends, &change), should)?;
     }
     // A learner of a lower level cannot apply the log, however near it is.
     for level in [0, 1] {
-        let (mut leader, change) = (leader.clone(), operation(2, naming(2, &configuration(&[1, 2, 3], &[]))));
+        let mut leader = leader.clone();
+        let change = operation(2, naming(2, &configuration(&[1, 2, 3], &[])));
         leader.deliver(3, Message::KnownLevel { ballot: leader.ballot(), level, decided: Some(COMPLETE) });
         let sends = leader.forward(&change);
         leader.expect("whether it promotes a learner that is up to date", proposes(&sends, &change), level == 1)?;

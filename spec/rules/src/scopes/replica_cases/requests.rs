@@ -169,7 +169,8 @@ fn resends(cluster: &Cluster<'_>) -> Result<(), Broken> {
     node.expect("what it sends", to(&sends), asked.collect())?;
 
     let options = Options { bytes_max: 64, ..cluster.options() };
-    let (small, alone) = (cluster.with(options.clone()), current_replica(configuration(&[0], &[]), options));
+    let small = cluster.with(options.clone());
+    let alone = current_replica(configuration(&[0], &[]), options);
     for (replica, leads, should) in
         [(&small, false, 1), (&small, true, 2), (&alone, true, 2), (&cluster.joining, false, 0)]
     {
@@ -237,7 +238,8 @@ fn own_sessions(cluster: &Cluster<'_>) -> Result<(), Broken> {
     beside.deliver(CLIENT, Message::Request { number: 3, timeout_ms: 1000, request });
     beside.flush();
     beside.deliver(CLIENT, write(4));
-    let (sends, operations) = (beside.flush(), [own(3, 2)].into());
+    let sends = beside.flush();
+    let operations = [own(3, 2)].into();
     let should = vec![(1, Message::Forward { operations, relayed: false })];
     beside.expect("what it forwards, while a client names its session", sends, should)?;
 

@@ -93,7 +93,8 @@ impl Node {
     fn leading(stored: Durable<Kv>) -> Node {
         let mut node = Node::of(stored);
         node.fire(Timer::Election, Measurements::default());
-        let (ballot, first) = (node.state.durable.promised, node.state.durable.decided);
+        let ballot = node.state.durable.promised;
+        let first = node.state.durable.decided;
         for src in 0..2 {
             node.deliver(src, Message::Promise { ballot, first, votes: Vec::new() });
         }
@@ -204,7 +205,8 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
     let mut leader = Node::leading(stored(0, 9));
     let horizon = leader.state.executor.horizon(&leader.replica.options);
     let credit = |node: &Node, all: &[Report]| of(all).credit(&node.replica, &node.state);
-    let (ample, most) = (report(9, 99 * one()), 50 * one());
+    let ample = report(9, 99 * one());
+    let most = 50 * one();
     c.expect("the credit of a majority", credit(&leader, &[report(9, 1), ample, report(9, 5)]), Some(5))?;
     c.expect("the credit of a minority", credit(&leader, &[ample]), Some(0))?;
     c.expect("a late credit", credit(&leader, &[ample, report(7, most)]), Some(most - 2 * one()))?;
@@ -297,9 +299,11 @@ fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
 /// What bounds the memory of a promise, and frees that of the log.
 fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     let of_size = |bytes: usize| Entry::Batch([write(1, &"v".repeat(bytes + 1 - one() as usize))].into());
-    let (half, batch) = (of_size(12 << 20), 3 * one() as usize);
+    let half = of_size(12 << 20);
+    let batch = 3 * one() as usize;
     let votes = |entries: Vec<(Slot, Entry<Command>)>| {
-        let (mut node, ballot) = (Node::of(stored(0, 2)), Ballot { round: 1, node: 1.into() });
+        let mut node = Node::of(stored(0, 2));
+        let ballot = Ballot { round: 1, node: 1.into() };
         entries.into_iter().for_each(|(slot, entry)| node.deliver(1, Message::Accept { ballot, slot, entry }));
         Vec::from_iter(node.state.durable.accepted.keys().copied())
     };
@@ -392,7 +396,8 @@ fn retained(c: &Cases<'_>) -> Result<(), Broken> {
 }
 
 fn recoveries(c: &Cases<'_>) -> Result<(), Broken> {
-    let (node, mut voted) = (Node::of(Durable::default()), stored(0, 2));
+    let node = Node::of(Durable::default());
+    let mut voted = stored(0, 2);
     let decided = node.replica.with_votes(0.into(), voted.clone().into()).applied;
     voted.log.insert(3, Entry::Batch([Operation::Open { node: 1.into(), incarnation: 1 }].into()));
     voted.accepted.insert(3, Ballot { round: 1, node: 1.into() });

@@ -24,7 +24,8 @@ fn leading(cluster: &Cluster<'_>) -> Result<(), Broken> {
         ("a change is proposed", cluster.raised(1), change, false),
         ("there are four voters", cluster.changed(&[0, 1, 2, 3], &[], COMPLETE), Act::OpenSession, false),
     ] {
-        let (slot, mut node) = (snapshot.applied, elected(cluster.start(0, snapshot, situation)));
+        let slot = snapshot.applied;
+        let mut node = elected(cluster.start(0, snapshot, situation));
         node.forward(&operation(slot, act));
         let only = |kinds: &[_]| if should { kinds.to_vec() } else { Vec::new() };
         let vote = Message::Accepted { ballot: node.ballot(), slot };
@@ -76,13 +77,15 @@ fn following(cluster: &Cluster<'_>) -> Result<(), Broken> {
 }
 
 fn overlap(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    let (now, soon) = (Some(Duration::ZERO), Some(Duration::from_millis(1)));
+    let now = Some(Duration::ZERO);
+    let soon = Some(Duration::from_millis(1));
     // For each of three requests: whether it leaves, and whether a flush is set for it.
     for (wait, should) in
         [(None, [(false, false); 2]), (soon, [(false, true); 2]), (now, [(true, false), (false, false)])]
     {
         let leader = elected(cluster.start(0, cluster.raised(1), "the window is 2, and the pipeline is 1"));
-        let (mut writes, mut reads) = (leader.clone(), leader);
+        let mut writes = leader.clone();
+        let mut reads = leader;
         writes.measured.flow = Some(Flow { next_batch: wait, ..Flow::default() });
         reads.measured.flow = Some(Flow { next_round: wait, ..Flow::default() });
         for (should, (number, open)) in [(true, false)].into_iter().chain(should).zip((1..).zip(openings(5).skip(2))) {

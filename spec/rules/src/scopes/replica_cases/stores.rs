@@ -24,7 +24,8 @@ pub(super) const CASES: &[Case] = &[founders, learners, comparisons, verdicts, r
 fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut founder = cluster.start(0, Executor::default(), "node 0 has a store for a new cluster");
     founder.state.durable = Arc::new(Durable::of_founder(77));
-    let (mut voter, id) = (founder.clone(), founder.state.durable.incarnation);
+    let mut voter = founder.clone();
+    let id = founder.state.durable.incarnation;
     founder.fire(Timer::Election);
     let votes = vec![Vote { slot: 0, ballot: Ballot::default(), entry: Entry::Noop }];
     let marked = Message::Promise { ballot: founder.ballot(), first: 0, votes };

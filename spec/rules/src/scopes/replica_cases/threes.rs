@@ -32,7 +32,8 @@ fn entries(cluster: &Cluster<'_>) -> Result<(), Broken> {
     });
     candidate.expect("the entries that it proposes again", Vec::from_iter(proposed), entries.clone())?;
 
-    let (mut learner, decided) = (node, Message::Decided { from: 1, entries });
+    let mut learner = node;
+    let decided = Message::Decided { from: 1, entries };
     learner.deliver(1, decided.clone());
     learner.expect_sends("its answer", (2, Message::Fetch { from: 1, arriving: None }), vec![(2, decided)])
 }

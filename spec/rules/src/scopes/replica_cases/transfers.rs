@@ -206,7 +206,8 @@ fn left_out(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let start = |what| Probe::start(cluster.tally, &replica, 0, cluster.with_sessions(1), what);
     // Returns the slot of the snapshot.
     let apply = |node: &mut Probe<'_>, tag| {
-        let (from, command) = (node.state.durable.decided, Command::Write { puts: Vec::new(), atomic: false });
+        let from = node.state.durable.decided;
+        let command = Command::Write { puts: Vec::new(), atomic: false };
         let entry = Entry::Batch([operation(from, Act::Apply(Tagged { tag, command }))].into());
         node.deliver(3, Message::Decided { from, entries: vec![entry] });
         node.state.durable.snapshot.applied

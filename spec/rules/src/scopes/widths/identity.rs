@@ -33,7 +33,8 @@ impl Draw {
     /// Returns its record before, and all that it decides.
     fn handshake(&mut self) -> impl Hash + Debug + use<> {
         let [(mut own, view), (peer, view_of_peer)] = [0, 1].map(|node| (self.identity(node), self.view()));
-        let (contact, before) = (Contact::new(self.one_in(2), false), own.record().clone());
+        let contact = Contact::new(self.one_in(2), false);
+        let before = own.record().clone();
         let Greeting { node, store, cluster, testimony, .. } = peer.greet(0.into(), contact, &view_of_peer);
         fields::note("Record", || &before);
         fields::note("Handshake", || (node, store, cluster, &testimony));
@@ -59,7 +60,8 @@ impl Draw {
     }
 
     fn holder(&mut self, node: usize) -> Holder {
-        let (disk, slot) = (self.pick(&DISKS[node]), self.near());
+        let disk = self.pick(&DISKS[node]);
+        let slot = self.near();
         let registered = Holder::Registered(disk, slot);
         let forced = Holder::Forced(disk, Some(1));
         self.pick(&[
@@ -81,7 +83,8 @@ impl Draw {
     }
 
     fn identity(&mut self, node: usize) -> Identity {
-        let (peer, origin) = (1 - node, self.pick(&[Origin::Implicit, Origin::Implicit, Origin::Existing]));
+        let peer = 1 - node;
+        let origin = self.pick(&[Origin::Implicit, Origin::Implicit, Origin::Existing]);
         let mut record = Record::new(DISKS[node][0], origin, self.one_in(2), self.near());
         record.cluster = self.pick(&[None, Some(self.middle), Some(self.middle), Some(self.middle - 1)]);
         (record.registered, record.floor, record.runs) = (self.near_or_none(), self.near_or_none(), self.runs());

@@ -63,10 +63,12 @@ struct Cluster {
 impl Cluster {
     /// All nodes start from one snapshot, with each counter a little below the middle.
     fn new(mut draw: Draw) -> Cluster {
-        let (pre_vote, pipeline) = (draw.one_in(2), draw.pick(&[1, 3]));
+        let pre_vote = draw.one_in(2);
+        let pipeline = draw.pick(&[1, 3]);
         let small = Options { window: 3, horizon: 3, batch_max: 3, bytes_max: 300, ..Options::default() };
         let options = Options { pre_vote, pipeline, snapshot_every: 4, tail: 2, ..small };
-        let (file, slot) = (configuration(&[0, 1, 2], &[3]), draw.middle - 1 - draw.below(6));
+        let file = configuration(&[0, 1, 2], &[3]);
+        let slot = draw.middle - 1 - draw.below(6);
         let settings = Settings { since: slot, cluster_id: slot, horizon: 3, ..Settings::of_file(&file, &options) };
         let in_log = (!draw.one_in(4)).then(|| settings.clone().into());
         let durable = Durable {
@@ -77,7 +79,8 @@ impl Cluster {
             snapshot: Executor { applied: slot, settings: in_log, ..Executor::default() },
             ..Durable::default()
         };
-        let (replica, stored) = (current_replica(file, options), Some(durable.into()));
+        let replica = current_replica(file, options);
+        let stored = Some(durable.into());
         let node = |node: usize| {
             let state = step(&replica, node.into(), None, &stored, &Input::Start).state.expect("a start gives a state");
             Node { state, stored: stored.clone(), timers: [Timer::Election, Timer::Resend].into() }
@@ -125,7 +128,8 @@ impl Cluster {
     }
 
     fn request(&mut self, node: usize) -> Msg {
-        let (draw, executor) = (&mut self.draw, &self.nodes[node].state.executor);
+        let draw = &mut self.draw;
+        let executor = &self.nodes[node].state.executor;
         let of_clients = Vec::from_iter(executor.sessions.iter().filter(|(_, session)| session.owner.is_none()));
         let session = (!of_clients.is_empty()).then(|| draw.pick(&of_clients)).map(|(id, session)| {
             let acknowledged_below = session.acknowledged_below.max(draw.middle - 2) + draw.below(2);

@@ -155,7 +155,8 @@ pub(super) fn explore() -> Found {
 
 /// A node whose barrier has passed, and whose cluster has no lease.
 fn idle() -> (Executor<Mvcc>, LeaseTimers) {
-    let (state, mut timers) = (Executor { machine: raised(), ..Executor::default() }, LeaseTimers::default());
+    let state = Executor { machine: raised(), ..Executor::default() };
+    let mut timers = LeaseTimers::default();
     timers.observe(0, Contact::Quorum, &state);
     (state, timers)
 }
@@ -204,7 +205,8 @@ pub(super) fn thresholds() -> Check {
     same!(left, Some(9000), "what is left after a restart of all nodes");
 
     for level in 2..=NEWEST_LEVEL {
-        let (mut state, mut timers) = (Executor::<Mvcc>::default(), LeaseTimers::default());
+        let mut state = Executor::<Mvcc>::default();
+        let mut timers = LeaseTimers::default();
         state.machine.raise_level(level);
         apply(&mut state, call(Request::Grant { id: 1, ttl: 9 }));
         timers.observe(0, Contact::Quorum, &state);

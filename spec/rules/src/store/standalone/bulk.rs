@@ -52,7 +52,8 @@ fn one_decides() -> Check {
 }
 
 fn revisions() -> Check {
-    let (mut store, mut waiting) = (raised(), Waiting::default());
+    let mut store = raised();
+    let mut waiting = Waiting::default();
     waiting.advance(&store);
     // Each key has a watch, and as many watches share one range.
     for (number, keys) in (0..).zip((0..MANY).flat_map(|key| [keys(&name(key), ""), keys("z", "")])) {
@@ -65,7 +66,8 @@ fn revisions() -> Check {
     let restarted = snapshot::reloaded(&store);
     ensure!(restarted == store, "the machine differs from the one restored from its items");
     for budget in [1000, usize::MAX] {
-        let (mut cursor, mut shown) = (restarted.watch(keys("z", ""), 2), Vec::new());
+        let mut cursor = restarted.watch(keys("z", ""), 2);
+        let mut shown = Vec::new();
         while cursor.next <= restarted.revision() {
             let batch = restarted.poll(&Caller::Anonymous, &cursor, budget).map_err(|error| error.to_string())?;
             ensure!(batch.cursor.next > cursor.next, "a watch stays at revision {}", cursor.next);
@@ -74,8 +76,10 @@ fn revisions() -> Check {
         }
         ensure!(shown.into_iter().eq(1..=MANY), "a watch with a budget of {budget} bytes misses events");
     }
-    let (all, newest) = (|| Range::of(keys("k", "l")), store.revision());
-    let (sort_order, sort_target) = (SortOrder::Descend, SortTarget::Create);
+    let all = || Range::of(keys("k", "l"));
+    let newest = store.revision();
+    let sort_order = SortOrder::Descend;
+    let sort_target = SortTarget::Create;
     for (range, wanted) in [
         (all(), [MANY, MANY, newest]),
         (Range { limit: 1, ..all() }, [MANY, 1, 2]),
@@ -93,7 +97,9 @@ fn revisions() -> Check {
 }
 
 fn renewals() -> Check {
-    let (mut store, mut timers, ids) = (raised(), LeaseTimers::default(), Vec::<LeaseId>::from_iter(1..=MANY));
+    let mut store = raised();
+    let mut timers = LeaseTimers::default();
+    let ids = Vec::<LeaseId>::from_iter(1..=MANY);
     ids.iter().for_each(|id| drop(store.apply(&call(Request::Grant { id: *id, ttl: 2 }))));
     let mut pass = |store: &Mvcc| {
         (0..4).for_each(|_| timers.tick(500, true, store));

@@ -41,7 +41,8 @@ pub(super) fn answers(store: &Mvcc, command: &Command, error: Option<Error>, wha
 fn replies() -> Check {
     // Each record has 1 MiB. They share their value, so this needs little memory.
     let overhead = Record { key: "k0000".into(), ..Record::default() }.size();
-    let (mut store, value) = (at_level_2(), Bytes::from(vec![0; (1 << 20) - overhead]));
+    let mut store = at_level_2();
+    let value = Bytes::from(vec![0; (1 << 20) - overhead]);
     let key = |mib: usize| format!("k{mib:04}");
     for mib in 0..ANSWER_BYTES_MAX >> 20 {
         store.apply(&call(Request::Write(Write { value: value.clone(), ..write(&key(mib), "") })));
@@ -79,7 +80,8 @@ pub(super) fn leased_keys(mut store: Mvcc, end: usize) -> Mvcc {
 }
 
 fn many_keys() -> Check {
-    let (mut store, full) = (leased_keys(at_level_2(), KEYS_MAX), || Some(Error::LeaseFull));
+    let mut store = leased_keys(at_level_2(), KEYS_MAX);
+    let full = || Some(Error::LeaseFull);
     store.apply(&call(Request::Restore(Restore::Begin { revision: 1, clock: 0 })));
     let leased = |number, lease| put_leased(&name(number), "", lease);
     let written = |number| call(Request::Write(Write { lease: WithLease::Existing(1), ..write(&name(number), "x") }));
@@ -100,7 +102,8 @@ fn many_keys() -> Check {
 
     store.apply(&txn([leased(KEYS_MAX, 2)]));
     let count = |first| Operation::Range(Box::new(Range { count_only: true, ..Range::of(keys(first, "l")) }));
-    let (too_many, all) = (|| Some(Error::TooManyKeys), KeyRange::all());
+    let too_many = || Some(Error::TooManyKeys);
+    let all = KeyRange::all();
     answers(&store, &txn([count("k000001")]), None, "a count of the most keys")?;
     let compare = Compare { keys: all.clone(), relation: Relation::Greater, target: Target::Version(0) };
     answers(
@@ -145,7 +148,8 @@ fn sweeps() -> Check {
     same!((store.needs_sweep(), store.history_bytes()), (false, 0), "the work and the history after a sweep");
 
     // The first record of a key links to the lowest position, which may be its own.
-    let (mut store, lowest) = (raised(), ItemKey::Record(Position::default()));
+    let mut store = raised();
+    let lowest = ItemKey::Record(Position::default());
     let item = |mod_revision| Item::Table(TableItem::Record(Arc::new(Record { mod_revision, ..record(0, 0, 1) })));
     store.put(lowest.clone(), item(1));
     ensure!(store == raised(), "a record is put at the position of another revision");
@@ -181,7 +185,8 @@ fn many_leases() -> Check {
 }
 
 fn many_expiries() -> Check {
-    let (mut store, mut timers) = (raised(), LeaseTimers::default());
+    let mut store = raised();
+    let mut timers = LeaseTimers::default();
     for id in 0..=LEASE_BATCH_MAX as i64 {
         store.apply(&call(Request::Grant { id: id + 1, ttl: 2 }));
     }
@@ -231,7 +236,10 @@ fn many_users() -> Check {
 fn many_first_tokens() -> Check {
     let mut store = raised();
     let mut counts = |node| {
-        let (number, name, hash, secret) = ("1".into(), "root".into(), "r".into(), "s".into());
+        let number = "1".into();
+        let name = "root".into();
+        let hash = "r".into();
+        let secret = "s".into();
         let version = store.users().version();
         store.apply(&Maintenance::FirstToken(FirstToken { node, number, name, hash, secret, enforce: false }).into());
         store.users().version() > version

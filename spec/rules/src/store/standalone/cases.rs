@@ -137,7 +137,8 @@ fn sizes() -> Check {
     })?;
     let pair = Pair::raised_to(LEVEL, &Kv::default())?;
     for beyond in [0, 1] {
-        let (key, range) = (text(KEY_BYTES_MAX + beyond), |bytes| keys("a", &text(bytes + beyond - 8 - 1)));
+        let key = text(KEY_BYTES_MAX + beyond);
+        let range = |bytes| keys("a", &text(bytes + beyond - 8 - 1));
         for (read, error) in [
             (Read::Get(key.as_str().into()), Error::KeyTooLong),
             (Read::Range(Range::of(keys(&key, ""))), Error::KeyTooLong),
@@ -216,7 +217,8 @@ fn restores() -> Check {
 }
 
 fn jumps() -> Check {
-    let (set, gap) = (1 << 50, 1 << 30);
+    let set = 1 << 50;
+    let gap = 1 << 30;
     for (level, revision, clock, wanted) in [
         (3, set, set + 1, set + 1),
         (3, set + 1, set + 1, set + 1 + gap),
@@ -241,7 +243,9 @@ fn jumps() -> Check {
 }
 
 fn short_jumps() -> Check {
-    let (now, gap, end) = (6_000_000_000_000, 1 << 30, 10_i64.pow(14));
+    let now = 6_000_000_000_000;
+    let gap = 1 << 30;
+    let end = 10_i64.pow(14);
     // The last microsecond of a tick.
     let time_of = |tick: i64| 1_735_689_600_000_000 + 10 * tick + 9;
     let long = time_of(0);
@@ -261,7 +265,8 @@ fn short_jumps() -> Check {
         (gap, long, now, time_of(now)),
     ] {
         for level in LEVEL..=NEWEST_LEVEL {
-            let (jump, mut restored) = (RevisionJump { is_short: true, floor }, Mvcc::default());
+            let jump = RevisionJump { is_short: true, floor };
+            let mut restored = Mvcc::default();
             restored.raise_level(level);
             let mut recovered = Durable::<Mvcc>::default();
             recovered.snapshot.machine = restored.clone();
@@ -341,7 +346,10 @@ fn disagreements() -> Check {
 }
 
 fn token(node: u64, [number, name, hash, secret]: [&str; 4]) -> Command {
-    let (number, name, hash, secret) = (number.into(), name.into(), hash.into(), secret.into());
+    let number = number.into();
+    let name = name.into();
+    let hash = hash.into();
+    let secret = secret.into();
     Maintenance::FirstToken(FirstToken { node, number, name, hash, secret, enforce: false }).into()
 }
 
@@ -454,7 +462,8 @@ fn history() -> Check {
 
 /// No size may be below what a message takes, whichever part of it is large.
 fn long_values() -> Check {
-    let (long, lease) = (text(300), i64::MIN);
+    let long = text(300);
+    let lease = i64::MIN;
     let [name, hash, number, secret] = ["n", "h", "1", "s"].map(|letter| letter.repeat(64));
     let mut compare = if_exists(&long, vec![], vec![nest([get(keys("a", &long), 0), delete("y", &"z".repeat(300))])]);
     compare.compares[0].target = Target::Value(long.as_str().into());
@@ -495,7 +504,8 @@ fn leased_prefixes() -> Check {
         commands.push(call_by("r", Request::Txn(Txn::of(vec![put_leased(key, "x", 1)]))));
         commands.push(call_by("t", Request::Renew(vec![1])));
     }
-    let (callers, reads) = (vec![Caller::Token("t".into())], vec![Read::Lease { id: 1, keys: true }]);
+    let callers = vec![Caller::Token("t".into())];
+    let reads = vec![Read::Lease { id: 1, keys: true }];
     script(&commands, &Questions { callers, reads, ranges: vec![] }).map(drop)
 }
 
@@ -522,7 +532,8 @@ fn prefixes() -> Check {
 }
 
 fn permissions() -> Check {
-    let (longest, too_long) = (text(511), text(512));
+    let longest = text(511);
+    let too_long = text(512);
     for (text, wanted) in [
         ("admin".to_owned(), Some(Permission::Admin)),
         ("health".into(), Some(Permission::Health)),

@@ -497,7 +497,8 @@ fn permissions() -> Found {
     let callers = vec![token("t"), token("r"), token("wrong"), Caller::Node, Caller::Anonymous];
     let mut reads = vec![Read::Get("b".into()), Read::Leases, Read::Txn(if_exists("b", vec![], vec![]))];
     reads.extend([false, true].map(|keys| Read::Lease { id: 1, keys }));
-    let (steps, questions) = (vec![lease("ab"), lease("b")], Questions { callers, ranges, reads });
+    let steps = vec![lease("ab"), lease("b")];
+    let questions = Questions { callers, ranges, reads };
     let wide = Search::of(&kinds(), &["u"], [2, 0]);
     Search { starts: sets.map(start).into(), steps, depth: 2, reach: 1, questions, ..wide }.run()
 }

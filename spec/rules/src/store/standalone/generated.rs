@@ -26,7 +26,9 @@ fn logins() -> Check {
     const TTL: u64 = 8;
     let lifetime = LoginLifetime::Fixed(TTL);
     for barriers in lists(&[(1, 0), (5, 0), (5, 5)], 4) {
-        let (mut ages, mut all, mut passed) = (LoginAges::default(), Vec::new(), 0);
+        let mut ages = LoginAges::default();
+        let mut all = Vec::new();
+        let mut passed = 0;
         for (takes, sees) in barriers {
             let began = passed + 2;
             passed = began + takes;
@@ -56,15 +58,17 @@ fn recoveries() -> Check {
     let values = [0, 1 << 40, RevisionJump::short_clock(now), RevisionJump::SHORT_END, now - 1, now, 2 * now];
     for (index, numbers) in lists(&values, 3).into_iter().enumerate() {
         for is_short in [false, true] {
-            let (jump, clock, mut stored) =
-                (RevisionJump { is_short, floor: numbers[0] }, numbers[1], Durable::default());
+            let jump = RevisionJump { is_short, floor: numbers[0] };
+            let clock = numbers[1];
+            let mut stored = Durable::default();
             stored.snapshot.machine = raised();
             stored.snapshot.machine.leave_revisions_behind(0, numbers[2]);
             // Four other members have left.
             let settings =
                 Settings { next_number: 5, ..Settings::of_file(&Configuration::of_voters(1), &Options::default()) };
             stored.snapshot.settings = Some(settings.into());
-            let (known, added) = (stored.snapshot.machine.revision(), vec![["a", "b"].map(Arc::from); index % 4]);
+            let known = stored.snapshot.machine.revision();
+            let added = vec![["a", "b"].map(Arc::from); index % 4];
             Mvcc::begin_again(&mut stored, 7, &added, jump, clock);
             let revision = stored.snapshot.machine.revision();
             ensure!(revision > known.max(jump.floor), "{jump:?} at the time {clock} leads from {known} to {revision}");
@@ -115,7 +119,9 @@ fn samples() -> Check {
 fn directories() -> Check {
     for members in (0..=3).flat_map(|count| lists(&[1, 2, 3], count)) {
         for indexes in lists(&[4, 5, 6], 3) {
-            let (last_write, applied, last) = (indexes[0], indexes[1], indexes[2]);
+            let last_write = indexes[0];
+            let applied = indexes[1];
+            let last = indexes[2];
             let it = EtcdDirectory { own: 2, members: members.clone(), applied, last_write, last };
             ensure!(it.has_all_writes() == (members == [2] && indexes.is_sorted()), "{it:?} is misjudged");
         }

@@ -55,7 +55,8 @@ fn events() -> Check {
 }
 
 fn replies() -> Check {
-    let (mut store, writer) = (raised(), Caller::Token("t".into()));
+    let mut store = raised();
+    let writer = Caller::Token("t".into());
     let user = set_user("t", &["write:a"], TokenChange::Replace("t".into()));
     for command in [first_token("one", true), call_by("r", user), call_by("t", Request::Grant { id: 1, ttl: 5 })] {
         store.apply(&command);

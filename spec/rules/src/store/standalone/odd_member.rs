@@ -45,7 +45,8 @@ fn quotas(mut store: Mvcc) -> Check {
 
 /// The last of the `declared` quotas is the learner's.
 fn check_quotas(state: &Executor<Mvcc>, members: &Configuration, declared: &[Option<u64>]) -> Check {
-    let (learner, full) = (declared.len() - 1, state.machine.footprint().quota_needed());
+    let learner = declared.len() - 1;
+    let full = state.machine.footprint().quota_needed();
     let own = |node: usize| declared[node].unwrap_or(u64::MAX);
     let above = |quota| (0..learner).filter(move |node| own(*node) > quota);
     let quorum_exceeds = |quota| members.is_quorum(&above(quota).map(Into::into).collect());
@@ -80,7 +81,8 @@ fn clocks() -> Check {
 /// From its `start` on, the node begins a barrier at each `pace`, which takes one tick.
 fn check_clock(login: u64, pace: u64, offset: i64, start: u64) -> Check {
     const TTL: u64 = 12;
-    let (mut ages, lifetime) = (LoginAges::default(), LoginLifetime::Fixed(TTL));
+    let mut ages = LoginAges::default();
+    let lifetime = LoginLifetime::Fixed(TTL);
     for now in start + 1..login + 4 * TTL {
         if (now - 1 - start).is_multiple_of(pace) {
             ages.note(TimedBarrier { began: now - 1, passed: now, applied: u64::from(now > login) }, lifetime);

@@ -33,11 +33,13 @@ fn error_of(store: &mut Mvcc, command: &Command) -> Option<Error> {
 
 fn labels() -> Check {
     use LabelKind::{ClientUrls, Name, PeerUrls};
-    let (mut store, longest) = (raised(), "u".repeat(2048));
+    let mut store = raised();
+    let longest = "u".repeat(2048);
     let too_long = format!("{longest}u");
     let steps = [(0, Name, "a"), (u64::MAX, Name, "b"), (0, PeerUrls, &longest), (0, Name, "c"), (0, Name, &too_long)];
     for (node, kind, text) in steps {
-        let (before, command) = (store.clone(), label(node, kind, text));
+        let before = store.clone();
+        let command = label(node, kind, text);
         snapshot::travels(&command, Mvcc::size(&command))?;
         store.apply(&command);
         snapshot::check(&before, &store)?;
@@ -82,14 +84,16 @@ fn auto_compaction() -> Check {
         (Kept::Revisions(1), &[(300_000, -1), (600_000, 2)]),
         (Kept::Revisions(u64::MAX), &[(300_000, -1)]),
     ] {
-        let (mut store, mut compaction) = (raised(), AutoCompaction::new(kept));
+        let mut store = raised();
+        let mut compaction = AutoCompaction::new(kept);
         for (now_ms, oldest) in rows {
             store.apply(&txn([put("a", "x")]));
             compaction.due(*now_ms, &store).into_iter().for_each(|due| drop(store.apply(&due.into())));
             same!(store.compacted(), *oldest, "the oldest revision after {now_ms} ms, with {kept:?}");
         }
     }
-    let (mut store, mut compaction) = (raised(), AutoCompaction::new(Kept::Time(10)));
+    let mut store = raised();
+    let mut compaction = AutoCompaction::new(Kept::Time(10));
     store.apply(&txn([put("a", "x")]));
     let due = [1, 11, 21].map(|ms| compaction.due(ms, &store).map(|due| store.apply(&due.into())).is_some());
     same!(due, [false, true, false], "the trims of an idle store");
@@ -111,7 +115,8 @@ fn auto_compaction() -> Check {
 }
 
 fn quotas() -> Check {
-    let (mut store, key) = (raised(), "k".repeat(99));
+    let mut store = raised();
+    let key = "k".repeat(99);
     store.apply(&txn([put(&key, "value")]));
     let mut footprint = Footprint::default();
     footprint.add_record(&store.get(&key.as_str().into()));
@@ -125,13 +130,15 @@ fn quotas() -> Check {
         (300, 500, 1024, [396, 928, 224, 224]),
         (600, 900, 1024, [0, 1628, 32, 32]),
     ] {
-        let (it, quota) = (Footprint { data: data << 20, deletion: deletion << 20 }, quota << 20);
+        let it = Footprint { data: data << 20, deletion: deletion << 20 };
+        let quota = quota << 20;
         let found = [it.data_max(quota), it.quota_needed(), it.history_max(quota, false), it.history_max(quota, true)];
         same!(found, wanted.map(|mib: u64| mib << 20), "the data's limit, its quota and the history's limits: {it:?}");
     }
 
     for sizes in crate::scopes::sequences::lists(&[0, 64, 128, 300, 512, 700, 1024].map(|mib: u64| mib << 20), 3) {
-        let (it, quota) = (Footprint { data: sizes[0], deletion: sizes[1] }, sizes[2]);
+        let it = Footprint { data: sizes[0], deletion: sizes[1] };
+        let quota = sizes[2];
         let [plain, retained] = [false, true].map(|has_retention| it.history_max(quota, has_retention));
         let left = quota.saturating_sub(it.data + it.deletion).max(quota / 32);
         same!([quota / 32, plain, retained, left].is_sorted(), true, "whether history fits beside {it:?} in {quota}");

@@ -20,7 +20,8 @@ const LEASE: LeaseId = (1 << 32) + 1;
 /// `alice` and `bob` may write a key of their own and the shared key `s`. `carol` may write all.
 fn users() -> Vec<Command> {
     let user = |name: &str, may: &[&str]| call_by("r", set_user(name, may, TokenChange::Replace(name.into())));
-    let (alice, bob) = (user("alice", &["write:a", "write:s"]), user("bob", &["write:b", "write:s"]));
+    let alice = user("alice", &["write:a", "write:s"]);
+    let bob = user("bob", &["write:b", "write:s"]);
     vec![first_token("one", true), alice, bob, user("carol", &["write:"])]
 }
 
@@ -104,7 +105,8 @@ pub(super) fn as_specified(level: u32) -> Found {
     let ages = |count: u64| Vec::from_iter((0..count).map(|it| Age { serial: (3 - it) << 32, ms: it << 32 }));
     steps.extend([1, 3].map(|count| Command::from(Maintenance::Ages(ages(count)))));
     // The first lease that the store chooses after a jump to this serial number.
-    let (jump, chosen) = (Restore::Begin { revision: 0, clock: SERIAL }, (1 << 40) + SERIAL + 2);
+    let jump = Restore::Begin { revision: 0, clock: SERIAL };
+    let chosen = (1 << 40) + SERIAL + 2;
     let implicit = [
         call_by("alice", written("s", WithLease::New(5))),
         call_by("alice", written("s", WithLease::None)),
@@ -144,7 +146,8 @@ fn rewrite(store: &mut Mvcc, key: &str) -> LeaseId {
 }
 
 fn rewrites(between: Option<Command>) -> Check {
-    let (mut store, mut ids) = (raised(), Vec::new());
+    let mut store = raised();
+    let mut ids = Vec::new();
     for count in 0..1100 {
         ids.push(rewrite(&mut store, "k"));
         between.iter().for_each(|command| drop(store.apply(command)));

@@ -44,7 +44,8 @@ fn returned(store: &mut Mvcc, command: &Command) -> Result<Arc<Returned>, String
 }
 
 fn requests() -> Check {
-    let (store, ceiling) = (raised(), RequestLimits::CEILING);
+    let store = raised();
+    let ceiling = RequestLimits::CEILING;
     same!([ceiling.operations, ceiling.bytes], [65_536, 10 << 20], "the ceiling");
     let reads = |count| vec![get(keys("a", ""), 0); count];
     let compares = |count| vec![if_exists("a", vec![], vec![]).compares; count].concat();
@@ -60,7 +61,8 @@ fn requests() -> Check {
             too_large.clone(),
             "the largest put",
         )?;
-        let (key, large) = ("a".into(), value(ceiling.bytes - 1 + (256 << 10) - 96 + beyond));
+        let key = "a".into();
+        let large = value(ceiling.bytes - 1 + (256 << 10) - 96 + beyond);
         let record = Record { key, value: large, create_revision: 1, mod_revision: 1, version: 1, lease: 0, ver: 1 };
         let refusal = Request::Restore(Restore::Records(vec![record])).validate_within(Some(ceiling)).err();
         same!(refusal, too_large.clone(), "a restore takes what a put with all free bytes can write");
@@ -70,7 +72,8 @@ fn requests() -> Check {
         let nested = Txn { compares: compares(beyond), ..Txn::of(vec![nest(reads(999)); 12]) };
         same!(within(nested), too_many, "the refusal of three times as many operations in all");
         // Of the 96 + 89 * 3,000 bytes, only 256 KiB are free.
-        let (framed, bytes) = (Request::Txn(Txn::of(reads(3000))), 96 + 89 * 3000 - (256 << 10) - beyond);
+        let framed = Request::Txn(Txn::of(reads(3000)));
+        let bytes = 96 + 89 * 3000 - (256 << 10) - beyond;
         same!(
             framed.validate_within(Some(RequestLimits { bytes, ..limits })).err(),
             too_large,
@@ -87,7 +90,8 @@ fn requests() -> Check {
 
 /// The machine keeps deletions in a tree without overlaps, and the reference in a list.
 fn duplicates() -> Check {
-    let (names, mut pair) = (["a", "b", "c", "d"], Pair::raised(&Kv::default())?);
+    let names = ["a", "b", "c", "d"];
+    let mut pair = Pair::raised(&Kv::default())?;
     let ranges = Vec::from_iter(names[..3].iter().flat_map(|key| ["", "b", "c", "d"].map(|end| delete(key, end))));
     for three in lists(&ranges, 3) {
         for key in names {
@@ -100,7 +104,8 @@ fn duplicates() -> Check {
 
 /// A store of feature level 1.
 fn with_one_key() -> Kv {
-    let (mut base, put) = (Kv::default(), kv::Put { key: "a".into(), val: "x".into(), ver: None });
+    let mut base = Kv::default();
+    let put = kv::Put { key: "a".into(), val: "x".into(), ver: None };
     base.apply(&kv::Command::Write { puts: vec![put], atomic: false });
     base
 }
@@ -141,7 +146,8 @@ pub(super) fn declare(node: u64, memory_bytes: Option<u64>, request_bytes: Optio
 fn declarations() -> Check {
     let mut pair = Pair::raised(&Kv::default())?;
     // Node 3 is a learner, and node 4 was removed.
-    let (mut members, wide) = (Configuration::of_voters(3), 1 << 40);
+    let mut members = Configuration::of_voters(3);
+    let wide = 1 << 40;
     members.members.insert(3.into(), Role::Learner);
     let settings = Settings {
         configurations: Configurations::new(members.clone()),
@@ -206,7 +212,8 @@ fn spared() -> Check {
 
 fn abridged() -> Check {
     // Each record has 1 MiB.
-    let (mut store, value) = (raised(), Bytes::from(vec![0; (1 << 20) - 57]));
+    let mut store = raised();
+    let value = Bytes::from(vec![0; (1 << 20) - 57]);
     ["a", "b", "c", "d", "e"].iter().for_each(|key| drop(store.apply(&txn([put_bytes(key, &value)]))));
     let records = Vec::from_iter(store.records(&KeyRange::all()));
     let most = returned(&mut store.clone(), &txn([delete("a", "e")]))?;
@@ -255,7 +262,8 @@ fn abridged() -> Check {
 fn pages() -> Check {
     let mut store = leased_keys(raised(), 2001);
     let listing = |store: &Mvcc, range| store.read_lazily(&Caller::Anonymous, &Read::Range(range)).1.remove(0);
-    let (all, sort_order) = (|| Range::of(KeyRange::all()), SortOrder::Descend);
+    let all = || Range::of(KeyRange::all());
+    let sort_order = SortOrder::Descend;
     for (range, sort_bytes) in [(all(), 0), (Range { sort_order, ..all() }, 2 * 2000 * 72)] {
         let mut listing = listing(&store, range);
         same!(listing.sort_bytes(), sort_bytes, "the memory for a sort");
@@ -317,7 +325,8 @@ impl Timeline {
             (false, limit) => (limit, 1000),
         };
         let is_older = |revision, ms| self.made_ms.iter().any(|(made, at)| *made == revision && at + ms <= self.now_ms);
-        let (mut wanted, mut bytes) = (None, self.store.history_bytes());
+        let mut wanted = None;
+        let mut bytes = self.store.history_bytes();
         for revision in self.store.compacted().max(2)..=self.store.revision() {
             let left = trimmed(Some(Maintenance::Trim(revision))).history_bytes();
             let by_size =
@@ -368,7 +377,8 @@ fn retention() -> Check {
     }
     // A deletion frees itself, too, and a key from before level 2 is history once it is replaced.
     let base = with_one_key();
-    let (mut store, mut retention) = (Pair::raised(&base)?.machine, Retention::default());
+    let mut store = Pair::raised(&base)?.machine;
+    let mut retention = Retention::default();
     [delete("a", ""), put("a", "x"), put("a", "x"), put("a", "x")]
         .into_iter()
         .for_each(|it| drop(store.apply(&txn([it]))));
@@ -404,7 +414,8 @@ fn visits() -> Check {
         (vec![count("k125000"), most()], true, vec![1, KEYS_MAX]),
         ([&[count("k")], &between[..], &[most(), count("kk")]].concat(), true, vec![KEYS_MAX, KEYS_MAX + 1, 2]),
     ] {
-        let (mut store, asked) = (store.clone(), Txn::of([ranges, vec![put("m", "")]].concat()));
+        let mut store = store.clone();
+        let asked = Txn::of([ranges, vec![put("m", "")]].concat());
         let counts = |response: &TxnResponse| {
             let count = |it: &_| if let OperationResponse::Range(it) = it { Some(it.count as usize) } else { None };
             Vec::from_iter(response.responses.iter().filter_map(count))

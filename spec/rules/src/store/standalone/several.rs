@@ -122,7 +122,9 @@ pub(super) fn users() -> Found {
         Command::from(Call { idempotency_key, ..Call::new(token(user), Request::Grant { id: 0, ttl: 5 }) })
     };
     let of_node = |node, name: &str| {
-        let (number, hash, secret) = ("one".into(), hash(name).into(), "s".into());
+        let number = "one".into();
+        let hash = hash(name).into();
+        let secret = "s".into();
         Maintenance::FirstToken(FirstToken { node, number, name: name.into(), hash, secret, enforce: false }).into()
     };
     let mut steps = vec![of_node(2, "U"), of_node((1 << 32) + 1, "u"), call_by("r", change(UserChange::RemoveAll))];

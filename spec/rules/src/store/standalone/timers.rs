@@ -12,7 +12,8 @@ use paxos_rules_core::{ensure, same};
 fn log() -> [Request; 9] {
     use Request::{Grant, Renew, Revoke};
     // In 32 bits, this lease would have the ID 1, and a TTL of 2 s.
-    let (id, ttl) = ((1 << 32) + 1, (1 << 32) + 2);
+    let id = (1 << 32) + 1;
+    let ttl = (1 << 32) + 2;
     // An ID comes back with a longer TTL, and then with a shorter one.
     let first = |ttl| Grant { id: 1, ttl };
     [
@@ -92,7 +93,8 @@ pub(super) fn silences() -> Check {
     let fast = [(0, 499, 499), (0, 2000, 500), (0, 2001, 0)];
     let slow = [(3000, 3499, 3499), (3000, 5000, 3500), (3000, 5001, 0)];
     for (allowance_ms, silence_ms, counted) in fast.into_iter().chain(slow) {
-        let (mut state, mut timers) = (Executor { machine: raised(), ..Executor::default() }, LeaseTimers::default());
+        let mut state = Executor { machine: raised(), ..Executor::default() };
+        let mut timers = LeaseTimers::default();
         timers.set_allowance(allowance_ms);
         timers.observe(0, Contact::Quorum, &state);
         timers.observe(100, Contact::Leader, &state);
@@ -115,7 +117,8 @@ pub(super) fn silences() -> Check {
 /// Answers to reports, and expiries, with an allowance of 3 s.
 fn slow_cluster() -> Check {
     for (report_ms, is_answered) in [(4249, false), (4250, true)] {
-        let (mut state, mut timers) = (Executor { machine: raised(), ..Executor::default() }, LeaseTimers::default());
+        let mut state = Executor { machine: raised(), ..Executor::default() };
+        let mut timers = LeaseTimers::default();
         timers.set_allowance(3000);
         state.machine.apply(&call(Request::Grant { id: 1, ttl: 5 }));
         timers.observe(0, Contact::Quorum, &state);

@@ -43,7 +43,8 @@ impl Node {
         let mut rest = self.cursors.clone();
         let mut ended = match call {
             Call::Insert(number, cursor) => {
-                let (is_behind, back) = (cursor.next <= self.revision, self.waiting.insert(*number, cursor.clone()));
+                let is_behind = cursor.next <= self.revision;
+                let back = self.waiting.insert(*number, cursor.clone());
                 ensure!(back == if is_behind { Err(cursor.clone()) } else { Ok(()) }, "the answer is {back:?}");
                 self.cursors.extend((!is_behind).then(|| (*number, (cursor.keys.clone(), cursor.next))));
                 return Ok(());
@@ -57,7 +58,8 @@ impl Node {
                 self.waiting.remove_all()
             }
             Call::Advance(revision) => {
-                let (store, first) = (&stores[*revision as usize - 1], self.revision + 1);
+                let store = &stores[*revision as usize - 1];
+                let first = self.revision + 1;
                 let new = (2..).zip(WRITTEN).filter(|(at, _)| (first..=*revision).contains(at));
                 let is_written = |keys: &KeyRange| new.clone().any(|(_, key)| has(keys, &key.into()));
                 rest.retain(|_, (keys, _)| store.compacted() <= first && !is_written(keys));
@@ -88,7 +90,8 @@ pub(super) fn ranges() -> Check {
         texts.iter().flat_map(|key| texts.iter().chain(&[&b""[..]]).map(move |end| (*key, *end)).collect::<Vec<_>>());
     let ranges = Vec::from_iter((0..).zip(ranges.map(|(key, end)| KeyRange { key: key.into(), end: end.into() })));
     for key in texts.map(Bytes::from) {
-        let (mut store, mut waiting) = (raised(), Waiting::default());
+        let mut store = raised();
+        let mut waiting = Waiting::default();
         waiting.advance(&store);
         for (number, keys) in &ranges {
             ensure!(waiting.insert(*number, store.watch(keys.clone(), 0)).is_ok(), "a new watch cannot wait");
@@ -117,7 +120,8 @@ pub(super) fn explore() -> Found {
         steps.push(Call::Remove(number));
     }
     steps.push(Call::RemoveAll);
-    let (mut node, first) = (Node::default(), Call::Advance(1));
+    let mut node = Node::default();
+    let first = Call::Advance(1);
     let start = (vec![first.tell()], node.apply(&first, &stores).map(|()| node));
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
     commands.search(vec![start], move |node, call| node.apply(call, &stores), |_, _| Ok(()))

@@ -25,7 +25,9 @@ fn raised(base: Kv) -> Mvcc {
 }
 
 fn add_admin(store: &mut Mvcc, enforce: bool) {
-    let (name, hash, secret) = ("admin".into(), "hash".into(), "secret".into());
+    let name = "admin".into();
+    let hash = "hash".into();
+    let secret = "secret".into();
     let token = FirstToken { node: 0, number: enforce.to_string().into(), name, hash, secret, enforce };
     store.apply(&Maintenance::FirstToken(token).into());
 }
@@ -130,7 +132,8 @@ fn all_that_can_be_written_is_restored() {
 
 #[test]
 fn a_restore_is_repeated_after_a_lease_has_ended() {
-    let (bytes, mut again) = (backup(&store(), &admin()), raised(Kv::default()));
+    let bytes = backup(&store(), &admin());
+    let mut again = raised(Kv::default());
     restore(&mut again, &bytes);
     call(&mut again, Request::Revoke(-7));
     let before = records(&again);
@@ -149,7 +152,8 @@ fn a_deleted_key_that_was_collected_is_in_no_backup() {
 fn format_1_is_refused_rather_than_wrong() {
     let format_1 =
         |store: &Mvcc| check_format_1(store).map(|()| Parts::of_format_1("c", 9, store.clone()).flatten().collect());
-    let (long_key, long_value) = ([b'k'; 512], vec![b'v'; (1 << 20) + 1]);
+    let long_key = [b'k'; 512];
+    let long_value = vec![b'v'; (1 << 20) + 1];
     for (key, value) in [(&b"\xff"[..], &b"v"[..]), (b"k", b"\xff"), (&long_key, b"v"), (b"k", &long_value)] {
         let mut store = raised(Kv::default());
         call(&mut store, write(key, value, WithLease::None));

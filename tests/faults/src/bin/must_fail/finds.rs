@@ -44,7 +44,8 @@ pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<Str
         return by_moves(cli, programs, mutant, (run == Run::Accidents).then(|| mutant.faults()));
     }
     for seed in 1..=cli.runs {
-        let (node, logcat) = (programs.join("node"), programs.join("logcat"));
+        let node = programs.join("node");
+        let logcat = programs.join("logcat");
         let settings = Settings {
             seed,
             seconds: cli.seconds,

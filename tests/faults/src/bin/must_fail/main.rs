@@ -118,7 +118,8 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let (mut found, mut survived) = (0, 0);
+    let mut found = 0;
+    let mut survived = 0;
     for mutant in all.iter().filter(|mutant| cli.names.is_empty() || cli.names.contains(&mutant.entry.name)) {
         let begin = Instant::now();
         let outcome = build(&workshop, mutant, cli.by.programs()).and_then(|programs| {

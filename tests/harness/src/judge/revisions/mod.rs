@@ -63,7 +63,8 @@ fn judge_compaction(history: &History, order: &Order<'_>) -> Result<(), String> 
     let certain = compactions(|request| request.revision().map(|_| request.end));
     let may_be_gone = |below: Revision, at: Time| history.compacts_itself || below <= possible.before(at + 1);
     for request in &history.requests {
-        let (gone, present) = (certain.before(request.begin), order.seen.before(request.begin));
+        let gone = certain.before(request.begin);
+        let present = order.seen.before(request.begin);
         let is_local = matches!(request.act, Act::Local(_));
         let asked = request.txn().map(map::old_revisions).unwrap_or_default();
         let is_right = match (&request.act, &request.outcome) {

@@ -50,7 +50,8 @@ fn judge_answer(order: &Order<'_>, txn: &Txn, revision: Revision, response: &Txn
     let mut evaluation = Evaluation::new(&state, before, &old);
     let expected = evaluation.txn(txn);
     require!(evaluation.is_partial || expected == *response, "at revision {before} the answer is {expected:?}");
-    let (writes, events) = (&evaluation.writes, order.events.get(&revision));
+    let writes = &evaluation.writes;
+    let events = order.events.get(&revision);
     let is_shown = !has_written || !order.is_covered(revision) || order.has_events(revision, writes);
     require!(is_shown, "watches show {events:?} and not {writes:?}");
     Ok(!evaluation.is_partial)

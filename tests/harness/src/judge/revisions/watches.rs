@@ -11,7 +11,8 @@ pub(super) fn judge(history: &History, order: &Order<'_>) -> Result<(), String> 
     let compactions = history.requests.iter().filter(|request| request.may_be_done());
     let compactions: Vec<_> = compactions.filter(|it| matches!(it.act, Act::Compact(_))).collect();
     for watch in &history.watches {
-        let (mut next, seen) = (start_of(watch), order.seen.before(watch.begin));
+        let mut next = start_of(watch);
+        let seen = order.seen.before(watch.begin);
         let is_present = watch.start > 0 || watch.batches.is_empty() || next > seen;
         require!(is_present, "{watch} begins at {next}, although revision {seen} was seen before");
         for batch in &watch.batches {

@@ -65,7 +65,9 @@ impl Plan {
             bytes_per_second: if random.percent(40) { 1_250_000 } else { spread(random, 1_250_000, 125_000_000) },
             lost_per_mille: *random.pick(&[0, 0, 1, 10]),
         };
-        let (nodes, sync, is_equal) = (*random.pick(&[3, 3, 5]), spread(random, MS, SECOND), random.percent(60));
+        let nodes = *random.pick(&[3, 3, 5]);
+        let sync = spread(random, MS, SECOND);
+        let is_equal = random.percent(60);
         let mut up_to = |most| if is_equal || random.percent(50) { most } else { spread(random, MS, most) };
         let mut access: Vec<_> = (0..nodes).map(|_| Path { round_trip: up_to(worst.round_trip), ..worst }).collect();
         let syncs = (0..nodes).map(|_| up_to(sync)).collect();

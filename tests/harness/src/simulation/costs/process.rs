@@ -73,7 +73,8 @@ pub(super) struct Process {
 impl Process {
     /// Starts node `id` of `voters`, with the default options.
     pub(super) fn start(id: usize, voters: usize, mut store: MemoryStore<Mvcc>, seed: u64, now: Time) -> Process {
-        let (wire, options) = (Arc::<Wire>::default(), Config::default().options());
+        let wire = Arc::<Wire>::default();
+        let options = Config::default().options();
         let router = Arc::new(OutputRouter::new(id.into(), wire.clone(), None));
         let keepalive = (options.resend, now);
         let settings =

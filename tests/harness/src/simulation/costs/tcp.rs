@@ -25,8 +25,9 @@ impl Path {
     /// The bytes per second that one busy connection achieves. With loss the rate varies widely,
     /// and a write needs several connections at once. So this is the lower quartile over time.
     pub(super) fn capacity(self) -> u64 {
-        let (mut tcp, period, mut rates) =
-            (Tcp::new(self, Random::new(0, 0)), 100 * MS + 30 * self.round_trip, [0; 40]);
+        let mut tcp = Tcp::new(self, Random::new(0, 0));
+        let period = 100 * MS + 30 * self.round_trip;
+        let mut rates = [0; 40];
         tcp.write(usize::MAX / 2, (), 0);
         while let Some(now) = tcp.next_event()
             && let Some(rate) = rates.get_mut((now / period) as usize)
@@ -129,7 +130,8 @@ impl<T> Tcp<T> {
             let arrival = self.transmit(bytes, now);
             let is_lost = self.loses(bytes.div_ceil(PACKET_BYTES), now);
             // Later packets reveal the first loss. Further ones take a timeout that doubles.
-            let (mut delay, mut timeout) = (if is_lost { round_trip * 5 / 4 } else { 0 }, 200 * MS + round_trip);
+            let mut delay = if is_lost { round_trip * 5 / 4 } else { 0 };
+            let mut timeout = 200 * MS + round_trip;
             while is_lost && self.loses(1, now + delay) {
                 (delay, timeout, self.window) = (delay + timeout, 2 * timeout, 2 * PACKET_BYTES);
             }
@@ -175,10 +177,11 @@ impl<T> Tcp<T> {
         }
         self.send(now);
         let count = self.arrivals.iter().take_while(|(at, _)| *at <= now).count();
-        let (mut left, mut pieces) =
-            (self.arrivals.drain(..count).map(|(_, bytes)| bytes as usize).sum::<usize>(), Vec::new());
+        let mut left = self.arrivals.drain(..count).map(|(_, bytes)| bytes as usize).sum::<usize>();
+        let mut pieces = Vec::new();
         while left > 0 {
-            let ((before, at), length) = (self.partial.take().unwrap_or((0, now)), self.frames[0].0);
+            let (before, at) = self.partial.take().unwrap_or((0, now));
+            let length = self.frames[0].0;
             let bytes = left.min(length - before);
             self.partial = (before + bytes < length).then_some((before + bytes, now));
             let frame = self.partial.is_none().then(|| self.frames.remove(0)).flatten().map(|(_, frame)| frame);

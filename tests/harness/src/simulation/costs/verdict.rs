@@ -73,7 +73,8 @@ impl Observed {
     }
 
     pub(super) fn judge(&self, plan: &Plan) -> Result<(), String> {
-        let (Range { start, end }, recovery) = (plan.faulty.clone(), plan.recovery);
+        let Range { start, end } = plan.faulty.clone();
+        let recovery = plan.recovery;
         let victims = self.victims(plan);
         let is_spared = |call: &Call| !victims.contains(&call.node);
         require(self.leaders.first().is_some_and(|(at, _)| *at < recovery), || "a leader is elected: none is".into())?;
@@ -102,7 +103,8 @@ impl Observed {
         // A value must travel to the leader, and from there to each follower.
         let sent: u64 = self.bytes.values().flat_map(|bytes| &bytes[..4]).sum();
         let counted = self.calls.iter().filter(|it| it.is_done || plan.fault != Fault::Overload);
-        let (written, voters) = (counted.map(|it| it.bytes + WRITE_BYTES).sum::<u64>(), plan.syncs.len() as u64);
+        let written = counted.map(|it| it.bytes + WRITE_BYTES).sum::<u64>();
+        let voters = plan.syncs.len() as u64;
         let lost = if plan.fault == Fault::LargeValueAndRestart { 2 * super::plan::LARGE_BYTES } else { 0 };
         require(sent <= (written + lost) * voters * 3 / 2, || {
             format!("bytes are bounded: {sent} were sent for {written} written")

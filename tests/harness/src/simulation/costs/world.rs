@@ -129,7 +129,9 @@ impl<'a> World<'a> {
     }
 
     fn happen(&mut self, event: Event) {
-        let (plan, now, nodes) = (self.plan, self.now, self.stores.len());
+        let plan = self.plan;
+        let now = self.now;
+        let nodes = self.stores.len();
         match event {
             Event::Start(node) => {
                 self.processes[node] =
@@ -160,7 +162,8 @@ impl<'a> World<'a> {
                 self.after(pause, event);
             }
             Event::Urgent => {
-                let (node, is_read) = (self.random.below(nodes as u64) as usize, self.random.percent(50));
+                let node = self.random.below(nodes as u64) as usize;
+                let is_read = self.random.percent(50);
                 let act = Request::Write { session: None, act: Act::ExpireUnused(0) };
                 self.call(node, 0, if is_read { Request::Read(Mvcc::probe()) } else { act });
                 self.after(250 * MS, event);
@@ -174,7 +177,8 @@ impl<'a> World<'a> {
     }
 
     fn inflict(&mut self) {
-        let (faulty, nodes) = (self.plan.faulty.clone(), self.stores.len());
+        let faulty = self.plan.faulty.clone();
+        let nodes = self.stores.len();
         let duration = faulty.end - faulty.start;
         let leader = self.observed.leaders.last().map_or(0, |(_, ballot)| ballot.node.into());
         let follower = (leader + 1) % nodes;
@@ -207,14 +211,16 @@ impl<'a> World<'a> {
     }
 
     fn write(&mut self, node: usize, put: Put) {
-        let (bytes, act) = (put.val.len(), Act::Apply(Command::Write { puts: vec![put], atomic: false }));
+        let bytes = put.val.len();
+        let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
         self.call(node, bytes, Request::Write { session: None, act });
     }
 
     fn call(&mut self, node: usize, bytes: usize, request: RequestOf<Mvcc>) {
         let call = Call { node, bytes: bytes as u64, time: self.now..self.now, is_done: false };
         let Some(process) = &mut self.processes[node] else { return };
-        let (timeout, now) = (self.timeout.for_request(process.driver.timeouts(), bytes), instant(self.now));
+        let timeout = self.timeout.for_request(process.driver.timeouts(), bytes);
+        let now = instant(self.now);
         let Ok((number, answer)) =
             process.router.clients().begin_for(self.timeout.waiter(), &request, timeout.as_millis() as u32, now)
         else {
@@ -276,14 +282,16 @@ impl<'a> World<'a> {
     }
 
     fn iterate(&mut self, src: usize) {
-        let (plan, now) = (self.plan, self.now);
+        let plan = self.plan;
+        let now = self.now;
         let Some(process) = self.processes[src].as_mut().filter(|process| process.wake <= now) else { return };
         let hangs = plan.fault == Fault::LeaderDiskHangs && self.observed.victim == Some(src);
         let synced = now + self.random.within(plan.syncs[src] * 4 / 5..plan.syncs[src]);
         process.iterate(now, if hangs { synced.max(plan.faulty.end) } else { synced });
         let wire = process.wire.clone();
         for (dst, bytes, frame) in wire.take() {
-            let (pair, length) = ((src, dst.into()), codec::HEADER + bytes);
+            let pair = (src, dst.into());
+            let length = codec::HEADER + bytes;
             if !self.link(pair).is_connected {
                 continue;
             }

@@ -26,7 +26,8 @@ fn change(change: UserChange) -> Command {
 }
 
 fn permit(prefix: &str) -> Command {
-    let (name, permissions) = (forms::name(Some(GUEST)), Some(vec![Permission::Write(prefix.into())]));
+    let name = forms::name(Some(GUEST));
+    let permissions = Some(vec![Permission::Write(prefix.into())]);
     change(UserChange::Set { token: TokenChange::Replace(name.clone()), name, permissions })
 }
 

@@ -104,7 +104,8 @@ pub(super) fn request(act: &Act, user: Option<User>, session: impl FnOnce() -> I
 
 fn record(record: &mvcc::Record) -> Option<Record> {
     let mvcc::Record { create_revision, mod_revision, version, lease, .. } = *record;
-    let (key, val) = (record.key.as_text()?.to_owned(), val_of(record.value.as_text()?)?);
+    let key = record.key.as_text()?.to_owned();
+    let val = val_of(record.value.as_text()?)?;
     Some(Record { key, val, create_revision, mod_revision, version, lease })
 }
 

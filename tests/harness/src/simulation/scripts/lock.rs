@@ -43,7 +43,9 @@ fn get(key: &str) -> Op {
 
 /// Does `success` if the lock has this token, which is 0 while it is free. Then shows the lock.
 fn if_token(operand: Revision, success: Op) -> Step {
-    let (keys, field, relation) = (Keys::One(LOCK.into()), Field::CreateRevision, Relation::Equal);
+    let keys = Keys::One(LOCK.into());
+    let field = Field::CreateRevision;
+    let relation = Relation::Equal;
     let compares = vec![Compare { keys, field, relation, operand }];
     Step::Ask(Act::Txn(Txn { compares, success: vec![success, get(LOCK)], failure: vec![get(LOCK)] }))
 }
@@ -109,7 +111,8 @@ impl Holder {
 
 /// Checks that the counter in the `last` state has every increment that was done, once.
 pub(super) fn judge(history: &History, last: &Mvcc) -> Result<(), String> {
-    let (mut answered, mut unknown) = (0, 0);
+    let mut answered = 0;
+    let mut unknown = 0;
     for request in &history.requests {
         if let Act::Txn(txn) = &request.act
             && matches!(txn.success.first(), Some(Op::Put { key, .. }) if key == COUNTER)

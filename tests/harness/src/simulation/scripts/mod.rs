@@ -118,7 +118,8 @@ impl Script {
         }
         roles.extend((0..plan.holders).map(|_| (Role::Holder(Holder::default()), None)));
         let script = |((role, user), number)| {
-            let (random, (leases, history)) = (Random::new(seed, 1000 + number), Default::default());
+            let random = Random::new(seed, 1000 + number);
+            let (leases, history) = Default::default();
             let own = Own { number, user, random, now: 0, made: 0, revision: 1, leases, history };
             Script { role, own, asked: None, last: None, has_ended: false }
         };
@@ -162,7 +163,9 @@ impl Script {
 impl Life {
     /// Lets a client take the next step of its script. Returns whether it has a request to send.
     pub(super) fn follow_script(&mut self, index: usize) -> bool {
-        let (now, is_calm, nodes) = (self.now, self.is_calm(), self.nodes.len() as u64);
+        let now = self.now;
+        let is_calm = self.is_calm();
+        let nodes = self.nodes.len() as u64;
         if !self.auditor.has_begun() {
             self.call(index, now + 20 * MS);
             return false;
@@ -171,7 +174,8 @@ impl Life {
         let mut scripts = self.clients.iter().filter_map(|client| client.script.as_ref());
         let is_contended = scripts.any(|script| matches!(script.role, Role::Holder(Holder::Paused(..))));
         let client = &mut self.clients[index];
-        let (node, has_session) = (client.random.below(nodes) as usize, client.has_a_session());
+        let node = client.random.below(nodes) as usize;
+        let has_session = client.has_a_session();
         let Script { role, own, asked, last, has_ended } = client.script.as_mut().expect("the client has a script");
         let wants_session = match role {
             Role::Administrator(_) => true,
@@ -183,7 +187,8 @@ impl Life {
             return true;
         }
         own.now = now;
-        let (last, record) = (last.take(), &mut self.record);
+        let last = last.take();
+        let record = &mut self.record;
         let step = match role {
             Role::Watcher(watcher) => watcher.next(own, last, &mut self.nodes, is_calm, record),
             Role::Holder(holder) => {

@@ -89,7 +89,8 @@ impl Watcher {
         let poll =
             up.dispatcher.resume(own.number, forms::caller(own.user), &mut cursor).expect("it began with a state");
         count_if(record, cursor.next > before, MOVED);
-        let (store, polled) = (&poll.state.machine, poll.run(*own.random.pick(&[0, 100, 1000, 32 << 10])));
+        let store = &poll.state.machine;
+        let polled = poll.run(*own.random.pick(&[0, 100, 1000, 32 << 10]));
         let next = polled.as_ref().ok().map(|batch| (batch.events.len(), batch.cursor.next));
         record.event(own.now, ("poll", own.number, next), || format!("client {} polls {polled:?}", own.number));
         let batch = match polled {
@@ -141,7 +142,8 @@ impl Auditor {
             return;
         }
         self.next = Some(store.revision() + 1);
-        let (keys, watches) = (Keys::Prefix(PREFIX.into()), &mut self.history.watches);
+        let keys = Keys::Prefix(PREFIX.into());
+        let watches = &mut self.history.watches;
         let cursor = store.watch(forms::range(&keys), start);
         if watches.last().is_none_or(|last| last.node != node || last.compacted.is_some()) {
             let (batches, compacted) = Default::default();

@@ -39,7 +39,8 @@ fn each_request_is_answered_once_and_the_counts_return_to_zero() {
 
 #[test]
 fn a_write_waits_for_half_its_time_and_less_under_overload() {
-    let (clients, now) = (PendingRequests::<Kv>::default(), Instant::now());
+    let clients = PendingRequests::<Kv>::default();
+    let now = Instant::now();
     let is_admitted = |queued_at, seconds: u32, is_awaited: bool| {
         let (number, answer) = clients.insert(Waiter::Punctual, now + 8 * SECOND, queued_at, 1).unwrap();
         let _answer = is_awaited.then_some(answer);
@@ -56,7 +57,8 @@ fn a_write_waits_for_half_its_time_and_less_under_overload() {
 fn a_growing_queue_is_cut_long_before_its_deadlines_and_a_burst_is_not() {
     // One write is admitted in each second.
     let first_refusal = |(burst, per_second, round): (u32, u32, u32)| {
-        let (clients, start) = (PendingRequests::<Kv>::default(), Instant::now());
+        let clients = PendingRequests::<Kv>::default();
+        let start = Instant::now();
         let timeouts = Timeouts { round: round * SECOND, backlog: 60 * SECOND, ..Timeouts::default() };
         clients.tick(timeouts, &WriteQueues::default(), false, start);
         (1..30).find(|second| {
@@ -72,7 +74,8 @@ fn a_growing_queue_is_cut_long_before_its_deadlines_and_a_burst_is_not() {
 
 #[test]
 fn a_default_deadline_is_extended_once_and_a_detached_write_is_not_abandoned() {
-    let (clients, now) = (PendingRequests::<Kv>::default(), Instant::now());
+    let clients = PendingRequests::<Kv>::default();
+    let now = Instant::now();
     let begin = |waiter| clients.insert(waiter, now + 4 * SECOND, Some(now), 1).unwrap();
     let detached = begin(Waiter::Detached).0;
     assert!(clients.admit(detached, now + SECOND).is_some());
@@ -88,7 +91,8 @@ fn a_default_deadline_is_extended_once_and_a_detached_write_is_not_abandoned() {
 #[test]
 fn a_sliding_deadline_moves_with_each_advance_up_to_its_limit() {
     let ends_at = |last_advance: u32| {
-        let (clients, start) = (PendingRequests::<Kv>::default(), Instant::now());
+        let clients = PendingRequests::<Kv>::default();
+        let start = Instant::now();
         let _write = clients.insert(persistent(start + 60 * SECOND), start + 5 * SECOND, Some(start), 1).unwrap();
         (1..100).find(|second| {
             let now = start + *second * SECOND;
@@ -102,7 +106,8 @@ fn a_sliding_deadline_moves_with_each_advance_up_to_its_limit() {
 
 #[test]
 fn a_write_with_a_sliding_deadline_is_admitted_as_long_as_it_can_finish() {
-    let (clients, start) = (PendingRequests::<Kv>::default(), Instant::now());
+    let clients = PendingRequests::<Kv>::default();
+    let start = Instant::now();
     let end = start + 10 * SECOND;
     let writes = [7, 8, 9].map(|second| (second, clients.insert(persistent(end), end, Some(start), 1).unwrap()));
     let admitted = writes.each_ref().map(|(second, write)| clients.admit(write.0, start + *second * SECOND).is_some());
@@ -133,7 +138,8 @@ fn waiting_requests_are_bounded_in_bytes() {
 
 #[test]
 fn a_burst_in_two_waves_is_no_overload() {
-    let (clients, start) = (PendingRequests::<Kv>::default(), Instant::now());
+    let clients = PendingRequests::<Kv>::default();
+    let start = Instant::now();
     for second in 1..=50 {
         let now = start + second * SECOND;
         for _ in 0..[(1, 10), (5, 40)].iter().find(|(at, _)| *at == second).map_or(0, |(_, count)| *count) {

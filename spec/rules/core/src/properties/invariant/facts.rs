@@ -239,7 +239,8 @@ impl Facts {
     /// Adds these facts to `all`.
     #[doc(hidden)]
     pub fn join(&self, all: &mut Facts) {
-        let (own, known) = (&self.known, &mut all.known);
+        let own = &self.known;
+        let known = &mut all.known;
         known.promised.extend(&own.promised);
         known.accepted.extend(&own.accepted);
         known.log.extend(own.log.iter().map(|(node, log)| (*node, log.clone())));

@@ -71,7 +71,8 @@ impl<M: Specified> Schedule<'_, M> {
             watch(&run);
             if let Err(why) = run.settle(watch) {
                 *self = run;
-                let (node, kind) = (usize::from(probe.0), if probe.1 == PROBES[0] { "write" } else { "read" });
+                let node = usize::from(probe.0);
+                let kind = if probe.1 == PROBES[0] { "write" } else { "read" };
                 return Err(format!("{why}, with a {kind} at node {node} as the only new request"));
             }
             self.trail.append(&mut run.trail);
@@ -99,7 +100,8 @@ impl<M: Specified> Schedule<'_, M> {
         let mut stable: Option<Stable> = None;
         while self.round < answered_by + stable_rounds {
             if self.round <= answered_by && first_to_serve.is_none() && stable.is_none() {
-                let (situation, left) = (self.situation(), answered_by - self.round);
+                let situation = self.situation();
+                let left = answered_by - self.round;
                 if self.memo.passes(&situation, left) {
                     return Ok(Settled::AsBefore);
                 }

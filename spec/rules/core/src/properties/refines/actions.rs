@@ -17,15 +17,19 @@ pub(super) fn take_actions<S: Judged>(
     known: &mut Known<S>,
     seen: &Seen<'_, S>,
 ) -> Result<Vec<Action<Value<S>>>, String> {
-    let (node, before, after) = (seen.node, left(seen), seen.after);
-    let (stored_before, stored) = (stored_or_empty(seen.stored_before), stored_or_empty(seen.stored_after));
+    let node = seen.node;
+    let before = left(seen);
+    let after = seen.after;
+    let stored_before = stored_or_empty(seen.stored_before);
+    let stored = stored_or_empty(seen.stored_after);
     let mut taken = Vec::new();
     let mut take = |known: &mut Known<S>, action: Action<Value<S>>| {
         known.take(domain, &action).map_err(|why| format!("{}, but {why}", action.phrase(value_in_words::<S>)))?;
         taken.push(action);
         Ok::<(), String>(())
     };
-    let (led, leads) = (before.and_then(leader), leader(after));
+    let led = before.and_then(leader);
+    let leads = leader(after);
     let decided = before.map_or(stored_before.decided, |state| state.durable.decided);
     for slot in decided..after.durable.decided {
         let value = after.durable.log.get(&slot);

@@ -25,8 +25,11 @@ pub fn has_come_about<S: Judged>(
     known: &Known<S>,
     seen: &Seen<'_, S>,
 ) -> Result<(), String> {
-    let (node, before, after) = (seen.node, left(seen), seen.after);
-    let (stored_before, stored) = (stored_or_empty(seen.stored_before), stored_or_empty(seen.stored_after));
+    let node = seen.node;
+    let before = left(seen);
+    let after = seen.after;
+    let stored_before = stored_or_empty(seen.stored_before);
+    let stored = stored_or_empty(seen.stored_after);
     is_stored::<S>(domain, known, node, &stored)
         .and_then(|()| seen.sends.iter().try_for_each(|(dst, message)| is_sent(domain, known, seen, *dst, message)))
         .and_then(|()| is_known::<S>(domain, known, node, after))

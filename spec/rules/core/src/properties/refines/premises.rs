@@ -38,7 +38,8 @@ fn rests_on<S: Judged>(
     before: Option<&State<S>>,
     stored: &Durable<S>,
 ) -> Known<S> {
-    let (mut known, node) = (Known::<S>::default(), seen.node);
+    let mut known = Known::<S>::default();
+    let node = seen.node;
     known.first = domain.slots.start;
     stores(&mut known, node, stored);
     let memory = before.map_or(stored, |state| &state.durable);

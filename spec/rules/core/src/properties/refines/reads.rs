@@ -114,7 +114,8 @@ impl<S: Judged> Reads<'_, S> {
     /// arrived before the request was numbered. So if this step assigns a read to a request, the
     /// number of that request must have been issued in this step, too.
     fn numbers(&self) -> Result<(), String> {
-        let (after, before) = (&self.seen.after.gateway, self.before());
+        let after = &self.seen.after.gateway;
+        let before = self.before();
         let given = before.map_or(0, |before| before.read_rounds);
         let number = |stage: ReadStage| match stage {
             ReadStage::Waiting => None,
@@ -215,7 +216,8 @@ impl<S: Judged> Reads<'_, S> {
 
     /// The slots that the replica was told for its own reads of this number.
     fn told(&self, round: u64) -> Vec<Slot> {
-        let (node, incarnation) = (self.seen.node, self.seen.after.gateway.incarnation);
+        let node = self.seen.node;
+        let incarnation = self.seen.after.gateway.incarnation;
         let is_own =
             |read: &ReadId| read.origin == node && read.number == round && Some(read.incarnation) == incarnation;
         let mut slots = self.confirmed(node, is_own);

@@ -46,7 +46,9 @@ impl Closed {
     pub fn new(bounds: &Bounds, replica: &Replica<Audit>, node: Id, states: &[Local]) -> Self {
         let begun = replica.on_start(node, &None, &mut Out::new());
         let messages = messages(bounds, node).iter().map(|message| salted(0, &plain(message))).collect();
-        let (bounds, replica, passed) = (bounds.clone(), replica.clone(), Default::default());
+        let bounds = bounds.clone();
+        let replica = replica.clone();
+        let passed = Default::default();
         let empty = Closed { bounds, replica, node, begun, states: BTreeSet::new(), messages, passed };
         Closed { states: states.iter().map(|(state, stored)| empty.state(state, stored)).collect(), ..empty }
     }

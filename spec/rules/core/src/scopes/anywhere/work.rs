@@ -89,7 +89,9 @@ fn asked(
     let fetch = vec![deliver(other, Message::Fetch { from: 0, arriving: None })];
     let mut all = Vec::new();
     for inputs in [asks, read, fetch] {
-        let (mut now, mut saved, mut timers) = (state.clone(), Some(Arc::new(stored.clone())), BTreeSet::new());
+        let mut now = state.clone();
+        let mut saved = Some(Arc::new(stored.clone()));
+        let mut timers = BTreeSet::new();
         for input in inputs.into_iter().chain([Input::Timeout(Timer::Flush)]) {
             let run = || cluster::advance((replica, node.into()), (&mut now, &mut saved, &mut timers), &input, |_| {});
             // A step that panics here panics again in the exploration, which reports it.

@@ -118,7 +118,8 @@ impl Clients {
             return Ok(());
         }
         self.operations += 1;
-        let (tag, query) = (self.operations, M::read(&mut cluster.random));
+        let tag = self.operations;
+        let query = M::read(&mut cluster.random);
         let (want, attempts) = match cluster.random.below(8) {
             0..3 => (WantOf::Read(query), 2),
             3 => (WantOf::LocalRead(query), 1),

@@ -117,7 +117,8 @@ impl<M: Workload> Cluster<M> {
         }
         self.measure(node, &input);
         let before = self.now.seats[node].clone();
-        let (Seat { state, stored, timers }, mut set) = (&mut self.now.seats[node], Vec::new());
+        let Seat { state, stored, timers } = &mut self.now.seats[node];
+        let mut set = Vec::new();
         let (sends, saved, changed) =
             cluster::advance((&self.parties[node], node), (state, stored, timers), &input, |it| set.push(it.clone()));
         set.into_iter().for_each(|timer| self.set(node, timer));
@@ -160,7 +161,8 @@ impl<M: Workload> Cluster<M> {
 
     fn judge_step(&mut self, seen: &Seen<'_, AuditOf<M>>) -> Vec<(Rule, String)> {
         let ParticipantOf::Replica(replica) = &self.parties[usize::from(seen.node)] else { return Vec::new() };
-        let (mut broken, effect) = (self.judge.broken_by(replica, !self.measured.is_empty(), seen), Effect::of(seen));
+        let mut broken = self.judge.broken_by(replica, !self.measured.is_empty(), seen);
+        let effect = Effect::of(seen);
         if !effect.is_nothing() {
             let (record, by_record) = self.judge.observe(&self.now.record, &effect);
             self.now.record = record;
@@ -168,7 +170,8 @@ impl<M: Workload> Cluster<M> {
         }
         let asked = Rule::asked(seen, &effect);
         self.witnessed.extend(Rule::ALL.into_iter().filter(|rule| asked & rule.bit() != 0).map(Rule::name));
-        let (before, after) = (&seen.before.executor, &seen.after.executor);
+        let before = &seen.before.executor;
+        let after = &seen.after.executor;
         if matches!(seen.delivered(), Some((_, Message::Part { .. }))) && after.applied > before.applied {
             self.witnessed.insert(INSTALLED);
         }
@@ -195,7 +198,8 @@ impl<M: Workload> Cluster<M> {
     }
 
     fn judge_in(&self, system: SystemOf<M>, late: &[Envelope<M>]) -> Verdict {
-        let (seats, record) = (self.now.seats.clone(), self.now.record.clone());
+        let seats = self.now.seats.clone();
+        let record = self.now.record.clone();
         let now = Beginning { seats, record, network: [&self.now.network, late].concat(), steps: Vec::new() };
         let system = system.beginning(now.into_engine());
         let violated = system.violated(system.start()).into_iter();

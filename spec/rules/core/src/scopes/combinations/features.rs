@@ -83,7 +83,8 @@ impl<M: Workload> Features<M> {
 fn options(random: &mut Random, is_shipped: bool) -> Options {
     let shipped = Options::default();
     if is_shipped {
-        let (snapshot_every, tail) = (random.pick(&[16, 50, shipped.snapshot_every]), random.pick(&[4, shipped.tail]));
+        let snapshot_every = random.pick(&[16, 50, shipped.snapshot_every]);
+        let tail = random.pick(&[4, shipped.tail]);
         return Options { snapshot_every, tail, ..shipped };
     }
     let horizon = random.pick(&[1, 2, 2, 3, 4, 6]);
@@ -110,7 +111,8 @@ fn options(random: &mut Random, is_shipped: bool) -> Options {
 impl<M: Workload> fmt::Display for Features<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ScopeOf { learners, joining, options, sessions, prefix, .. } = &*self.scope;
-        let (learners, founders) = (learners.len(), prefix.len());
+        let learners = learners.len();
+        let founders = prefix.len();
         let voters = NODES - joining.len() - learners;
         let older = Vec::from_iter((0..NODES).filter(|node| self.scope.modes[*node] != Mode::CURRENT));
         if !older.is_empty() {

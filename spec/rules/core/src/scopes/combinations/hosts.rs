@@ -17,7 +17,8 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
     // With the founder's mark, a change of members takes the shipped 129 slots.
     let is_marked = random.one_in(6);
     let actions = draw(random, hosts, file);
-    let (mut world, mut witnessed) = (World::new(&Seat::cluster(hosts, file, is_marked)), BTreeSet::new());
+    let mut world = World::new(&Seat::cluster(hosts, file, is_marked));
+    let mut witnessed = BTreeSet::new();
     for (index, action) in actions.iter().enumerate() {
         let violated = match catch_unwind(AssertUnwindSafe(|| world.apply(action))) {
             Ok(mut findings) => {
@@ -48,7 +49,8 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
     // Some bugs take several accidents in a row.
     let is_unlucky = random.one_in(2);
     while actions.len() < ACTIONS {
-        let (host, other) = (random.below(known), random.below(known));
+        let host = random.below(known);
+        let other = random.below(known);
         let leaves_out = random.pick(&[2, 4, 100]);
         let others = (0..known).filter(|other| *other != host && !random.one_in(leaves_out));
         let group: Vec<usize> = [host].into_iter().chain(others).collect();

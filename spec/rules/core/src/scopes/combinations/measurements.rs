@@ -11,7 +11,8 @@ use std::time::Duration;
 pub(super) fn draw(random: &mut Random, peers: &[Id], decided: Slot, snapshot: Slot) -> Measurements {
     let waits = [None, Some(Duration::ZERO), Some(Duration::ZERO), Some(Duration::from_millis(1))];
     let mut peer = || peers.get(random.below(peers.len() + 1)).copied();
-    let (route, voter) = (peer(), peer());
+    let route = peer();
+    let voter = peer();
     let from = decided + random.below(2) as u64;
     let flow = Flow {
         route,

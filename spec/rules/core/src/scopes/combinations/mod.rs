@@ -153,7 +153,8 @@ fn walk_with<M: Workload>(features: &Features<M>, random: Random, name: &str) ->
         Err(vec![(NO_PANIC, format!("the step after the last one panicked: {}", panic_text(&*said)))])
     });
     let cluster = schedule.cluster;
-    let (count, steps) = (cluster.now.steps.len(), cluster.now.steps);
+    let count = cluster.now.steps.len();
+    let steps = cluster.now.steps;
     let mut counterexample =
         ended.err().map(|properties| counterexample(&Broken { properties, steps }, &cluster.notes));
     for (index, measured) in &cluster.measured {

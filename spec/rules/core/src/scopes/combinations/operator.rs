@@ -67,7 +67,8 @@ impl<M: Workload> Operator<M> {
         if (1..=self.known.applied).contains(&settings.complete_at()) {
             self.completed.insert(settings.complete_at());
         }
-        let (changes, shipped) = (self.completed.len(), Options::default());
+        let changes = self.completed.len();
+        let shipped = Options::default();
         let seen = [
             (changes > 0, CHANGED),
             (changes > 1, CHANGED_TWICE),

@@ -45,7 +45,8 @@ pub(super) struct Schedule<'a, M: Workload> {
 impl<'a, M: Workload> Schedule<'a, M> {
     pub(super) fn new(features: &'a Features<M>, random: Random) -> Result<Self, Box<Broken<M>>> {
         let cluster = Cluster::new(&features.scope, random)?;
-        let (clients, operator) = (Clients::new(), Operator::new(&cluster));
+        let clients = Clients::new();
+        let operator = Operator::new(&cluster);
         Ok(Schedule { features, cluster, clients, operator, cut: VecSet::new(), filtered: None, late: Vec::new() })
     }
 
@@ -106,7 +107,9 @@ impl<'a, M: Workload> Schedule<'a, M> {
 
     /// Delivers a message or loses it. A copy may arrive much later in both cases.
     fn carry(&mut self, envelope: Envelope<M>, loss: usize) -> Verdict {
-        let (src, dst, random) = (usize::from(envelope.0), usize::from(envelope.1), &mut self.cluster.random);
+        let src = usize::from(envelope.0);
+        let dst = usize::from(envelope.1);
+        let random = &mut self.cluster.random;
         let filters = |(kind, nodes): &(_, BTreeSet<usize>)| *kind == discriminant(&envelope.2) && nodes.contains(&dst);
         let is_lost =
             self.cut.contains(&(src, dst)) || self.filtered.as_ref().is_some_and(filters) || random.below(100) < loss;
@@ -125,7 +128,8 @@ impl<'a, M: Workload> Schedule<'a, M> {
     }
 
     fn fault(&mut self) -> Verdict {
-        let (startable, cluster) = (self.startable(), &mut self.cluster);
+        let startable = self.startable();
+        let cluster = &mut self.cluster;
         let leader = cluster.up.iter().copied().find(|node| matches!(cluster.state(*node).role, Role::Leading(_)));
         let any = cluster.random.pick(&Vec::from_iter(startable.iter().copied()));
         let node = leader.filter(|_| cluster.random.one_in(3)).unwrap_or(any);

@@ -74,14 +74,16 @@ impl Meeting<'_> {
     }
 
     fn save(&mut self, host: usize) -> bool {
-        let (view, identity) = (self.world.view(host), &self.world.hosts[host].process().identity);
+        let view = self.world.view(host);
+        let identity = &self.world.hosts[host].process().identity;
         let owes = identity.owes_vote(&view)
             || self.group.iter().any(|peer| identity.owes_save(self.world.node(*peer), &view));
         owes && self.submit(host, SAVE) && self.world.view(host).stored > view.stored
     }
 
     fn register(&mut self, host: usize) -> bool {
-        let (node, view) = (self.world.node(host), self.world.view(host));
+        let node = self.world.node(host);
+        let view = self.world.view(host);
         let identity = &self.world.hosts[host].process().identity;
         let Some(settings) = view.settings.as_ref().filter(|settings| settings.latest().members.contains_key(&node))
         else {

@@ -77,7 +77,8 @@ impl World {
         let is_readmitted = self.past(peer).is_old_copy && self.site(host).declared_lost.contains(&node);
         let takes_place = self.is_blank(peer) && (self.past(peer).is_admitted && !self.is_blank(host) || is_readmitted);
         self.past_mut(peer).is_replacement |= takes_place;
-        let (own, other) = (self.past(host), self.past(peer));
+        let own = self.past(host);
+        let other = self.past(peer);
         let met = own.met.get(&node).copied();
         let is_known_copy = met.is_some_and(|(store, run)| {
             let is_original = |other: &usize| *other != peer && self.past(*other).store == store;
@@ -91,7 +92,8 @@ impl World {
         let is_taken_back = self.site(host).taken_back.get(&other.store).is_some_and(|slot| applied < *slot);
         let is_unknown =
             told.is_none() && !is_taken_back && (is_replaced || !is_newer && self.knows_other_store(host, peer));
-        let (is_copy, is_judged) = (other.is_old_copy && !own.is_old_copy, self.is_judged(host));
+        let is_copy = other.is_old_copy && !own.is_old_copy;
+        let is_judged = self.is_judged(host);
         let has_runs = !self.hosts[host].is_release && !self.hosts[peer].is_release;
         let meeting = (other.store, other.runs.last().copied().filter(|_| has_runs));
         if is_judged {
@@ -118,10 +120,13 @@ impl World {
     /// `host` has admitted `peer` in the place of a store that the operator has declared lost
     /// there.
     fn judge_replacement(&mut self, host: usize, peer: usize, at_once: bool) {
-        let (own, other, site) = (self.past(host), self.past(peer), self.site(host));
+        let own = self.past(host);
+        let other = self.past(peer);
+        let site = self.site(host);
         let is_release = self.hosts[host].is_release || self.hosts[peer].is_release || other.is_beside_release;
         let brings_log = matches!((own.lineage, other.lineage), (Some(Lineage::Site(_)), Some(Lineage::Second(_))));
-        let (is_blank, is_wrong) = (self.is_blank(peer), self.would_admit_wrongly(host, peer));
+        let is_blank = self.is_blank(peer);
+        let is_wrong = self.would_admit_wrongly(host, peer);
         // At level 0 it looks like a store that another member has admitted.
         let is_at_level_0 = self.hosts[host].state().executor.settings.is_none();
         let looks_admitted = is_at_level_0 && brings_log && !is_blank && other.is_wrongly_admitted;
@@ -164,7 +169,8 @@ impl World {
     /// `host` has a connection with `peer`. If it was made before the log of `host` registered the
     /// peer's store, it counts as their meeting from now on.
     pub(super) fn note_connection(&mut self, host: usize, peer: usize) {
-        let (node, other) = (self.node(peer), self.past(peer));
+        let node = self.node(peer);
+        let other = self.past(peer);
         let has_runs = !self.hosts[host].is_release && !self.hosts[peer].is_release;
         let meeting = (other.store, other.runs.last().copied().filter(|_| has_runs));
         if !self.past(host).met.contains_key(&node) && self.registered(host, node) == Some(other.store) {
@@ -191,7 +197,8 @@ impl World {
     /// demotion rules. It takes a window of three slots to choose a second value with that promise,
     /// so the vote itself is judged.
     fn judge_vote(&mut self, host: usize, slot: Slot) {
-        let (node, site) = (self.node(host), self.site(host));
+        let node = self.node(host);
+        let site = self.site(host);
         let needs_demotion = self.is_judged(host) && !site.forced.contains(&node);
         if let Some(&(lost, ruling)) = site.demoted.get(&node).filter(|_| needs_demotion) {
             let holds = self.past(host).store <= lost || slot >= ruling;
@@ -216,7 +223,8 @@ impl World {
             self.findings.voters.insert(host);
             self.past_mut(host).has_voted = true;
         }
-        let (node, store) = (self.node(host), self.past(host).store);
+        let node = self.node(host);
+        let store = self.past(host).store;
         let is_first_voter = *self.site_mut(host).first_voters.get_or_insert_with(node, || store) == store;
         let past = self.past(host);
         // A learner that is lost before its first promise has forgotten nothing.
@@ -247,7 +255,9 @@ impl World {
     /// part: the store that was declared lost stays away, and in a cluster of more than three every
     /// other node has restarted since the loss.
     fn is_replaced_safely(&self, host: usize) -> bool {
-        let (node, site, nodes) = (self.node(host), self.site(host), self.seat(host).file);
+        let node = self.node(host);
+        let site = self.site(host);
+        let nodes = self.seat(host).file;
         let Some(running) = site.running_at_loss.get(&node) else { return true };
         if site.settings.is_some() || !site.declared_lost.contains(&node) {
             true
@@ -265,8 +275,10 @@ impl World {
         }
         self.judge_late_delivery(self.node(from), to);
         self.judge_late_delivery(self.node(to), from);
-        let (sender, receiver) = (self.past(from), self.past(to));
-        let (lineage, is_impostor) = (sender.lineage, sender.is_impostor && takes_part(message));
+        let sender = self.past(from);
+        let receiver = self.past(to);
+        let lineage = sender.lineage;
+        let is_impostor = sender.is_impostor && takes_part(message);
         match (lineage, receiver.lineage) {
             (Some(one), Some(other)) if one != other => {
                 let can_tell = self.can_tell_apart(from, to) || self.can_tell_apart(to, from);
@@ -301,7 +313,8 @@ impl World {
     /// Whether `host` has a cluster ID, and `other` has another, or has applied a slot at level 0
     /// although the cluster of `host` began at level 1.
     fn can_tell_apart(&self, host: usize, other: usize) -> bool {
-        let (own, other) = (self.hosts[host].state(), &self.hosts[other].state().executor);
+        let own = self.hosts[host].state();
+        let other = &self.hosts[other].state().executor;
         let raises =
             |operation: &Operation<_>| matches!(operation, Operation::InSession { act: Act::RaiseLevel(_), .. });
         let is_founded = own.durable.log.get(&0).is_some_and(|entry| entry.operations().iter().any(raises));
@@ -329,7 +342,8 @@ impl World {
         if !self.is_judged(host) {
             return;
         }
-        let (state, site) = (self.hosts[host].state(), self.seats[host].0.site);
+        let state = self.hosts[host].state();
+        let site = self.seats[host].0.site;
         let site = self.judge.sites.get_or_insert_with(site, Default::default);
         for (slot, entry) in state.durable.log.range(first..state.durable.decided) {
             match site.log.get(*slot as usize) {
@@ -409,7 +423,8 @@ impl World {
             }
             self.judge_restart(host, false);
             let waits = self.hosts[host].process().identity.waits_for().is_some();
-            let (excuse, is_fenced) = (self.why_not_healthy(host), self.is_fenced(host) || waits);
+            let excuse = self.why_not_healthy(host);
+            let is_fenced = self.is_fenced(host) || waits;
             if !is_fenced && self.past(host).is_contested {
                 self.past_mut(host).is_contested = false;
             }
@@ -428,7 +443,9 @@ impl World {
 
     /// Why `host` may be fenced, as the witness that a fence then is.
     fn why_not_healthy(&self, host: usize) -> Option<&'static str> {
-        let (node, past, site) = (self.node(host), self.past(host), self.site(host));
+        let node = self.node(host);
+        let past = self.past(host);
+        let site = self.site(host);
         let is_latest = site.stores[&node] == past.store;
         let may_be_lost_disk = past.founding != Some(Founding::Init) && self.is_blank(host);
         let is_overtaken =

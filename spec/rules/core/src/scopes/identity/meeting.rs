@@ -121,7 +121,8 @@ impl<'a> Meeting<'a> {
         if is_open || self.is_broken() || !self.group.contains(&caller) || !self.group.contains(&callee) {
             return false;
         }
-        let (node, view) = (self.world.node(callee), self.world.view(caller));
+        let node = self.world.node(callee);
+        let view = self.world.view(caller);
         let is_known = view.standing(node, false) == Standing::Member || view.file == 0 && view.settings.is_none();
         let is_called_by_log = || {
             let in_log = view.settings.as_ref().and_then(|settings| settings.registration(node));
@@ -152,7 +153,8 @@ impl<'a> Meeting<'a> {
         if !self.group.contains(&caller) || !self.group.contains(&callee) || !self.is_at_its_address(caller, meant) {
             return;
         }
-        let (identity, told) = (&self.world.hosts[caller].process().identity, Contact::new(true, false));
+        let identity = &self.world.hosts[caller].process().identity;
+        let told = Contact::new(true, false);
         let mut greeting = identity.greet(self.world.node(meant), told, &self.world.view(caller));
         greeting.lacks_quorum = self.lacks_quorum(caller, meant);
         self.note_claim(caller, callee, meant);
@@ -162,13 +164,14 @@ impl<'a> Meeting<'a> {
     }
 
     fn lacks_quorum(&self, caller: usize, meant: usize) -> bool {
-        let (identity, connected) =
-            (&self.world.hosts[caller].process().identity, self.peers(caller).map(|it| self.world.node(it)));
+        let identity = &self.world.hosts[caller].process().identity;
+        let connected = self.peers(caller).map(|it| self.world.node(it));
         identity.lacks_quorum(self.world.node(meant), connected, &self.world.view(caller))
     }
 
     fn note_claim(&mut self, caller: usize, callee: usize, meant: usize) {
-        let (peers, is_at_address) = (Vec::from_iter(self.peers(caller)), self.is_at_its_address(caller, meant));
+        let peers = Vec::from_iter(self.peers(caller));
+        let is_at_address = self.is_at_its_address(caller, meant);
         self.world.note_claim((caller, &peers), callee, self.world.node(meant), is_at_address);
     }
 
@@ -210,7 +213,8 @@ impl<'a> Meeting<'a> {
     /// `verdict` is that of `peer`, if it was called.
     fn take_greeting(&mut self, end: &End, peer: usize, verdict: Option<Result<(), Refusal>>) -> Result<(), Refusal> {
         let End { host, ref greeting, contact } = *end;
-        let (view, peers) = (self.world.view(host), self.answering(host).collect::<Vec<_>>());
+        let view = self.world.view(host);
+        let peers = self.answering(host).collect::<Vec<_>>();
         let is_release = self.world.hosts[host].is_release;
         self.note_claim(peer, host, host);
         self.world.note_greeting(host, peer, verdict);
@@ -289,7 +293,8 @@ impl<'a> Meeting<'a> {
 
     /// One step of a replica.
     fn handle(&mut self, host: usize, sender: Option<usize>, input: Input<Msg, Timer>) {
-        let (node, before) = (self.world.node(host), self.world.view(host));
+        let node = self.world.node(host);
+        let before = self.world.view(host);
         let copy = |at: &Host| (at.state().clone(), Some(at.disk().durable.clone()));
         let noted = self.world.handled.is_some().then(|| (input.clone(), copy(&self.world.hosts[host])));
         let peers = if input == Input::Timeout(Timer::Resend) {
@@ -493,7 +498,8 @@ impl<'a> Meeting<'a> {
         if !self.world.held.iter().any(|held| (held.to, &held.greeting, &held.message) == (to, &end.greeting, &message))
         {
             self.world.judge_delivery(from, to, &message);
-            let (greeting, is_at_its_address) = (end.greeting.clone(), end.contact.is_at_its_address);
+            let greeting = end.greeting.clone();
+            let is_at_its_address = end.contact.is_at_its_address;
             self.world.held.push(Held { to, greeting, is_at_its_address, message });
         }
     }
@@ -504,7 +510,8 @@ impl<'a> Meeting<'a> {
             if !self.world.is_up(to) {
                 continue;
             }
-            let (view, contact) = (self.world.view(to), Contact::new(is_at_its_address, false));
+            let view = self.world.view(to);
+            let contact = Contact::new(is_at_its_address, false);
             if self.world.hosts[to].process().identity.clone().admit(&greeting, contact, &view).is_ok() {
                 self.world.judge_late_delivery(greeting.node, to);
                 self.group = vec![to];

@@ -269,7 +269,8 @@ impl World {
         let latest = self.site(host).stores.get(&lost).copied();
         self.past_mut(host).told.insert(lost, at_once);
         self.past_mut(host).told_after.insert(lost, latest);
-        let (past, decided) = (self.past(host), self.hosts[host].disk().durable.decided);
+        let past = self.past(host);
+        let decided = self.hosts[host].disk().durable.decided;
         let is_unaware = !past.is_admitted && !past.has_heard && past.founding != Some(Founding::RequireInit);
         let looks_whole = at_once && past.is_successor && (is_unaware || !past.has_voted && decided > 0);
         let is_replaced = at_once && self.site(host).stores[&self.node(host)] != past.store;
@@ -330,7 +331,9 @@ impl World {
         if self.past(host).lineage.zip(self.past(peer).lineage).is_some_and(|(own, other)| own != other) {
             self.findings.seen.extend([FOREIGN_MET, ONE_CLUSTER_SERVES]);
         }
-        let (node, own, other) = (self.node(host), self.past(host), self.past(peer));
+        let node = self.node(host);
+        let own = self.past(host);
+        let other = self.past(peer);
         let is_release = self.hosts[peer].is_release;
         let is_told = other.told.contains_key(&node);
         let is_witness =

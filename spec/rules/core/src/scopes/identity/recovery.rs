@@ -71,7 +71,9 @@ impl World {
     /// Whether the operator has yet to tell `host` that `peer` has a new store. A declaration is
     /// spent if the log has since registered a store that was lost, too.
     fn must_be_told(&self, host: usize, peer: usize, begun: &World) -> bool {
-        let (past, node, store) = (self.past(host), self.node(peer), self.past(peer).store);
+        let past = self.past(host);
+        let node = self.node(peer);
+        let store = self.past(peer).store;
         let registered = self.registered(host, node);
         let is_spent = registered != begun.registered(host, node) && registered != Some(store);
         // A repair needs no operator.

@@ -49,14 +49,16 @@ impl World {
     /// Whether the store of `host` has asked for a repair, and the log has registered another
     /// since.
     pub(super) fn is_repaired(&self, host: usize) -> bool {
-        let (site, store) = (self.site(host), self.past(host).store);
+        let site = self.site(host);
+        let store = self.past(host).store;
         let registered = site.settings.as_ref().and_then(|settings| registered_store(settings, self.node(host)));
         site.alarms.contains(&store) && registered != Some(store)
     }
 
     /// The damaged `host` sets its files aside, and starts on the successor.
     fn set_aside(&mut self, host: usize, successor: u64, record: Record) {
-        let (node, site) = (self.node(host), self.site(host));
+        let node = self.node(host);
+        let site = self.site(host);
         let is_out = site.settings.as_ref().is_some_and(|settings| {
             let is_demoted = !settings.latest().is_voter(node) && settings.complete_at() <= site.log.len() as u64;
             is_demoted && registered_store(settings, node) == Some(successor)
@@ -84,7 +86,8 @@ impl Meeting<'_> {
             return;
         }
         let original_answers = self.peers(host).any(|other| self.world.node(other) == greeting.node);
-        let (world, asker) = (&*self.world, self.world.past(peer));
+        let world = &*self.world;
+        let asker = self.world.past(peer);
         let met = world.past(host).met.get(&greeting.node);
         let objections = [
             (original_answers, "while the original answers"),
@@ -94,7 +97,8 @@ impl Meeting<'_> {
             (met.is_some_and(|(_, run)| run.is_some_and(|run| !asker.runs.contains(&run))), "that it knows to be old"),
         ];
         let objection = objections.into_iter().find(|(is_so, _)| *is_so).map(|(_, what)| what);
-        let (dialed_at, store) = (world.view(host).settings.map_or(0, |settings| settings.since), asker.store);
+        let dialed_at = world.view(host).settings.map_or(0, |settings| settings.since);
+        let store = asker.store;
         let request = Request { peer: greeting.clone(), is_at_its_address, original_answers, dialed_at };
         self.world.site_mut(peer).alarms.insert(store);
         self.world.hosts[host].process_mut().repairs.requests.insert(greeting.node, (request, objection));
@@ -108,7 +112,8 @@ impl Meeting<'_> {
             return true;
         }
         std::mem::take(&mut repairs.requests).into_iter().any(|(node, (request, objection))| {
-            let (view, site) = (self.world.view(host), self.world.site(host).clone());
+            let view = self.world.view(host);
+            let site = self.world.site(host).clone();
             let Some(act) = self.world.hosts[host].process().identity.repair(&request, &view) else { return false };
             let settings = view.settings.as_ref().expect("an act is based on settings");
             let members = settings.latest();

@@ -55,7 +55,8 @@ fn false_alarms() -> IdentityScope {
 }
 
 fn false_alarms_longer() -> IdentityScope {
-    let (name, description) = ("false-alarms-longer", "As false-alarms, with an alarm at each step of a repair.");
+    let name = "false-alarms-longer";
+    let description = "As false-alarms, with an alarm at each step of a repair.";
     let mut scope = IdentityScope { name, description, default: false, ..false_alarms() };
     scope.moves.push((3, vec![Chore(g("201")), ChoreAndBreak(g("201"))]));
     scope

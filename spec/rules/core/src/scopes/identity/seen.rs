@@ -43,7 +43,8 @@ pub struct Seen<'a> {
 impl World {
     /// What can be seen of `host`; `None` if it has no disk yet.
     pub fn seen(&self, host: usize) -> Option<Seen<'_>> {
-        let (at, disk) = (&self.hosts[host], self.hosts[host].disk.as_ref()?);
+        let at = &self.hosts[host];
+        let disk = self.hosts[host].disk.as_ref()?;
         Some(Seen {
             record: at.process.as_ref().map_or(&disk.record, |process| process.identity.record()),
             durable: &disk.durable,

@@ -57,7 +57,9 @@ impl World {
     }
 
     fn drops_out(&self, host: usize, action: &Action) -> bool {
-        let (node, past, site) = (self.node(host), self.past(host), self.site(host));
+        let node = self.node(host);
+        let past = self.past(host);
+        let site = self.site(host);
         // A request of the operator may take effect at any later time.
         let is_dismissed = site.declared_lost.contains(&node) || site.dismissed.contains(&node);
         past.is_old_copy
@@ -89,7 +91,8 @@ impl World {
         meant: Id,
         is_at_address: bool,
     ) {
-        let (own, other) = (self.past(host), self.past(caller));
+        let own = self.past(host);
+        let other = self.past(caller);
         let known = self.registered(caller, meant).or(other.met.get(&meant).map(|(store, _)| *store));
         let is_denied = other.told.contains_key(&meant) || known.is_some_and(|store| store != own.store);
         let is_witness = is_denied && !self.is_blank(caller) && self.participation(caller) != Participation::Excluded;

@@ -52,7 +52,8 @@ impl Seat {
     /// The hosts of a cluster of `nodes` nodes. The file lists the first `file`; the others join.
     pub fn cluster(nodes: usize, file: usize, is_marked: bool) -> Vec<Seat> {
         let seat = |node| {
-            let (file, addresses) = (if node < file { file } else { 0 }, (0..nodes).collect());
+            let file = if node < file { file } else { 0 };
+            let addresses = (0..nodes).collect();
             Seat { node, file, addresses, site: 0, is_marked, is_release: false, in_place_of: None, clock: 0 }
         };
         (0..nodes).map(seat).collect()
@@ -250,10 +251,12 @@ impl World {
         if seat.file == 0 && cluster.is_none() {
             return;
         }
-        let (is_release, joins) = (self.hosts[host].is_release, seat.file == 0);
+        let is_release = self.hosts[host].is_release;
+        let joins = seat.file == 0;
         let is_marked = seat.is_marked && !is_release && !joins;
         let past = self.note_new_store(host, founding);
-        let (store, created) = (disk_id(past.store), past.store);
+        let store = disk_id(past.store);
+        let created = past.store;
         let durable = if is_marked { Durable::of_founder(created << 40) } else { Durable::of_new_store(created << 40) };
         // An earlier release keeps only pins. Any other node begins with the record of no store.
         let mut record = Record::new(if is_release { store } else { 0 }, Origin::Existing, false, 0);
@@ -284,7 +287,8 @@ impl World {
         self.note_start(host, run);
         let state = self.replica_from_disk(host);
         let calling = self.start_calling(host, &state);
-        let (node, at) = (self.node(host), &mut self.hosts[host]);
+        let node = self.node(host);
+        let at = &mut self.hosts[host];
         let identity = Identity::start(node, at.disk().record.clone(), (!at.is_release).then_some(run));
         at.process = Some(Process {
             state: Some(state),
@@ -299,7 +303,8 @@ impl World {
     }
 
     fn start_calling(&mut self, host: usize, state: &State<Audit>) -> Calling {
-        let (seat, disk) = (&self.seats[host].0, self.hosts[host].disk_mut());
+        let seat = &self.seats[host].0;
+        let disk = self.hosts[host].disk_mut();
         let listed = seat.addresses.iter().copied().enumerate().take(seat.file).chain([(seat.node, host)]);
         let file = collect(listed.map(|(node, address)| (node as u64, address.to_string())));
         let view = View::of(seat.file, state, &disk.durable);

@@ -112,7 +112,8 @@ impl Alone {
 
     #[doc(hidden)]
     pub fn run_with(&self, options: &RunOptions, time: Option<Duration>) -> (ScopeReport, Option<Counterexample>) {
-        let (start, options) = (now(), options.for_stateright(self.default));
+        let start = now();
+        let options = options.for_stateright(self.default);
         let deadline = time.and_then(|time| start.checked_add(time));
         let (found, context) = self.explore_in(Context { options, deadline, ..Context::default() });
         let mut report = found.report(self.name, self.description, self.bounds.into(), start.elapsed().as_secs_f64());

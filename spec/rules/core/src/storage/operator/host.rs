@@ -25,7 +25,8 @@ pub(super) struct Disk {
 
 impl Disk {
     fn source(&self) -> Source {
-        let (decided, end) = ((self.data & !self.voted).count_ones().into(), self.data.count_ones().into());
+        let decided = (self.data & !self.voted).count_ones().into();
+        let end = self.data.count_ones().into();
         let mut stored = Durable::<Kv> { decided, ..Durable::default() };
         (decided..end).for_each(|slot| _ = stored.accepted.insert(slot, stored.promised));
         Source::of(self.id.into(), &stored, self.retired_for.map(u32::from))
@@ -111,12 +112,14 @@ impl Host {
 
     /// Does `step`. `None` if the files do not allow it.
     pub(super) fn change(&mut self, step: Step, command: Command) -> Option<()> {
-        let (at, attempt) = (command.attempt(), self.attempts[command.attempt()]);
+        let at = command.attempt();
+        let attempt = self.attempts[command.attempt()];
         match step {
             Step::Check(_) => {}
             Step::DiscardNew | Step::SetNewAside => self.attempts[at] = None,
             Step::BeginNew => {
-                let (from, has_floor) = (self.store.filter(|_| attempt.is_none())?, command.has_floor());
+                let from = self.store.filter(|_| attempt.is_none())?;
+                let has_floor = command.has_floor();
                 self.attempts[at] = Some(Attempt { from, has_floor, names_survivor: true, ..Attempt::default() });
             }
             Step::FillNew => {

@@ -72,7 +72,8 @@ impl World {
     }
 
     pub(super) fn actions(&self) -> Vec<Action> {
-        let (host, may_operate) = (&self.host, self.operations < OPERATIONS_MAX);
+        let host = &self.host;
+        let may_operate = self.operations < OPERATIONS_MAX;
         let recover = |into, accepts_loss, has_floor| Command::Recover { into, accepts_loss, has_floor };
         let mut commands = vec![Command::Start { forces: false }, Command::Start { forces: true }];
         commands.extend([recover(0, false, false), recover(0, true, false)]);
@@ -152,7 +153,8 @@ impl World {
     }
 
     fn write(&mut self, is_decided: bool, found: &mut Findings) {
-        let (write, host) = (self.written + 1, &mut self.host);
+        let write = self.written + 1;
+        let host = &mut self.host;
         self.written |= write;
         let disk = match self.runs {
             Some(Place::Recovered(into)) => host.attempts[into].as_mut().and_then(|it| it.disk.as_mut()),
@@ -219,7 +221,8 @@ impl World {
     }
 
     fn recovered(&mut self, before: &World, (command, into): (Command, usize), ending: Ending, found: &mut Findings) {
-        let (earlier, attempt) = (before.host.attempts[into], self.host.attempts[into]);
+        let earlier = before.host.attempts[into];
+        let attempt = self.host.attempts[into];
         found.require(NO_WRITE_UNDONE, earlier.is_none_or(|it| !it.has_run), || {
             format!("a recovery takes new{into}, whose store has run")
         });
@@ -266,7 +269,9 @@ impl World {
 
     /// What the manual promises of a command that meets no fault.
     fn judge_success(&self, before: &World, command: Command, ending: Ending, found: &mut Findings) {
-        let (old, attempt, host) = (before.host.store, before.host.attempts[command.attempt()], &self.host);
+        let old = before.host.store;
+        let attempt = before.host.attempts[command.attempt()];
+        let host = &self.host;
         let is_right = match (command, ending) {
             (Command::Recover { into, .. }, Ending::Built(disk)) => {
                 // The commands that it has printed before stay valid.

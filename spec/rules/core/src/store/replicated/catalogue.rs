@@ -69,8 +69,8 @@ fn run(group: Group) -> Action {
 
 /// Three hosts found a cluster at the newest level and open a session. Then `script` follows.
 fn scope(name: &'static str, description: &'static str, script: &[Action]) -> Level2Scope {
-    let (seats, script) =
-        (vec![Seat { supports: NEWEST_LEVEL, mark: NEWEST_LEVEL }; 3], [&[ask(Session, "012")], script].concat());
+    let seats = vec![Seat { supports: NEWEST_LEVEL, mark: NEWEST_LEVEL }; 3];
+    let script = [&[ask(Session, "012")], script].concat();
     let (moves, recovering, witnesses) = Default::default();
     Level2Scope { name, description, default: true, seats, script, moves, recovering, witnesses }
 }
@@ -139,7 +139,8 @@ fn leases_renewed() -> Level2Scope {
 
 fn leases_delegated() -> Level2Scope {
     let description = "A lagging host delegates renewals, also to a deposed leader, and their outcomes come late.";
-    let (users, lease) = ([ask(Enforce, "012"), ask(Permit, "012")], [ask(Grant, "012"), ask(PutLeased, "012")]);
+    let users = [ask(Enforce, "012"), ask(Permit, "012")];
+    let lease = [ask(Grant, "012"), ask(PutLeased, "012")];
     Level2Scope {
         moves: vec![
             (1, vec![Delegate(Renew, "01"), Delegate(Renew, "0"), Delegate(Put("b"), "01")]),

@@ -126,7 +126,8 @@ fn txn(operations: Vec<Operation>) -> Command {
 
 /// See [`Ask::Txn`].
 fn conditional(value: &str) -> Command {
-    let (a, read) = (KeyRange::one("a".into()), Operation::Range(Range::of(KeyRange::all()).into()));
+    let a = KeyRange::one("a".into());
+    let read = Operation::Range(Range::of(KeyRange::all()).into());
     call(mvcc::Request::Txn(Txn {
         compares: vec![Compare { keys: a.clone(), relation: Relation::Greater, target: Target::Version(0) }],
         success: vec![Operation::Delete(Delete { keys: a, previous: false }), read.clone(), put("b", value, 0)],
@@ -278,7 +279,8 @@ impl World {
     }
 
     fn judge_reply(&mut self, pending: &Pending, sequence: u64, shown: &Shown) {
-        let (host, done) = (pending.host, self.judge.done.get(&sequence).cloned());
+        let host = pending.host;
+        let done = self.judge.done.get(&sequence).cloned();
         if is_of_user(&self.clients.command(sequence).0) {
             self.judge_permission(pending.began.0, *shown == Shown::Denied);
         }
@@ -300,7 +302,8 @@ impl World {
     }
 
     fn judge_range(&mut self, pending: &Pending, shown: &Shown) {
-        let (host, began) = (pending.host, if matches!(pending.awaited, Awaited::Range) { pending.began.0 } else { 0 });
+        let host = pending.host;
+        let began = if matches!(pending.awaited, Awaited::Range) { pending.began.0 } else { 0 };
         self.judge_permission(began, *shown == Shown::Denied);
         self.witness(READ_DENIED, *shown == Shown::Denied);
         let why = || format!("host {host} shows {shown}, which the store has not had since slot {began}");

@@ -184,12 +184,14 @@ impl World {
     pub(super) fn judge_applied(&mut self, host: usize) {
         let slot = self.applied(host);
         let property = if slot > self.judge.decided() { self.decide(host) } else { SERIALIZABLE };
-        let (serial, store) = (self.judge.at(slot), self.store(host));
+        let serial = self.judge.at(slot);
+        let store = self.store(host);
         let rows: Vec<Row> = store.records(&KeyRange::all()).map(|record| row(&record)).collect();
         let found = (store.revision(), rows, store.lease(LEASE).is_some(), store.released().is_none());
         let expected = (serial.revision, serial.rows(), serial.has_lease, serial.level > 1);
         let tell = |(revision, rows, has_lease, is_raised): &(Revision, Vec<Row>, bool, bool)| {
-            let (lease, level) = (if *has_lease { "the" } else { "no" }, if *is_raised { "at" } else { "below" });
+            let lease = if *has_lease { "the" } else { "no" };
+            let level = if *is_raised { "at" } else { "below" };
             format!("{} and {lease} lease at revision {revision}, {level} level 2", told(rows))
         };
         let why =
@@ -215,7 +217,8 @@ impl World {
         let (mut serial, mut members) = (*self.judge.history[slot as usize]).clone();
         let mut property = SERIALIZABLE;
         if slot == 0 {
-            let (level, asked) = (self.settings(host).0, level_asked(&entry));
+            let level = self.settings(host).0;
+            let asked = level_asked(&entry);
             self.findings.require(FOUNDED, level == asked, || format!("founding at level {asked} gives level {level}"));
             self.witness(FOUNDED_AT[asked as usize], true);
             (serial.level, self.judge.promises, self.judge.first_entries) = (asked, VecSet::new(), VecSet::new());
@@ -261,7 +264,8 @@ impl World {
         if had_lease && matches!(command, Command::Maintain(work) if matches!(**work, Maintenance::Expire(_))) {
             self.judge_expiry(host, serial);
         }
-        let (before, shown) = (serial.revision, serial.apply(command));
+        let before = serial.revision;
+        let shown = serial.apply(command);
         self.judge_second_attempt(sequence, serial.revision != before);
         if shown == Shown::Outdated {
             self.judge.outdated.insert(sequence, self.judge.decided());

@@ -33,7 +33,8 @@ impl World {
 
     fn read_clock_with_barrier(&mut self, host: usize, passes: bool) {
         let contact = self.state(host).following.map_or(Contact::NoLeader, |_| Contact::Leader);
-        let (state, Clock { timers, unread_ms, .. }) = (self.state(host).executor.clone(), &mut self.hosts[host].clock);
+        let state = self.state(host).executor.clone();
+        let Clock { timers, unread_ms, .. } = &mut self.hosts[host].clock;
         timers.observe(std::mem::take(unread_ms), contact, &state);
         if timers.needs_barrier() && passes {
             timers.observe(0, Contact::Quorum, &state);
@@ -131,7 +132,8 @@ impl World {
 
     /// `host` is the first to apply an expiry while the lease exists.
     pub(super) fn judge_expiry(&mut self, host: usize, serial: &mut Serial) {
-        let (has_ended, age) = (self.store(host).lease(LEASE).is_none(), self.judge.now - self.judge.renewed.1);
+        let has_ended = self.store(host).lease(LEASE).is_none();
+        let age = self.judge.now - self.judge.renewed.1;
         let why = || format!("the lease ends {age} ms with a quorum after its renewal was sent");
         self.findings.require(LEASE_LASTS, !has_ended || age >= TTL_MS, why);
         self.witness(if has_ended { EXPIRED } else { EXPIRY_VOID }, true);

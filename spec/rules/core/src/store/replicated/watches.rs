@@ -87,11 +87,14 @@ impl World {
     }
 
     fn take_batch(&mut self, number: usize, host: usize, poll: &Poll, Batch { events, cursor, progress, .. }: Batch) {
-        let (from, next, newest) = (self.watchers[number].next, cursor.next, self.judge.latest().revision);
+        let from = self.watchers[number].next;
+        let next = cursor.next;
+        let newest = self.judge.latest().revision;
         let shown: Vec<Row> = events.iter().map(|event| row(&event.record)).collect();
         let expected = self.events(number, from..next);
         self.findings.require(WATCHES, (from..=newest + 1).contains(&next) && shown == expected, || {
-            let (shown, expected) = (told(&shown), told(&expected));
+            let shown = told(&shown);
+            let expected = told(&expected);
             format!("watcher {number} moves from revision {from} to {next} with {shown}; the store has {expected}")
         });
         if !shown.is_empty() {
@@ -110,7 +113,8 @@ impl World {
     }
 
     fn end_watch(&mut self, number: usize, host: usize, poll: &Poll, error: &Error) {
-        let (next, serial) = (self.watchers[number].next, self.judge.at(poll.state.applied));
+        let next = self.watchers[number].next;
+        let serial = self.judge.at(poll.state.applied);
         let (witness, has_cause) = match error {
             Error::Compacted(_) => (WATCH_COMPACTED, next < serial.compacted),
             _ => (WATCH_DENIED, !serial.is_allowed),

@@ -208,11 +208,12 @@ impl World {
     }
 
     fn handle_among(&mut self, host: usize, reaches: &dyn Fn(stateright::actor::Id) -> bool, input: InputOf<Mvcc>) {
-        let (before, is_snapshot) =
-            (self.applied(host), matches!(input, Input::Deliver { msg: Message::Part { .. }, .. }));
+        let before = self.applied(host);
+        let is_snapshot = matches!(input, Input::Deliver { msg: Message::Part { .. }, .. });
         let state = Arc::unwrap_or_clone(self.hosts[host].state.take().expect("no handler runs"));
         let mut stepped = cluster::step_among(&self.replicas[host], (host.into(), reaches), Cow::Owned(state), input);
-        let (sends, answers) = (stepped.sends.clone(), self.network.send(host, &mut stepped, |message| message));
+        let sends = stepped.sends.clone();
+        let answers = self.network.send(host, &mut stepped, |message| message);
         self.hosts[host].state = Some(Arc::new(stepped.state.into_owned()));
         if self.applied(host) != before {
             self.witness(SNAPSHOT_INSTALLED, is_snapshot);

@@ -103,7 +103,8 @@ impl Pair {
 
     pub fn raised_to(level: u32, base: &Kv) -> Result<Pair, String> {
         let before = Mvcc::from(base.clone());
-        let (mut machine, mut reference) = (before.clone(), Reference::raised(base));
+        let mut machine = before.clone();
+        let mut reference = Reference::raised(base);
         (mvcc::LEVEL..=level).for_each(|level| machine.raise_level(level));
         reference.level = level;
         if level < 3 {
@@ -129,7 +130,8 @@ impl Pair {
 
     /// Applies `command` to both stores. Compares the replies, the present keys and the new events.
     pub fn apply(&mut self, command: &Command) -> Result<Reply, String> {
-        let (before, users) = (self.machine.clone(), self.reference.users.clone());
+        let before = self.machine.clone();
+        let users = self.reference.users.clone();
         let reply = self.machine.apply(command);
         if let Some(older) = &mut self.at_level_3.0 {
             ensure!(older.apply(command) == reply, "level 3 gives another reply than the newest level");
@@ -272,7 +274,8 @@ impl Pair {
         same!(machine.tombstones(), reference.deleted.len(), "the number of tombstones");
         same!(machine.oldest_remembered(), reference.oldest_remembered(), "the oldest idempotency key");
         same!(Vec::from_iter(machine.leases()), Vec::from_iter(reference.leases.clone()), "the leases");
-        let (all, keys) = (KeyRange::all(), Vec::from_iter(reference.keys.values().cloned()));
+        let all = KeyRange::all();
+        let keys = Vec::from_iter(reference.keys.values().cloned());
         same!(Vec::from_iter(machine.records(&all)), keys, "the keys");
         for key in reference.keys.keys().chain(reference.deleted.keys()) {
             same!(machine.get(key), reference.get(key), "key {key:?}");
@@ -320,7 +323,8 @@ impl Pair {
 
     /// Compares the answers to a read.
     pub fn compare_read(&self, caller: &Caller, read: &Read) -> Check {
-        let (found, wanted) = (self.machine.read(caller, read), self.reference.read(caller, read));
+        let found = self.machine.read(caller, read);
+        let wanted = self.reference.read(caller, read);
         fields::note("Read", || read);
         compare_size(&found)?;
         let (mut lazy, listings) = self.machine.read_lazily(caller, read);
@@ -333,7 +337,8 @@ impl Pair {
         let few = self.machine.read_few(caller, read, 2);
         same!(*few.as_ref().unwrap_or(&found), found, "as one of few keys, the read {}", brief(read));
         if found != wanted {
-            let (found, wanted) = (self.normal(caller, &found), self.normal(caller, &wanted));
+            let found = self.normal(caller, &found);
+            let wanted = self.normal(caller, &wanted);
             same!(found, wanted, "the read {} by {}", brief(read), brief(caller));
         }
         Ok(())
@@ -360,7 +365,8 @@ impl Pair {
             self.machine.go_on(&mut batch, 1);
             events.append(&mut batch.events);
         }
-        let (next, revision) = (batch.cursor.next, self.reference.revision);
+        let next = batch.cursor.next;
+        let revision = self.reference.revision;
         let wanted = self
             .reference
             .events(cursor.next)
@@ -372,7 +378,8 @@ impl Pair {
     }
 
     fn compare_batch(&self, caller: &Caller, cursor: &Cursor, start: Revision, budget: usize) -> Check {
-        let (&Reference { revision, compacted, .. }, Cursor { keys, wants_previous, .. }) = (&self.reference, cursor);
+        let &Reference { revision, compacted, .. } = &self.reference;
+        let Cursor { keys, wants_previous, .. } = cursor;
         fields::note("Watch", || json!({"keys": keys, "start": start, "budget": budget, "previous": wants_previous}));
         let kind = if *wants_previous { "a watch" } else { "a watch without previous records" };
         let watch = || format!("{kind} of {keys} from revision {start} with a budget of {budget} bytes");
@@ -383,7 +390,8 @@ impl Pair {
         let batch = self.machine.poll(caller, cursor, budget);
         same!(batch.as_ref().err(), refusal.as_ref(), "the refusal of {}", watch());
         let Ok(batch) = batch else { return Ok(()) };
-        let (next, end) = (batch.cursor.next, first.max(revision + 1));
+        let next = batch.cursor.next;
+        let end = first.max(revision + 1);
         let least = if budget == usize::MAX { end } else { end.min(first.saturating_add(1)) };
         ensure!(batch.cursor.keys == *keys && (least..=end).contains(&next), "{} goes on at {next}", watch());
         let wanted = self.reference.events(first).filter(|(new, _)| new.mod_revision < next && has(keys, &new.key));
@@ -401,7 +409,8 @@ impl Pair {
 
     /// A watch that waits since `before` is woken if it has an event or may have missed one.
     fn check_waiting(&self, before: &Mvcc, keys: &KeyRange) -> Check {
-        let (mut waiting, first) = (Waiting::default(), before.revision() + 1);
+        let mut waiting = Waiting::default();
+        let first = before.revision() + 1;
         waiting.advance(before);
         ensure!(waiting.insert(1, before.watch(keys.clone(), 0)).is_ok(), "a watch that is up to date cannot wait");
         let woken = waiting.advance(&self.machine).pop().map(|(_, cursor)| cursor.next);
@@ -423,7 +432,8 @@ impl Pair {
             }
             _ => 0,
         });
-        let (bytes, present) = (machine.history_bytes(), reference.keys.values().map(weight).sum::<u64>());
+        let bytes = machine.history_bytes();
+        let present = reference.keys.values().map(weight).sum::<u64>();
         same!(bytes + present, stored.sum::<u64>(), "the size of all records");
         let present = Vec::from_iter(machine.items(None).filter_map(|item| match item {
             (_, Item::Table(TableItem::Record(it))) if reference.keys.get(&it.key) == Some(&it) => Some(it),

@@ -19,7 +19,8 @@ const CALLERS: &[&str] = &["root", "root", "root", "root", "u", "v", "alice", "b
 fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, seen: &mut VecSet<String>) -> Check {
     // With many keys, the machine's trees have several nodes.
     let keys = if seed.is_multiple_of(8) { 200 } else { 4 };
-    let (mut choose, mut base) = (Choices::seeded(seed), Kv::default());
+    let mut choose = Choices::seeded(seed);
+    let mut base = Kv::default();
     let puts = Vec::from_iter((0..choose.below(2 * keys, 0)).map(|_| {
         let key = format!("a{}", choose.below(keys, 0)).into();
         kv::Put { key, val: choose.any(&["", "x", "y"]).into(), ver: None }
@@ -35,13 +36,16 @@ fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, seen: &mut VecSet<
     commands.extend(populate(seed % 2 == 1));
     commands.iter().try_for_each(|command| pair.apply(command).map(drop))?;
     let kinds = [kinds(), ["Txn", "Txn", "Txn", "Txn", "Write", "Write", "Restore", "Roles"].repeat(3)].concat();
-    let (mut before, mut command) = (pair.clone(), Maintenance::Sweep.into());
+    let mut before = pair.clone();
+    let mut command = Maintenance::Sweep.into();
     for _ in 0..STEPS {
         if is_wide && commands.len().is_multiple_of(RESTART_EVERY) {
             pair.machine = snapshot::reloaded(&pair.machine);
         }
-        let (store, kind, recovers, repeats) =
-            (pair.machine.clone(), choose.any(&kinds), choose.sometimes(), choose.rarely());
+        let store = pair.machine.clone();
+        let kind = choose.any(&kinds);
+        let recovers = choose.sometimes();
+        let repeats = choose.rarely();
         let inspects = choose.below(if keys > 4 { 50 } else { 10 }, 0) == 0;
         let mut generator = Generator::new(&mut choose, &store, CALLERS);
         (generator.more_keys, generator.is_wide) = (keys, is_wide);
@@ -61,7 +65,8 @@ fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, seen: &mut VecSet<
             seen.extend(returned.repeated.then(|| "repeated".into()));
         }
         if inspects {
-            let (callers, reads) = (vec![generator.caller()], (0..20).map(|_| generator.read()).collect());
+            let callers = vec![generator.caller()];
+            let reads = (0..20).map(|_| generator.read()).collect();
             let ranges = vec![if recovers { KeyRange::all() } else { generator.keys() }];
             pair.inspect(&before, &Questions { callers, ranges, reads })?;
             before = pair.clone();
@@ -81,7 +86,8 @@ pub fn wide_runs(seeds: std::ops::Range<u64>) -> Found {
 }
 
 fn runs(seeds: std::ops::Range<u64>, is_wide: bool) -> Found {
-    let (mut found, mut seen) = (Found { depth: STEPS, ..Found::default() }, VecSet::new());
+    let mut found = Found { depth: STEPS, ..Found::default() };
+    let mut seen = VecSet::new();
     for seed in seeds {
         if time_is_up() {
             return found;

@@ -31,7 +31,8 @@ fn apply((machine, kv): &mut (Mvcc, Kv), command: &Command) -> Check {
 }
 
 fn inspect((before, kv_before): &(Mvcc, Kv), (machine, kv): &(Mvcc, Kv)) -> Check {
-    let (items, released) = (Vec::from_iter(machine.items(None)), Vec::from_iter(kv.items(None)));
+    let items = Vec::from_iter(machine.items(None));
+    let released = Vec::from_iter(kv.items(None));
     alike(&items, &released)?;
     for ((place, item), (key, value)) in items.iter().zip(&released) {
         same!(Mvcc::item_size(place, item), Kv::item_size(key, value), "the size of an item");

@@ -75,7 +75,9 @@ pub fn set_user(name: &str, permissions: &[&str], token: TokenChange) -> Request
 
 /// Makes `root` an administrator with the token `r`.
 pub fn first_token(number: &str, enforce: bool) -> Command {
-    let (name, hash, secret) = ("root".into(), "r".into(), number.into());
+    let name = "root".into();
+    let hash = "r".into();
+    let secret = number.into();
     Maintenance::FirstToken(FirstToken { node: 1, number: number.into(), name, hash, secret, enforce }).into()
 }
 
@@ -103,7 +105,8 @@ pub(super) fn password(text: &str) -> Option<PasswordHash> {
 
 /// How the user `name` calls: with a token, or else after a login, or else with a certificate.
 pub(super) fn credentials(store: &Mvcc, name: &str) -> Caller {
-    let (users, certificate) = (store.users(), Caller::Certificate(name.into()));
+    let users = store.users();
+    let certificate = Caller::Certificate(name.into());
     let token = users.user_of(&certificate).and_then(|user| user.tokens.last().cloned());
     let holder = users.roles().holder(name).filter(|holder| holder.password.is_some());
     token.map(Caller::Token).or(holder.map(|it| Caller::Login(it.name.clone(), it.serial))).unwrap_or(certificate)

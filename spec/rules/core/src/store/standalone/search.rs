@@ -102,7 +102,8 @@ impl Search {
 
     fn start(&self, script: &[Command], stage: Stage) -> Start<State> {
         let (early, late): (Vec<_>, Vec<_>) = script.iter().partition(|command| command.released().is_some());
-        let (mut base, level) = (Kv::default(), self.level.unwrap_or(NEWEST_LEVEL));
+        let mut base = Kv::default();
+        let level = self.level.unwrap_or(NEWEST_LEVEL);
         early.iter().filter_map(|command| command.released()).for_each(|command| drop(base.apply(&command)));
         let state = Pair::raised_to(level, &base).and_then(|mut pair| {
             late.iter().try_for_each(|command| pair.apply(command).map(drop))?;
@@ -163,7 +164,8 @@ impl Space for Search {
     }
 
     fn take(&self, state: &State, (command, stage): &Self::Action, _: &mut Findings) -> Check<Next<State>> {
-        let (mut pair, restarted) = (state.0.clone(), state.2.get_or_init(|| snapshot::reloaded(&state.0.machine)));
+        let mut pair = state.0.clone();
+        let restarted = state.2.get_or_init(|| snapshot::reloaded(&state.0.machine));
         pair.apply_between_restarts(restarted.clone(), command)?;
         Ok(stage.map_or(Next::End, |stage| Next::To((pair, stage, OnceLock::new()))))
     }

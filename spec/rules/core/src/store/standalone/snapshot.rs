@@ -70,7 +70,8 @@ pub fn check(before: &Mvcc, machine: &Mvcc) -> Check {
         same!(all_events(&copy), all_events(machine), "the events of the machine that is restored from its items");
         ensure!(swept(copy) == without_history, "a sweep frees other records after a restart from `{}`", brief(&items));
     }
-    let (old, new): (VecMap<_, _>, VecMap<_, _>) = (before.items(None).collect(), items.iter().cloned().collect());
+    let old: VecMap<_, _> = before.items(None).collect();
+    let new: VecMap<_, _> = items.iter().cloned().collect();
     let places: VecSet<&ItemKey> = old.keys().chain(new.keys()).collect();
     let mut changes = Vec::new();
     for place in places {

@@ -103,7 +103,8 @@ impl Stream {
 
     /// Hands the result of `poll` to the client.
     fn deliver(&mut self, number: usize, poll: &Poll, result: &Result<Batch, Error>) -> Check {
-        let (watch, slot) = (self.watches[number].as_mut().expect("it has resumed"), poll.state.applied);
+        let watch = self.watches[number].as_mut().expect("it has resumed");
+        let slot = poll.state.applied;
         let must_end = watch.is_denied(slot) || slot >= COMPACTED && watch.cursor.next < 4;
         same!(result.is_err(), must_end, "whether watch {number} ends at slot {slot}");
         let Ok(batch) = result else {
@@ -150,7 +151,8 @@ impl Stream {
             result.iter().try_for_each(|result| self.deliver(number, &poll, result))?;
             of_each.push(result.and_then(|result| result.ok()?.progress));
         }
-        let (reached, polled) = (Vec::from_iter(self.watches.iter().flatten().map(|it| it.next - 1)), of_each.len());
+        let reached = Vec::from_iter(self.watches.iter().flatten().map(|it| it.next - 1));
+        let polled = of_each.len();
         let newest = REVISIONS[self.newest as usize];
         let is_due = (1..=count).contains(&polled) && reached == vec![newest; polled];
         same!(stream_progress(of_each), is_due.then_some(newest), "the progress of watches at revisions {reached:?}");
@@ -182,7 +184,8 @@ impl Stream {
     fn inspect(&self) -> Check {
         same!(self.dispatcher.newest().map(|state| state.applied), Some(self.newest), "the newest slot");
         for watch in self.watches.iter().flatten().filter(|watch| watch.waits) {
-            let (keys, missed) = (&watch.cursor.keys, watch.events(watch.next..=REVISIONS[self.newest as usize]));
+            let keys = &watch.cursor.keys;
+            let missed = watch.events(watch.next..=REVISIONS[self.newest as usize]);
             ensure!(missed.is_empty(), "a watch of {keys} waits, and has events at revisions {missed:?}");
             ensure!(!watch.is_denied(self.newest), "a watch of {keys} waits, and has lost its permission");
         }

@@ -71,7 +71,9 @@ fn large_votes(c: &Cases<'_>) -> Result<(), Broken> {
     let entries = [7, 13].map(|mib: usize| (mib, Entry::Batch([write(1, &"v".repeat(mib << 20))].into())));
     for slots in [[2, 3, 4], [3, 2, 4], [5, 4, 3], [3, 4, 2]] {
         for proposed in lists(&entries, 3) {
-            let (mut node, ballot, mut held) = (Node::of(stored(0, 2)), Ballot { round: 1, node: 1.into() }, 0);
+            let mut node = Node::of(stored(0, 2));
+            let ballot = Ballot { round: 1, node: 1.into() };
+            let mut held = 0;
             for (slot, (mib, entry)) in slots.into_iter().zip(proposed) {
                 node.deliver(1, Message::Accept { ballot, slot, entry });
                 let votes = node.state.durable.accepted.contains_key(&slot);
@@ -104,7 +106,8 @@ fn retained(c: &Cases<'_>) -> Result<(), Broken> {
 fn recovered_votes(c: &Cases<'_>) -> Result<(), Broken> {
     let replica = Node::of(Durable::default()).replica;
     for has_voted in lists(&[false, true], 4) {
-        let (mut voted, mut end) = (stored(0, 2), 2);
+        let mut voted = stored(0, 2);
+        let mut end = 2;
         for (slot, _) in (2..).zip(&has_voted).filter(|(_, has_voted)| **has_voted) {
             voted.log.insert(slot, value());
             voted.accepted.insert(slot, Ballot { round: 1, node: 1.into() });

@@ -31,7 +31,8 @@ pub fn scopes() -> Vec<ReplacementScope> {
 }
 
 fn scope(name: &'static str, description: &'static str, nodes: usize, script: &[&[Step]]) -> ReplacementScope {
-    let (seats, script) = (with_twin(Seat::cluster(nodes, nodes, false)), script.concat());
+    let seats = with_twin(Seat::cluster(nodes, nodes, false));
+    let script = script.concat();
     let (moves, recovering, witnesses) = Default::default();
     ReplacementScope { name, description, default: true, seats, script, moves, recovering, witnesses }
 }

@@ -257,8 +257,8 @@ impl Cluster {
     /// The identities of the caller and the callee after a handshake, and their verdicts.
     fn handshake(&self, caller: usize, callee: usize) -> ([Identity; 2], [Result<(), Refusal>; 2]) {
         let [mut first, mut second] = [caller, callee].map(|host| self.identity(host).clone());
-        let ([of_first, of_second], contact) =
-            ([caller, callee].map(|host| self.world.view(host)), Contact::new(true, false));
+        let [of_first, of_second] = [caller, callee].map(|host| self.world.view(host));
+        let contact = Contact::new(true, false);
         let verdict = second.meet(&first.greet(self.world.node(callee), contact, &of_first), contact, &of_second);
         let answer = second.greet(self.world.node(caller), contact, &of_second);
         let own = first.answered((&answer, verdict), contact, &of_first);
@@ -274,7 +274,8 @@ impl Cluster {
     /// shakes no hands keeps its connection until the other one refuses it.
     fn is_open(&self, one: usize, other: usize) -> bool {
         let admits = |host: usize, peer: usize| {
-            let (mut identity, contact) = (self.identity(host).clone(), Contact::new(true, false));
+            let mut identity = self.identity(host).clone();
+            let contact = Contact::new(true, false);
             let greeting = self.identity(peer).greet(self.world.node(host), contact, &self.world.view(peer));
             identity.admit(&greeting, contact, &self.world.view(host)).is_ok()
         };
@@ -285,10 +286,13 @@ impl Cluster {
 
     /// The next act of a replacement, if `host` has one and waits for no other.
     fn chore(&self, host: usize) -> Option<ActOf> {
-        let (view, state, world) = (self.world.view(host), self.state(host), &self.world);
+        let view = self.world.view(host);
+        let state = self.state(host);
+        let world = &self.world;
         let settings = view.settings.as_ref().filter(|_| state.gateway.writes.is_empty())?;
         let successor = (0..world.hosts.len()).rfind(|host| world.is_up(*host) && world.past(*host).is_successor)?;
-        let (node, store) = (world.node(successor), self.identity(successor).record().store);
+        let node = world.node(successor);
+        let store = self.identity(successor).record().store;
         if let identity::Step::Submit(act) = self.identity(host).clone().replace(node, store, 0, &view) {
             return Some(act);
         }
@@ -306,8 +310,11 @@ impl Cluster {
 
     /// Asks the replica what a delivery or a timer would do.
     fn effect(&self, step: &Step) -> Effect {
-        let (host, before) = (step.host(), self.state(step.host()));
-        let (replica, node, takes) = (&self.world.seats[host].1, self.world.node(host), self.world.participation(host));
+        let host = step.host();
+        let before = self.state(step.host());
+        let replica = &self.world.seats[host].1;
+        let node = self.world.node(host);
+        let takes = self.world.participation(host);
         let (cause, input) = match (step, self.message(step)) {
             (Step::Deliver(from, ..), Some(message)) if takes.takes_message(message) => {
                 (Some(*from), Input::Deliver { src: self.world.node(*from), msg: message.clone() })

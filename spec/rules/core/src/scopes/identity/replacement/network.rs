@@ -47,7 +47,8 @@ pub(super) fn is_answer(message: &Msg) -> bool {
 
 /// Whether the ballot or the slots of `message` are over, or it has no part in a replacement.
 pub(super) fn is_outdated(message: &Msg, sender: &State<Audit>, receiver: &State<Audit>) -> bool {
-    let (promised, decided) = (receiver.durable.promised, receiver.durable.decided);
+    let promised = receiver.durable.promised;
+    let decided = receiver.durable.decided;
     let is_outbid = match row(message).stance {
         Stance::Owns(ballot) | Stance::ToCandidate(ballot) | Stance::ToLeader(ballot) => ballot < promised,
         Stance::Neutral | Stance::Polls(_) | Stance::ToPoller(_) => false,

@@ -161,7 +161,8 @@ impl Account {
             let voter = self.voter(state.durable.decided, world.node(*host));
             ballots::ballot(state).is_some() && voter.is_some_and(|voter| world.is_lost(voter))
         };
-        let (is_successor, has_learned) = (world.is_successor(*host), after.durable.decided > before.durable.decided);
+        let is_successor = world.is_successor(*host);
+        let has_learned = after.durable.decided > before.durable.decided;
         let has_installed = has_learned && after.durable.snapshot.applied == after.durable.decided;
         let is_part = matches!(step.input, Input::Deliver { msg: Message::Part { .. }, .. });
         let witnesses = [

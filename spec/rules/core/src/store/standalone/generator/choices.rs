@@ -26,7 +26,8 @@ impl Choices {
 
     /// All that `make` can return within `distance`, each with the distance that is left.
     pub(in super::super) fn all<T>(distance: usize, mut make: impl FnMut(&mut Choices) -> T) -> Vec<(T, usize)> {
-        let (mut choices, mut all) = (Choices { pending: vec![(vec![], distance)], ..Choices::default() }, Vec::new());
+        let mut choices = Choices { pending: vec![(vec![], distance)], ..Choices::default() };
+        let mut all = Vec::new();
         while let Some((path, left)) = choices.pending.pop() {
             (choices.path, choices.made, choices.left) = (path, 0, left);
             all.push((make(&mut choices), left));

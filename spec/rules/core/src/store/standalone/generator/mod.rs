@@ -56,7 +56,8 @@ impl<'a> Generator<'a> {
     }
 
     fn repeat<T>(&mut self, length: usize, mut make: impl FnMut(&mut Self) -> T) -> Vec<T> {
-        let (first, more) = (self.position, if self.is_wide && self.choose.rarely() { 3 } else { 0 });
+        let first = self.position;
+        let more = if self.is_wide && self.choose.rarely() { 3 } else { 0 };
         let all = Vec::from_iter((first..first + length + more).map(|position| {
             self.position = position;
             make(self)
@@ -93,7 +94,8 @@ impl<'a> Generator<'a> {
     }
 
     fn revision(&mut self) -> Revision {
-        let (now, oldest) = (self.store.revision(), self.store.compacted().max(1));
+        let now = self.store.revision();
+        let oldest = self.store.compacted().max(1);
         self.number(&[now - 1, now, now + 1, oldest, oldest - 1, oldest.midpoint(now)])
     }
 
@@ -178,10 +180,12 @@ impl<'a> Generator<'a> {
             "Txn" if depth < 3 && self.choose.sometimes() => Operation::Txn(Box::new(self.txn(depth + 1))),
             // Nesting must add to the distance, or it would never end. A put with a lease need not.
             kind @ ("Put" | "Txn") => {
-                let (ignore_value, ignore_lease) = (self.choose.sometimes(), kind == "Put" && self.choose.sometimes());
+                let ignore_value = self.choose.sometimes();
+                let ignore_lease = kind == "Put" && self.choose.sometimes();
                 let value = if ignore_value && !self.choose.rarely() { Bytes::default() } else { self.value() };
                 let lease = if kind == "Txn" || ignore_lease && self.choose.rarely() { self.lease() } else { 0 };
-                let (key, previous) = (self.key(), !self.choose.sometimes());
+                let key = self.key();
+                let previous = !self.choose.sometimes();
                 Operation::Put(Put { key, value, lease, previous, ignore_value, ignore_lease })
             }
             other => missing(other),
@@ -294,7 +298,8 @@ impl<'a> Generator<'a> {
         let oldest = self.store.compacted();
         let mod_revision = self.pick(&[oldest - 1], &[oldest, 0, i64::MAX]);
         let lease = if self.choose.sometimes() { 0 } else { self.lease() };
-        let (create_revision, version) = (1 + self.high_bit() as i64, 2 + self.high_bit() as i64);
+        let create_revision = 1 + self.high_bit() as i64;
+        let version = 2 + self.high_bit() as i64;
         Record { value: self.value(), create_revision, mod_revision, version, lease, ..deleted }
     }
 
@@ -314,7 +319,8 @@ impl<'a> Generator<'a> {
                     let tokens = if it.choose.sometimes() { it.list(Self::token) } else { Vec::new() };
                     Account { name: it.user(), permissions, tokens }
                 });
-                let (enforced, secret) = (self.choose.sometimes(), self.secret());
+                let enforced = self.choose.sometimes();
+                let secret = self.secret();
                 match kind {
                     "Users" => Restore::Users { accounts, enforced, secret },
                     _ => Restore::Roles { roles: self.roles(&accounts).into(), accounts, enforced, secret },
@@ -331,7 +337,8 @@ impl<'a> Generator<'a> {
         let mut holders = Vec::from_iter(accounts.iter().skip(self.choose.sometimes().into()).map(|account| {
             let all = roles.iter().map(|role| role.name.clone()).collect();
             let roles = if self.choose.sometimes() { self.list(Self::role) } else { all };
-            let (has_no_password, serial) = (self.choose.sometimes(), self.high_bit());
+            let has_no_password = self.choose.sometimes();
+            let serial = self.high_bit();
             Holder { name: account.name.clone(), roles, has_no_password, password: self.password(), serial }
         }));
         if !self.choose.rarely() {
@@ -356,7 +363,8 @@ impl<'a> Generator<'a> {
     }
 
     fn maintenance(&mut self, kind: &str) -> Maintenance {
-        let (newest, oldest) = (self.store.last_serial(), self.store.oldest_remembered().unwrap_or(1));
+        let newest = self.store.last_serial();
+        let oldest = self.store.oldest_remembered().unwrap_or(1);
         match kind {
             "Expire" => Maintenance::Expire(self.list(|it| {
                 let lease = it.lease();
@@ -367,14 +375,18 @@ impl<'a> Generator<'a> {
             "Trim" => Maintenance::Trim(self.revision()),
             "Forget" => Maintenance::Forget(self.unsigned(&[oldest, oldest - 1, newest])),
             "FirstToken" => {
-                let (node, number) = (self.near(&[1, 2, 3]) + self.high_bit(), self.near(&["two", "one"]).into());
+                let node = self.near(&[1, 2, 3]) + self.high_bit();
+                let number = self.near(&["two", "one"]).into();
                 let name = if self.choose.sometimes() { self.user() } else { "root".into() };
-                let (hash, secret, enforce) = (self.near(&["r2", "r"]).into(), self.secret(), self.choose.sometimes());
+                let hash = self.near(&["r2", "r"]).into();
+                let secret = self.secret();
+                let enforce = self.choose.sometimes();
                 Maintenance::FirstToken(FirstToken { node, number, name, hash, secret, enforce })
             }
             "Ages" => Maintenance::Ages(self.list(|it| Age { serial: it.unsigned(&[newest, 1]), ms: it.high_bit() })),
             "Declare" => {
-                let (memory_bytes, request_bytes) = (self.near(&[Some(9), Some(5), None]), self.near(&[Some(9), None]));
+                let memory_bytes = self.near(&[Some(9), Some(5), None]);
+                let request_bytes = self.near(&[Some(9), None]);
                 Maintenance::Declare(self.unsigned(&[1, 2]), Declaration { memory_bytes, request_bytes })
             }
             "Label" => Maintenance::Label(self.list(|it| {

@@ -15,7 +15,8 @@ impl Reference {
             let ranges = ["\0", "a", "b", "c"].map(|key| ["", "\0", "b", "c", "d"].map(|end| keys(key, end)));
             all.extend(ranges.into_iter().flatten().flat_map(|it| [Required::Read(it.clone()), Required::Write(it)]));
             let (version, record) = machine.permissions();
-            let (users, logins) = (Users::parse(version, &record), self.users.logins.iter().cloned());
+            let users = Users::parse(version, &record);
+            let logins = self.users.logins.iter().cloned();
             same!(users, **machine.users(), "the users that the node reads");
             ensure!(self.users.has_roles() || !record.contains('\n'), "no release reads these users without roles");
             for (found, own) in users.roles().holders.iter().zip(self.users.holders.values()) {
@@ -38,8 +39,10 @@ impl Reference {
     }
 
     fn compare_visibility(&self, users: &Users, caller: &Caller) -> Check {
-        let (table, may) = (&self.users, |required| self.authorize(caller, &[required]).is_ok());
-        let (name, administers) = (table.find(caller).map(|(user, _)| &*user.name), may(Required::Admin));
+        let table = &self.users;
+        let may = |required| self.authorize(caller, &[required]).is_ok();
+        let name = table.find(caller).map(|(user, _)| &*user.name);
+        let administers = may(Required::Admin);
         same!(users.user_of(caller).map(|user| &*user.name), name, "who {caller:?} is");
         for required in [Required::Health, Required::WriteAny, Required::Admin] {
             same!(users.authorize(caller, &required).is_ok(), may(required.clone()), "{required:?} for {caller:?}");

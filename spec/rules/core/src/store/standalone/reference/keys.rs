@@ -119,7 +119,8 @@ impl Reference {
             revision => self.check_readable(revision).map(|()| &self.past[&revision].keys)?,
         };
         let mut records: Vec<Record> = keys.values().filter(|record| has(&range.keys, &record.key)).cloned().collect();
-        let (revision, count) = (self.revision_so_far(), records.len() as i64);
+        let revision = self.revision_so_far();
+        let count = records.len() as i64;
         if range.count_only {
             return Ok(RangeResponse { revision, records: Vec::new(), more: false, count });
         }
@@ -238,7 +239,8 @@ impl Reference {
                     for record in &old {
                         self.set(&record.key, None, 0, self.next_ver(&record.key));
                     }
-                    let (revision, deleted) = (self.revision_so_far(), old.len() as i64);
+                    let revision = self.revision_so_far();
+                    let deleted = old.len() as i64;
                     OperationResponse::Delete {
                         revision,
                         deleted,

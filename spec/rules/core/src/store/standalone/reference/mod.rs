@@ -158,7 +158,8 @@ impl Reference {
 
     /// Writes a key, or with `None` deletes it.
     fn set(&mut self, key: &Bytes, value: Option<Bytes>, lease: LeaseId, ver: u64) {
-        let (old, mod_revision) = (self.keys.remove(key), self.revision + 1);
+        let old = self.keys.remove(key);
+        let mod_revision = self.revision + 1;
         let mut record = Record { key: key.clone(), mod_revision, ver, ..Record::default() };
         let mut before = self.past.get(&self.revision).and_then(|past| past.keys.get(key)).cloned();
         if let Some(value) = value {

@@ -11,7 +11,8 @@ use paxos_model::mvcc::{
 impl Reference {
     /// The names of `caller` and of the owner, if the lease is that of another user.
     fn borrows(&self, caller: &Caller, id: LeaseId) -> Option<[std::sync::Arc<str>; 2]> {
-        let (user, (owner, _)) = (self.users.number_of(caller)?, *self.owners.get(&id)?);
+        let user = self.users.number_of(caller)?;
+        let (owner, _) = *self.owners.get(&id)?;
         let is_bound = user != owner && self.authorize(caller, &[Required::Admin]).is_err();
         let names = [self.users.name_of(user)?, self.users.name_of(owner)?];
         (is_bound && !self.users.holders.contains_key(&names[1])).then_some(names)
@@ -66,7 +67,8 @@ impl Reference {
     /// Compares what the machine has stored of owners and kept replies. Replies would show a
     /// difference only several commands later.
     pub(in super::super) fn compare_stored(&self, machine: &Mvcc) -> Check {
-        let (mut owners, mut kept) = (Vec::new(), Vec::new());
+        let mut owners = Vec::new();
+        let mut kept = Vec::new();
         for item in machine.items(None) {
             match item {
                 (ItemKey::Remembered(serial), _) => kept.push(serial),

@@ -95,7 +95,9 @@ impl Reference {
             Restore::Records(records) => return self.restore_records(records),
             Restore::Entries(entries) => {
                 // Of several entries of a key, only the last makes an event.
-                let (mut trial, mut last, mut written) = (self.clone(), VecMap::new(), 0);
+                let mut trial = self.clone();
+                let mut last = VecMap::new();
+                let mut written = 0;
                 for entry in entries {
                     let key = Bytes::from(&*entry.key);
                     let value = (!entry.val.is_empty()).then(|| Bytes::from(&*entry.val));
@@ -132,7 +134,8 @@ impl Reference {
     }
 
     fn restore_records(&mut self, records: &[Record]) -> Result<Response, Error> {
-        let (mut next, mut written) = (self.clone(), 0);
+        let mut next = self.clone();
+        let mut written = 0;
         for record in records.iter().filter(|record| self.check_lease(record.lease).is_ok()) {
             let Record { key, value, version, ver, .. } = record;
             refuse_if(record.mod_revision >= self.compacted, Error::InvalidBackup)?;

@@ -128,7 +128,8 @@ fn founders() -> Check {
     same!(Mvcc::command_level(&parts[0]), 3, "the level of a founder's call");
     // Each bit says whose turn it is.
     for turns in (0..256_u32).filter(|turns| turns.count_ones() == 4) {
-        let (mut machine, mut next) = (raised(), [0, 0]);
+        let mut machine = raised();
+        let mut next = [0, 0];
         for turn in (0..8).map(|bit| (turns >> bit & 1) as usize) {
             let has_ended = next.contains(&4);
             let is_open = machine.check_begun(&Caller::Anonymous).is_ok();
@@ -150,7 +151,9 @@ fn founders() -> Check {
     }
     let mut upgraded = Kv::default();
     upgraded.put(StoreKey::Key("k".into()), Versioned { val: "v".into(), ver: 1 });
-    let (mut upgraded, mut used, mut restored) = (Mvcc::from(upgraded), raised(), raised());
+    let mut upgraded = Mvcc::from(upgraded);
+    let mut used = raised();
+    let mut restored = raised();
     upgraded.raise_level(3);
     used.apply(&txn([put("k", "v")]));
     all_done(&mut restored, [parts[0].clone(), end_of_restore()])?;

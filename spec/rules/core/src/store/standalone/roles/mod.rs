@@ -62,7 +62,8 @@ pub fn changes() -> Found {
     }
     steps.extend([AddRole("r".into()), RemoveRole("r".into())]);
     steps.extend([grant("r", ReadWrite, "a", "d"), Revoke("r".into(), keys("a", "d"))]);
-    let (starts, steps) = (vec![leased(), enforced()], steps.into_iter().map(by_root).collect());
+    let starts = vec![leased(), enforced()];
+    let steps = steps.into_iter().map(by_root).collect();
     let wide = Search::of(&["Roles"], &["root"], [3, 2]);
     Search { starts, steps, depth: 3, reach: 2, questions: questions(), ..wide }.run()
 }
