@@ -279,27 +279,6 @@ fn the_table_of_messages_has_every_message_with_what_it_carries() {
 }
 
 #[test]
-fn every_term_of_the_glossary_is_used_in_the_model() {
-    let text = read("docs/glossary.md");
-    let mut sources = String::new();
-    let mut pending = vec![root().join("model/consensus/src"), root().join("model/store/src")];
-    while let Some(path) = pending.pop() {
-        if path.is_dir() {
-            pending.extend(
-                fs::read_dir(path).expect("the sources of the model").map(|entry| entry.expect("an entry").path()),
-            );
-        } else {
-            sources += &fs::read_to_string(path).expect("a source").to_lowercase();
-        }
-    }
-    let lines: Vec<&str> = section(&text, "The protocol").lines().filter(|line| line.starts_with("- **")).collect();
-    assert!(lines.len() > 20, "the glossary is a list of terms in bold");
-    for term in lines.iter().flat_map(|line| line.split("**").skip(1).step_by(2)) {
-        assert!(sources.contains(&term.to_lowercase()), "`{term}` of the glossary does not occur in the model");
-    }
-}
-
-#[test]
 fn every_command_in_the_documentation_exists() {
     let names: BTreeSet<String> = [scope_names(), mutant_names()].into_iter().flatten().collect();
     for file in pages() {

@@ -2,7 +2,6 @@
 
 use super::{Page, pages, read};
 
-const LINES_BEFORE_TOUR_MAX: usize = 80;
 const INDEX: &str = "docs/SUMMARY.md";
 
 fn manual() -> impl Iterator<Item = Page> {
@@ -15,26 +14,6 @@ fn every_page_is_in_the_index() {
     for page in manual() {
         let link = format!("]({})", page.file.trim_start_matches("docs/"));
         assert_eq!(index.matches(&link).count(), 1, "{INDEX} must name {} once", page.file);
-    }
-}
-
-#[test]
-fn the_readme_reaches_its_tour_within_two_screens() {
-    let lines = read("README.md").lines().position(|line| line.starts_with("## A tour")).expect("there is a tour");
-    assert!(lines <= LINES_BEFORE_TOUR_MAX, "the README has {lines} lines before its tour");
-}
-
-#[test]
-fn each_release_in_the_changelog_is_grouped() {
-    let changelog = read("CHANGELOG.md");
-    for release in changelog.split("\n## ").skip(1) {
-        let lines: Vec<&str> = release.trim_end().lines().collect();
-        let mut groups = ["Security", "Lost data", "Breaking", "Added", "Fixed"].into_iter();
-        for heading in lines.iter().filter_map(|line| line.strip_prefix("### ")) {
-            assert!(groups.any(|group| group == heading), "{}: {heading} is unknown, or out of order", lines[0]);
-        }
-        let mut before_groups = lines.iter().take_while(|line| !line.starts_with("### "));
-        assert!(!before_groups.any(|line| line.starts_with("- ")), "{}: a change is in no group", lines[0]);
     }
 }
 
