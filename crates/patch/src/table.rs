@@ -35,7 +35,8 @@ pub struct Entry {
     pub name: String,
     /// What is wrong, in one line.
     pub bug: String,
-    /// Where such a bug was seen.
+    /// Where such a bug was seen. Empty if the mutant was invented.
+    #[serde(default)]
     pub from: String,
     /// For `check`: the scope that refutes the mutant.
     pub scope: Option<String>,
