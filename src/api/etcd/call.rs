@@ -3,7 +3,7 @@
 use super::KIND;
 use super::inbox::{CALL_TIME_MAX, Inbox, Source};
 use super::messages::Header;
-use super::methods::{Method, Shape};
+use super::methods::{Admission, Method, Shape};
 use super::metrics::Calls;
 use super::outbox::Outbox;
 use super::status::{
@@ -298,18 +298,18 @@ impl Call {
     }
 
     async fn answer(&self, method: &Method, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
-        // The handler of a range looks at its key first.
-        if self.beyond.is_some() && !method.goes_first() && method.at_gateway != ["kv/range"] {
+        if self.beyond.is_some() && !method.runs_over_connection_limit() {
             return self.check_connection();
         }
-        let goes_first = method.goes_first();
-        self.work.is_admin.store(goes_first, Relaxed);
-        let _turn = if method.shape != Shape::Unary || goes_first {
-            None
-        } else if method.writes() {
-            inbox.queue(Inbox::announced_bytes, self.share.turn(true, self.service.writes_under_way())).await?
-        } else {
-            self.share.turn(false, self.service.writes_under_way()).await
+        self.work.is_admin.store(method.admission == Admission::Admin, Relaxed);
+        let _turn = match method.admission {
+            Admission::Admin | Admission::Unqueued => None,
+            Admission::Write => {
+                inbox.queue(Inbox::announced_bytes, self.share.turn(true, self.service.writes_under_way())).await?
+            }
+            Admission::Read | Admission::ReadOrHealthCheck => {
+                self.share.turn(false, self.service.writes_under_way()).await
+            }
         };
         if self.needs_leader && !self.service().leader.knows_leader() {
             if self.service().leader.has_known_leader() {

@@ -121,8 +121,8 @@ pub(in crate::api) async fn answer(
     let (waits, is_stream) = match method.shape {
         Shape::Unary => (false, false),
         Shape::Waiting => (true, false),
-        Shape::Stream => (false, true),
-        Shape::Endless => (true, true),
+        Shape::Stream(_) => (false, true),
+        Shape::Endless(_) => (true, true),
     };
     if waits {
         // The call takes its permit only once it is authorized: see `Call::lasting`.

@@ -7,46 +7,87 @@ use super::status::{Code, Status};
 use super::{auth, cluster, concurrency, kv, lease, maintenance, range_stream, watch};
 use futures_util::future::BoxFuture;
 
+/// One RPC of etcd's API.
 pub(super) struct Method {
-    /// The path of gRPC.
+    /// The gRPC path, `/SERVICE/METHOD`.
     pub(super) path: &'static str,
-    /// The paths at the gateway, below its prefix.
+    /// The paths at the JSON gateway, without the prefix `/v3/`.
     pub(super) at_gateway: &'static [&'static str],
     pub(super) shape: Shape,
+    pub(super) admission: Admission,
     pub(super) handler: Handler,
 }
 
+/// How many responses an RPC has, and how long it may last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// One answer, within the time of a request.
+    /// One response, within the request timeout.
     Unary,
-    /// One answer, after any time.
+    /// One response, after a wait of any length, such as for a lock.
     Waiting,
-    /// Answers that end by themselves.
-    Stream,
-    /// Answers until the client or the node ends the call.
-    Endless,
+    /// A stream of responses that ends without being canceled.
+    Stream(Streaming),
+    /// A stream of responses that lasts until the client or the node cancels the call.
+    Endless(Streaming),
+}
+
+/// Which sides of a streaming RPC may send several messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Streaming {
+    Server,
+    Bidirectional,
+}
+
+/// How admission control treats an RPC before its handler runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    /// A unary RPC that never writes. It queues with the other reads of its connection.
+    Read,
+    /// Like `Read`, but it reaches its handler even on a connection beyond `connections_max`. The
+    /// handler must then refuse every request except a health check.
+    ReadOrHealthCheck,
+    /// A unary RPC that may write. It queues with the other writes of its connection.
+    Write,
+    /// A unary RPC for health checks, membership, maintenance or users. It never queues, has the
+    /// timeout of administrative requests, and is served even beyond `connections_max`.
+    Admin,
+    /// A long-lived RPC. It does not queue, since it would keep its permit for an unbounded time.
+    Unqueued,
 }
 
 impl Method {
-    /// Whether it is for health, members or the operator. Those wait for no other call, and are
-    /// served beyond `connections_max`.
-    pub(super) fn goes_first(&self) -> bool {
-        let services = ["/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/", "/etcdserverpb.Auth/", "/grpc.health."];
-        self.shape == Shape::Unary && services.iter().any(|service| self.path.starts_with(service))
+    /// Whether the handler runs even on a connection beyond `connections_max`.
+    pub(super) fn runs_over_connection_limit(&self) -> bool {
+        match self.admission {
+            Admission::Admin | Admission::ReadOrHealthCheck => true,
+            Admission::Read | Admission::Write | Admission::Unqueued => false,
+        }
     }
 
-    /// Whether a unary call that does not go first may write.
-    pub(super) fn writes(&self) -> bool {
-        !matches!(self.at_gateway, ["kv/range" | "lease/timetolive" | "lease/leases" | "election/leader", ..])
+    /// The value of the label `grpc_type` in the metrics.
+    pub(super) fn grpc_type(&self) -> &'static str {
+        match self.shape {
+            Shape::Unary | Shape::Waiting => "unary",
+            Shape::Stream(streaming) | Shape::Endless(streaming) => match streaming {
+                Streaming::Server => "server_stream",
+                Streaming::Bidirectional => "bidi_stream",
+            },
+        }
     }
 }
 
 type Handler = for<'a> fn(&'a Call, &'a mut Inbox, &'a Outbox) -> BoxFuture<'a, Result<(), Status>>;
 
+/// Builds the table of RPCs. A row has the fields of a [`Method`], in their order.
 macro_rules! methods {
-    ($($path:literal $at_gateway:tt $shape:ident $handler:path;)*) => {
-        &[$(Method { path: $path, at_gateway: &$at_gateway, shape: Shape::$shape, handler: handler!($shape $handler) }),*]
+    ($($path:literal $at_gateway:tt $shape:ident $(($streaming:ident))? $admission:ident $handler:path;)*) => {
+        &[$(Method {
+            path: $path,
+            at_gateway: &$at_gateway,
+            shape: Shape::$shape $((Streaming::$streaming))?,
+            admission: Admission::$admission,
+            handler: handler!($shape $handler),
+        }),*]
     };
 }
 
@@ -70,55 +111,55 @@ macro_rules! handler {
 
 /// As a `const`, its handlers would be compiled again for each module that reads it.
 pub(super) static METHODS: &[Method] = methods! {
-    "/etcdserverpb.KV/Range" ["kv/range"] Unary kv::range;
-    "/etcdserverpb.KV/Put" ["kv/put"] Unary kv::put;
-    "/etcdserverpb.KV/Txn" ["kv/txn"] Unary kv::txn;
-    "/etcdserverpb.KV/DeleteRange" ["kv/deleterange"] Unary kv::delete_range;
-    "/etcdserverpb.KV/Compact" ["kv/compaction"] Unary kv::compact;
-    "/etcdserverpb.KV/RangeStream" [] Stream range_stream::range_stream;
-    "/etcdserverpb.Watch/Watch" ["watch"] Endless watch::watch;
-    "/etcdserverpb.Lease/LeaseGrant" ["lease/grant"] Unary lease::grant;
-    "/etcdserverpb.Lease/LeaseRevoke" ["lease/revoke", "kv/lease/revoke"] Unary lease::revoke;
-    "/etcdserverpb.Lease/LeaseKeepAlive" ["lease/keepalive"] Stream lease::keep_alive;
-    "/etcdserverpb.Lease/LeaseTimeToLive" ["lease/timetolive", "kv/lease/timetolive"] Unary lease::time_to_live;
-    "/etcdserverpb.Lease/LeaseLeases" ["lease/leases", "kv/lease/leases"] Unary lease::list;
-    "/v3lockpb.Lock/Lock" ["lock/lock"] Waiting concurrency::lock;
-    "/v3lockpb.Lock/Unlock" ["lock/unlock"] Unary concurrency::unlock;
-    "/v3electionpb.Election/Campaign" ["election/campaign"] Waiting concurrency::campaign;
-    "/v3electionpb.Election/Proclaim" ["election/proclaim"] Unary concurrency::proclaim;
-    "/v3electionpb.Election/Leader" ["election/leader"] Unary concurrency::leader;
-    "/v3electionpb.Election/Observe" ["election/observe"] Endless concurrency::observe;
-    "/v3electionpb.Election/Resign" ["election/resign"] Unary concurrency::resign;
-    "/etcdserverpb.Cluster/MemberList" ["cluster/member/list"] Unary cluster::list;
-    "/etcdserverpb.Cluster/MemberAdd" ["cluster/member/add"] Unary cluster::add;
-    "/etcdserverpb.Cluster/MemberRemove" ["cluster/member/remove"] Unary cluster::remove;
-    "/etcdserverpb.Cluster/MemberUpdate" ["cluster/member/update"] Unary cluster::update;
-    "/etcdserverpb.Cluster/MemberPromote" ["cluster/member/promote"] Unary cluster::promote;
-    "/etcdserverpb.Maintenance/Status" ["maintenance/status"] Unary maintenance::status;
-    "/etcdserverpb.Maintenance/Alarm" ["maintenance/alarm"] Unary maintenance::alarm;
-    "/etcdserverpb.Maintenance/Hash" ["maintenance/hash"] Unary maintenance::hash;
-    "/etcdserverpb.Maintenance/HashKV" ["maintenance/hashkv"] Unary maintenance::hash_kv;
-    "/etcdserverpb.Maintenance/MoveLeader" ["maintenance/transfer-leadership"] Unary maintenance::move_leader;
-    "/etcdserverpb.Maintenance/Defragment" ["maintenance/defragment"] Unary maintenance::defragment;
-    "/etcdserverpb.Maintenance/Snapshot" ["maintenance/snapshot"] Stream maintenance::snapshot;
-    "/grpc.health.v1.Health/Check" [] Unary maintenance::health;
-    "/etcdserverpb.Auth/Authenticate" ["auth/authenticate"] Unary auth::authenticate;
-    "/etcdserverpb.Auth/AuthStatus" ["auth/status"] Unary auth::status;
-    "/etcdserverpb.Auth/AuthEnable" ["auth/enable"] Unary auth::enable;
-    "/etcdserverpb.Auth/AuthDisable" ["auth/disable"] Unary auth::disable;
-    "/etcdserverpb.Auth/UserAdd" ["auth/user/add"] Unary auth::add_user;
-    "/etcdserverpb.Auth/UserGet" ["auth/user/get"] Unary auth::user;
-    "/etcdserverpb.Auth/UserList" ["auth/user/list"] Unary auth::users;
-    "/etcdserverpb.Auth/UserDelete" ["auth/user/delete"] Unary auth::remove_user;
-    "/etcdserverpb.Auth/UserChangePassword" ["auth/user/changepw"] Unary auth::set_password;
-    "/etcdserverpb.Auth/UserGrantRole" ["auth/user/grant"] Unary auth::give_role;
-    "/etcdserverpb.Auth/UserRevokeRole" ["auth/user/revoke"] Unary auth::take_role;
-    "/etcdserverpb.Auth/RoleAdd" ["auth/role/add"] Unary auth::add_role;
-    "/etcdserverpb.Auth/RoleGet" ["auth/role/get"] Unary auth::role;
-    "/etcdserverpb.Auth/RoleList" ["auth/role/list"] Unary auth::roles;
-    "/etcdserverpb.Auth/RoleDelete" ["auth/role/delete"] Unary auth::remove_role;
-    "/etcdserverpb.Auth/RoleGrantPermission" ["auth/role/grant"] Unary auth::grant;
-    "/etcdserverpb.Auth/RoleRevokePermission" ["auth/role/revoke"] Unary auth::revoke;
+    "/etcdserverpb.KV/Range" ["kv/range"] Unary ReadOrHealthCheck kv::range;
+    "/etcdserverpb.KV/Put" ["kv/put"] Unary Write kv::put;
+    "/etcdserverpb.KV/Txn" ["kv/txn"] Unary Write kv::txn;
+    "/etcdserverpb.KV/DeleteRange" ["kv/deleterange"] Unary Write kv::delete_range;
+    "/etcdserverpb.KV/Compact" ["kv/compaction"] Unary Write kv::compact;
+    "/etcdserverpb.KV/RangeStream" [] Stream(Server) Unqueued range_stream::range_stream;
+    "/etcdserverpb.Watch/Watch" ["watch"] Endless(Bidirectional) Unqueued watch::watch;
+    "/etcdserverpb.Lease/LeaseGrant" ["lease/grant"] Unary Write lease::grant;
+    "/etcdserverpb.Lease/LeaseRevoke" ["lease/revoke", "kv/lease/revoke"] Unary Write lease::revoke;
+    "/etcdserverpb.Lease/LeaseKeepAlive" ["lease/keepalive"] Stream(Bidirectional) Unqueued lease::keep_alive;
+    "/etcdserverpb.Lease/LeaseTimeToLive" ["lease/timetolive", "kv/lease/timetolive"] Unary Read lease::time_to_live;
+    "/etcdserverpb.Lease/LeaseLeases" ["lease/leases", "kv/lease/leases"] Unary Read lease::list;
+    "/v3lockpb.Lock/Lock" ["lock/lock"] Waiting Unqueued concurrency::lock;
+    "/v3lockpb.Lock/Unlock" ["lock/unlock"] Unary Write concurrency::unlock;
+    "/v3electionpb.Election/Campaign" ["election/campaign"] Waiting Unqueued concurrency::campaign;
+    "/v3electionpb.Election/Proclaim" ["election/proclaim"] Unary Write concurrency::proclaim;
+    "/v3electionpb.Election/Leader" ["election/leader"] Unary Read concurrency::leader;
+    "/v3electionpb.Election/Observe" ["election/observe"] Endless(Server) Unqueued concurrency::observe;
+    "/v3electionpb.Election/Resign" ["election/resign"] Unary Write concurrency::resign;
+    "/etcdserverpb.Cluster/MemberList" ["cluster/member/list"] Unary Admin cluster::list;
+    "/etcdserverpb.Cluster/MemberAdd" ["cluster/member/add"] Unary Admin cluster::add;
+    "/etcdserverpb.Cluster/MemberRemove" ["cluster/member/remove"] Unary Admin cluster::remove;
+    "/etcdserverpb.Cluster/MemberUpdate" ["cluster/member/update"] Unary Admin cluster::update;
+    "/etcdserverpb.Cluster/MemberPromote" ["cluster/member/promote"] Unary Admin cluster::promote;
+    "/etcdserverpb.Maintenance/Status" ["maintenance/status"] Unary Admin maintenance::status;
+    "/etcdserverpb.Maintenance/Alarm" ["maintenance/alarm"] Unary Admin maintenance::alarm;
+    "/etcdserverpb.Maintenance/Hash" ["maintenance/hash"] Unary Admin maintenance::hash;
+    "/etcdserverpb.Maintenance/HashKV" ["maintenance/hashkv"] Unary Admin maintenance::hash_kv;
+    "/etcdserverpb.Maintenance/MoveLeader" ["maintenance/transfer-leadership"] Unary Admin maintenance::move_leader;
+    "/etcdserverpb.Maintenance/Defragment" ["maintenance/defragment"] Unary Admin maintenance::defragment;
+    "/etcdserverpb.Maintenance/Snapshot" ["maintenance/snapshot"] Stream(Server) Unqueued maintenance::snapshot;
+    "/grpc.health.v1.Health/Check" [] Unary Admin maintenance::health;
+    "/etcdserverpb.Auth/Authenticate" ["auth/authenticate"] Unary Admin auth::authenticate;
+    "/etcdserverpb.Auth/AuthStatus" ["auth/status"] Unary Admin auth::status;
+    "/etcdserverpb.Auth/AuthEnable" ["auth/enable"] Unary Admin auth::enable;
+    "/etcdserverpb.Auth/AuthDisable" ["auth/disable"] Unary Admin auth::disable;
+    "/etcdserverpb.Auth/UserAdd" ["auth/user/add"] Unary Admin auth::add_user;
+    "/etcdserverpb.Auth/UserGet" ["auth/user/get"] Unary Admin auth::user;
+    "/etcdserverpb.Auth/UserList" ["auth/user/list"] Unary Admin auth::users;
+    "/etcdserverpb.Auth/UserDelete" ["auth/user/delete"] Unary Admin auth::remove_user;
+    "/etcdserverpb.Auth/UserChangePassword" ["auth/user/changepw"] Unary Admin auth::set_password;
+    "/etcdserverpb.Auth/UserGrantRole" ["auth/user/grant"] Unary Admin auth::give_role;
+    "/etcdserverpb.Auth/UserRevokeRole" ["auth/user/revoke"] Unary Admin auth::take_role;
+    "/etcdserverpb.Auth/RoleAdd" ["auth/role/add"] Unary Admin auth::add_role;
+    "/etcdserverpb.Auth/RoleGet" ["auth/role/get"] Unary Admin auth::role;
+    "/etcdserverpb.Auth/RoleList" ["auth/role/list"] Unary Admin auth::roles;
+    "/etcdserverpb.Auth/RoleDelete" ["auth/role/delete"] Unary Admin auth::remove_role;
+    "/etcdserverpb.Auth/RoleGrantPermission" ["auth/role/grant"] Unary Admin auth::grant;
+    "/etcdserverpb.Auth/RoleRevokePermission" ["auth/role/revoke"] Unary Admin auth::revoke;
 };
 
 /// Calls that are absent: how their paths begin in gRPC and at the gateway, and what to do instead.

@@ -117,12 +117,7 @@ pub(in crate::api) fn begin_at_zero() {
 impl Calls {
     fn new(method: &Method) -> Calls {
         let (service, name) = method.path[1..].split_once('/').expect("a path has a service and a method");
-        let kind = match name {
-            "Watch" | "LeaseKeepAlive" => "bidi_stream",
-            "Snapshot" | "Observe" | "RangeStream" => "server_stream",
-            _ => "unary",
-        };
-        let labels = vec![("grpc_method", name), ("grpc_service", service), ("grpc_type", kind)];
+        let labels = vec![("grpc_method", name), ("grpc_service", service), ("grpc_type", method.grpc_type())];
         let started = counter!("grpc_server_started_total", &labels);
         let succeeded = handled(&labels, "OK".into());
         let of_histogram = labels.clone();
