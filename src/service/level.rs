@@ -193,7 +193,7 @@ impl Gate {
         // Peers refuse a message with an invalid request.
         self.check_limits(context, |limits| request.validate_within(limits)).await?;
         // The state machine would refuse, too. But a session would keep that answer for good.
-        if self.node.vitals().intake().awaits_restore {
+        if self.node.vitals().request_constraints().awaits_restore {
             let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
             state.machine.check_restored_for(&request)?;
         }

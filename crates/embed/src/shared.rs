@@ -10,7 +10,7 @@ use paxos_model::machine::StateMachine;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Done;
 use paxos_runtime::machine::readable::{check_item, check_reply};
-use paxos_runtime::machine::{Hosted, Intake};
+use paxos_runtime::machine::{Hosted, RequestConstraints};
 use paxos_runtime::node::kept_log::SLOT_BYTES;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
@@ -205,7 +205,7 @@ impl<M: Hosted> Hosted for Shared<M> {
     }
 
     /// Sharing it would cost the next write a copy. Only the collection of tombstones needs it.
-    fn for_tasks(&self) -> Self {
+    fn clone_for_background_tasks(&self) -> Self {
         if M::IS_BUILT_IN || self.tombstones() > 0 { self.clone() } else { Shared::default() }
     }
 
@@ -216,7 +216,7 @@ impl<M: Hosted> Hosted for Shared<M> {
         fn is_allowed(it: &Self::Command) -> bool = M::is_allowed(&it.command);
         fn is_allowed_at(place: &M::Place, item: Option<&M::Item>) -> bool = M::is_allowed_at(place, item);
         fn memory(it: &Self::Command) -> usize = Self::sizes(it).1;
-        fn intake(state: &Executor<Self>) -> Intake = Self::built_in(state).as_ref().map(M::intake).unwrap_or_default();
+        fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::built_in(state).as_ref().map(M::request_constraints).unwrap_or_default();
         fn is_fit_to_vote(state: &Executor<Self>, learner: Id) -> bool =
             Self::built_in(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));
         fn share_memory(&self, item: &mut M::Item) = self.0.share_memory(item);

@@ -48,7 +48,7 @@ fn make(change: &UserChange, users: &mut Users, takes_certificates: bool) -> Res
         }
         _ => return Err(mvcc::Error::LevelTooLow.into()),
     };
-    users.must_have_admin(takes_certificates).map_err(Error::invalid)?;
+    users.check_has_admin(takes_certificates).map_err(Error::invalid)?;
     Ok(account)
 }
 
@@ -77,7 +77,7 @@ impl Legacy {
                     Error::invalid(format!("all users with their permissions may take {VALUE_MAX} bytes")).into()
                 );
             }
-            let revokes = users.revoke_any_of(&before);
+            let revokes = users.revokes_access_of(&before);
             let time_to_spread = self.time_to_spread();
             if revokes && !time_to_spread.is_zero() && Instant::now() + time_to_spread > answer_by {
                 return Err(Rejection::TooLittleTime.because(

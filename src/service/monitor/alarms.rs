@@ -13,7 +13,7 @@ const CATCH_UP_TIME: Duration = Duration::from_millis(500);
 impl Monitor {
     /// Whether this node refuses what an alarm of this kind does.
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
-        self.node.vitals().intake().alarms[kind as usize] || kind == AlarmKind::NoSpace && self.is_full()
+        self.node.vitals().request_constraints().alarms[kind as usize] || kind == AlarmKind::NoSpace && self.is_full()
     }
 
     /// The raised alarms, as this node has applied them. They are part of its health, so a

@@ -182,7 +182,7 @@ impl Monitor {
             )
         });
         let (kind, why) = match (confirmed, refused) {
-            (Ok(_), _) if self.node.vitals().intake().awaits_restore => {
+            (Ok(_), _) if self.node.vitals().request_constraints().awaits_restore => {
                 (Unavailable::NotReady, mvcc::Error::RestoreUnfinished.to_string())
             }
             (Ok(_), None) if self.store.has_learned_lease_ages(context.deadline).await => return Ok(()),

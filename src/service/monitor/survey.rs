@@ -8,7 +8,7 @@ use super::status::{Monitor, NodeStatus};
 use crate::service::request::{Context, Error};
 use paxos_model::mvcc::Required;
 use paxos_runtime::cluster::questions::{self, Asker};
-use paxos_runtime::machine::users::token_of_nodes;
+use paxos_runtime::machine::users::peer_token;
 use paxos_runtime::node::Consistency;
 use serde_json::Value;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl Monitor {
         // A node that has not learned of the users admits callers whom its peers would deny.
         // It sends an invalid token, so that those peers don't admit it by its certificate.
         let users = self.auth.local_users().filter(|users| users.are_enforced());
-        let token = Some(users.map_or("none".into(), |users| token_of_nodes(users.secret())));
+        let token = Some(users.map_or("none".into(), |users| peer_token(users.secret())));
         let mut members = self.node.members.all();
         let mut asked = Vec::new();
         let address = members.remove(&self.node.about.node).map_or("this address".into(), |own| own.store);

@@ -205,12 +205,12 @@ impl Node {
 
     /// How large a request may be at this node. `None` means the fixed limits of feature level 2.
     pub(crate) fn request_limits(&self) -> Option<RequestLimits> {
-        self.vitals().intake().limits.map(|settings| self.deployment.own_limits.over(settings))
+        self.vitals().request_constraints().limits.map(|settings| self.deployment.own_limits.over(settings))
     }
 
     /// Whether this node refuses values for want of memory.
     pub(crate) fn lacks_memory(&self) -> bool {
-        self.vitals().intake().lacks_memory || self.memory().pressure() == Pressure::Exhausted
+        self.vitals().request_constraints().lacks_memory || self.memory().pressure() == Pressure::Exhausted
     }
 
     /// The highest feature level that this node supports.

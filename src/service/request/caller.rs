@@ -3,7 +3,7 @@
 use super::error::{Error, Rejection, Unknown};
 use super::session_name::SessionName;
 use paxos_model::mvcc::{self, Permission, Required, Users};
-use paxos_runtime::machine::users::{hash, token_of_nodes};
+use paxos_runtime::machine::users::{hash, peer_token};
 use paxos_runtime::tls::{ClientCertificate, Holder};
 use std::fmt;
 use std::net::SocketAddr;
@@ -127,7 +127,7 @@ impl Caller {
             // Hashes are compared, so that the time says nothing about the token. Users that cannot
             // be read have no secret.
             (Err(_), mvcc::Caller::Token(shown))
-                if !users.secret().is_empty() && **shown == hash(&token_of_nodes(users.secret())) =>
+                if !users.secret().is_empty() && **shown == hash(&peer_token(users.secret())) =>
             {
                 caller = mvcc::Caller::Node;
                 users.identify(&caller)?

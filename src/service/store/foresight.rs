@@ -42,7 +42,7 @@ impl Store {
     /// node killed. Only a store from before the quota can have too much data for the latter.
     pub(super) async fn bearable(&self, context: &Context<'_>, request: Request) -> Result<Request, Error> {
         let at_most = |keys: &KeyRange| if keys.is_one() { 1 } else { u64::MAX };
-        let lacks_headroom = self.node.vitals().intake().lacks_headroom;
+        let lacks_headroom = self.node.vitals().request_constraints().lacks_headroom;
         let sorted_max = sorted_bytes_max(self.node.memory());
         let is_large = move |request: &Request, count: Count<'_>, as_short_keys: Count<'_>| {
             let deleted = if lacks_headroom { deleted_keys(request, as_short_keys) } else { 0 };

@@ -77,7 +77,7 @@ async fn declare(node: &NodeHandle<Mvcc>, number: u64, own: OwnLimits) -> Option
         });
         let is_declared = declaration == Some(state.machine.declaration(number));
         let count = Some(state)
-            .filter(|it| Mvcc::intake(it).lacks_headroom)
+            .filter(|it| Mvcc::request_constraints(it).lacks_headroom)
             .map(|it| spawn_blocking(move || largest_lease_bytes(&it.machine, memory)));
         memory.reserve(if let Some(count) = count { count.await.unwrap_or(0) } else { 0 });
         if let Some(declaration) = declaration.filter(|_| !is_declared) {

@@ -109,7 +109,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         let open =
             |options| tls::open(self.config, (options, self.config.serving.tls.clone()), self.number as u64, &address);
         let tls = self.config.tls.as_ref().map(open).transpose()?.map(Arc::new);
-        Ok(Asker { tls, token: self.state.executor.machine.token_of_nodes(), ..Asker::default() })
+        Ok(Asker { tls, token: self.state.executor.machine.peer_token(), ..Asker::default() })
     }
 
     /// The status of `peer`, if it runs on the store `known`.

@@ -21,7 +21,7 @@
 
 use crate::identity::pins::id;
 use crate::identity::roster::{Hosts, Told};
-use crate::machine::Extent;
+use crate::machine::DataSummary;
 use crate::wire::codec::Hello;
 use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::HELLO_MAX;
@@ -66,7 +66,7 @@ pub(crate) struct Handshake {
     pub(crate) reads_probes: bool,
     /// See [`Greeting::lacks_quorum`].
     pub(crate) lacks_quorum: bool,
-    pub(crate) extent: Option<Extent>,
+    pub(crate) extent: Option<DataSummary>,
     /// Whether the sender reads the frames of `node/requests/delegation.rs`.
     pub(crate) reads_delegations: bool,
     pub(crate) digests: DigestKind,

@@ -3,7 +3,7 @@
 
 use super::refused_stores::REPEATED_WITHIN;
 use crate::advice::Setup;
-use crate::machine::{Extent, Hosted};
+use crate::machine::{DataSummary, Hosted};
 use crate::node::NodeHandle;
 use crate::util::mutex::Mutex;
 use std::fmt;
@@ -23,7 +23,7 @@ pub struct ClusterSketch {
     /// `None` at feature level 0.
     pub cluster_id: Option<u64>,
     /// `None` until the node has counted, and from earlier releases.
-    pub extent: Option<Extent>,
+    pub extent: Option<DataSummary>,
 }
 
 impl fmt::Display for ClusterSketch {
@@ -31,8 +31,8 @@ impl fmt::Display for ClusterSketch {
         let id = self.cluster_id.map_or("no cluster ID".into(), |id| format!("cluster ID {id:x}"));
         write!(f, "{} ({id}", self.address.escape_debug())?;
         match self.extent {
-            Some(Extent { revision, keys: 1 }) => write!(f, ", revision {revision}, 1 key)"),
-            Some(Extent { revision, keys }) => write!(f, ", revision {revision}, {keys} keys)"),
+            Some(DataSummary { revision, keys: 1 }) => write!(f, ", revision {revision}, 1 key)"),
+            Some(DataSummary { revision, keys }) => write!(f, ", revision {revision}, {keys} keys)"),
             None => write!(f, ", unknown data)"),
         }
     }
@@ -42,7 +42,7 @@ impl fmt::Display for ClusterSketch {
 struct Heard {
     own: Option<ClusterSketch>,
     /// This node's, and when it was counted.
-    extent: Option<(Instant, Extent)>,
+    extent: Option<(Instant, DataSummary)>,
     others: Vec<(Instant, ClusterSketch)>,
 }
 
@@ -71,7 +71,7 @@ impl OtherClusters {
     }
 
     /// An old count could make the real cluster look empty.
-    pub fn own_extent(&self) -> Option<Extent> {
+    pub fn own_extent(&self) -> Option<DataSummary> {
         self.recent().extent.filter(|(at, _)| at.elapsed() < REPEATED_WITHIN).map(|(_, extent)| extent)
     }
 

@@ -12,7 +12,7 @@ use super::pins::{Pins, id, now_ms};
 use super::refused_stores::Reason;
 use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::{Addendum, Handshake};
-use crate::machine::Extent;
+use crate::machine::DataSummary;
 use crate::storage::identity::StoreId;
 use crate::wire::codec::{Hello, PROTOCOL};
 use crate::wire::rejection::Rejection;
@@ -216,7 +216,7 @@ impl AddressBook {
 }
 
 impl Pins {
-    fn extent(&self) -> Option<Extent> {
+    fn extent(&self) -> Option<DataSummary> {
         self.refused.other_clusters.own_extent()
     }
 

@@ -4,8 +4,8 @@
 //! No `match` on a command has a wildcard arm. So a new kind of command does not compile until its
 //! size and its validation are defined here.
 
-use super::users::{Users, are_users, record_of};
-use super::{Hosted, PermissionsRecord, in_bytes, of_bytes};
+use super::users::{Users, is_users_record, record_of};
+use super::{Hosted, PermissionsRecord, append_encoded, decode_exact};
 use crate::{KEY_MAX, VALUE_MAX};
 use paxos_model::kv::{Command, Kv, Put, Query, StoreKey, Versioned};
 use paxos_model::machine::StateMachine;
@@ -19,7 +19,7 @@ const EMPTY_KEY: &[u8] = b"\xffusers";
 
 /// Whether this entry is valid. The empty key is hidden from clients and may only hold the users.
 fn is_entry(key: &str, val: &str) -> bool {
-    val.len() <= VALUE_MAX && key.len() <= KEY_MAX && (!key.is_empty() || are_users(val))
+    val.len() <= VALUE_MAX && key.len() <= KEY_MAX && (!key.is_empty() || is_users_record(val))
 }
 
 pub(super) fn key_on_disk(key: &str) -> &[u8] {
@@ -70,8 +70,8 @@ impl Hosted for Kv {
         record_of(self.get(&Arc::default()))
     }
 
-    fn token_of_nodes(&self) -> Option<String> {
-        Users::parse(&self.permissions().1).ok()?.token_of_nodes()
+    fn peer_token(&self) -> Option<String> {
+        Users::parse(&self.permissions().1).ok()?.peer_token()
     }
 
     fn tombstones(&self) -> usize {
@@ -98,11 +98,11 @@ impl Hosted for Kv {
     }
 
     fn write_item(_: &StoreKey, item: &Versioned, to: Vec<u8>) -> Vec<u8> {
-        in_bytes(item, to)
+        append_encoded(item, to)
     }
 
     fn read_item(key: &[u8], record: &[u8]) -> Result<(StoreKey, Versioned), String> {
         let key = if key == EMPTY_KEY { "" } else { str::from_utf8(key).map_err(|_| "its key is no text")? };
-        Ok((StoreKey::Key(key.into()), of_bytes(record)?))
+        Ok((StoreKey::Key(key.into()), decode_exact(record)?))
     }
 }

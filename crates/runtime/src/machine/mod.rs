@@ -67,7 +67,7 @@ pub type PermissionsRecord = (u64, Arc<str>);
 /// What an applied state says about the requests that its node may take.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Intake {
+pub struct RequestConstraints {
     /// The state is only a part of a backup, and serves no client.
     pub awaits_restore: bool,
     /// It has as much data as the memory quota of a quorum allows.
@@ -85,7 +85,7 @@ pub struct Intake {
 /// How much data a node has.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Extent {
+pub struct DataSummary {
     pub revision: i64,
     pub keys: u64,
 }
@@ -182,19 +182,19 @@ pub trait Hosted: StateMachine {
 
     /// It is asked for often, so it must be cheap.
     #[doc(hidden)]
-    fn intake(_state: &Executor<Self>) -> Intake {
-        Intake::default()
+    fn request_constraints(_state: &Executor<Self>) -> RequestConstraints {
+        RequestConstraints::default()
     }
 
     /// What background tasks get in place of this machine, beside the sessions and settings.
     #[doc(hidden)]
-    fn for_tasks(&self) -> Self {
+    fn clone_for_background_tasks(&self) -> Self {
         self.clone()
     }
 
     /// How much data this state has. It may look at all of it.
     #[doc(hidden)]
-    fn extent(&self) -> Option<Extent> {
+    fn extent(&self) -> Option<DataSummary> {
         None
     }
 
@@ -239,7 +239,7 @@ pub trait Hosted: StateMachine {
 
     /// The token that a node shows when it asks a peer whether it is ready, if it needs one.
     #[doc(hidden)]
-    fn token_of_nodes(&self) -> Option<String> {
+    fn peer_token(&self) -> Option<String> {
         None
     }
 
@@ -284,17 +284,17 @@ pub trait Hosted: StateMachine {
     /// if the item is stored through [`Hosted::floor`] instead. Different places must have
     /// different keys, and a key may be at most 511 bytes long.
     fn key(place: &Self::Place) -> Option<Cow<'_, [u8]>> {
-        Some(shortened(in_bytes(place, vec![0])).into())
+        Some(shortened(append_encoded(place, vec![0])).into())
     }
 
     /// Appends the record of an item to `to`.
     fn write_item(place: &Self::Place, item: &Self::Item, to: Vec<u8>) -> Vec<u8> {
-        in_bytes(&(place, item), to)
+        append_encoded(&(place, item), to)
     }
 
     /// Reads the record that lies under `key`. An error says what is wrong with it.
     fn read_item(_key: &[u8], record: &[u8]) -> Result<(Self::Place, Self::Item), String> {
-        of_bytes(record)
+        decode_exact(record)
     }
 }
 
@@ -309,12 +309,12 @@ fn shortened(mut key: Vec<u8>) -> Vec<u8> {
 }
 
 /// Appends the form of `value` in bytes to `to`.
-pub(crate) fn in_bytes<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
+pub(crate) fn append_encoded<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
     postcard::to_io(value, to).expect("every saved value has a form in bytes")
 }
 
 /// Reads a value that takes all of `bytes`. An error says what is wrong with them.
-pub(crate) fn of_bytes<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub(crate) fn decode_exact<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
         Ok((_, rest)) => Err(format!("{} bytes too many", rest.len())),

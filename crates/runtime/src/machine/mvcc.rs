@@ -3,8 +3,8 @@
 //! All that the releases know is left to the implementation for [`Kv`], so the store of a node has
 //! the released keys and records until the level is raised.
 
-use super::users::token_of_nodes;
-use super::{Hosted, Intake, PermissionsRecord, in_bytes, of_bytes, shortened};
+use super::users::peer_token;
+use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decode_exact, shortened};
 use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
@@ -45,9 +45,9 @@ impl Hosted for Mvcc {
         Mvcc::adds_data(command)
     }
 
-    fn extent(&self) -> Option<super::Extent> {
+    fn extent(&self) -> Option<super::DataSummary> {
         let keys = self.count(&paxos_model::mvcc::KeyRange::all()) as u64;
-        self.released().is_none().then(|| super::Extent { revision: self.revision(), keys })
+        self.released().is_none().then(|| super::DataSummary { revision: self.revision(), keys })
     }
 
     fn member_name(&self, node: u64) -> Option<&str> {
@@ -91,8 +91,8 @@ impl Hosted for Mvcc {
         counts.add_command(command, reply);
     }
 
-    fn intake(state: &Executor<Mvcc>) -> Intake {
-        Intake {
+    fn request_constraints(state: &Executor<Mvcc>) -> RequestConstraints {
+        RequestConstraints {
             awaits_restore: state.machine.check_restored().is_err(),
             lacks_memory: Mvcc::lacks_memory(state),
             lacks_headroom: state.machine.is_upgraded()
@@ -150,10 +150,10 @@ impl Hosted for Mvcc {
         Mvcc::permissions(self)
     }
 
-    fn token_of_nodes(&self) -> Option<String> {
+    fn peer_token(&self) -> Option<String> {
         let (version, record) = Mvcc::permissions(self);
         let users = Users::parse(version, &record);
-        users.are_enforced().then(|| token_of_nodes(users.secret()))
+        users.are_enforced().then(|| peer_token(users.secret()))
     }
 
     fn history_bytes(&self) -> u64 {
@@ -191,21 +191,21 @@ impl Hosted for Mvcc {
                 [&[TABLES, b'r'][..], &revision.to_be_bytes(), &index.to_be_bytes()].concat()
             }
             ItemKey::Remembered(serial) => [&[TABLES, b'i'][..], &serial.to_be_bytes()].concat(),
-            _ => shortened(in_bytes(place, vec![TABLES, b'a'])),
+            _ => shortened(append_encoded(place, vec![TABLES, b'a'])),
         };
         Some(key.into())
     }
 
     fn write_item(place: &ItemKey, item: &Item, to: Vec<u8>) -> Vec<u8> {
         match place {
-            ItemKey::Floor | ItemKey::Key(_) => in_bytes(item, to),
-            _ => in_bytes(&(place, item), to),
+            ItemKey::Floor | ItemKey::Key(_) => append_encoded(item, to),
+            _ => append_encoded(&(place, item), to),
         }
     }
 
     fn read_item(key: &[u8], record: &[u8]) -> Result<(ItemKey, Item), String> {
         if key.first() == Some(&TABLES) {
-            return of_bytes(record);
+            return decode_exact(record);
         }
         Kv::read_item(key, record).map(|(key, item)| (key.into(), Item::Released(item)))
     }

@@ -96,8 +96,8 @@ impl Users {
 
     /// The token that authenticates HTTP requests between nodes. Each node derives it from its
     /// applied state. It only permits reading node status.
-    pub fn token_of_nodes(&self) -> Option<String> {
-        self.are_enforced().then(|| token_of_nodes(&self.secret))
+    pub fn peer_token(&self) -> Option<String> {
+        self.are_enforced().then(|| peer_token(&self.secret))
     }
 
     /// Adds or changes a user. An error says what is wrong.
@@ -137,7 +137,7 @@ impl Users {
 
     /// Refuses users of whom no administrator can authenticate. One without a token can do so only
     /// if the node `takes_certificates`.
-    pub fn must_have_admin(&self, takes_certificates: bool) -> Result<(), String> {
+    pub fn check_has_admin(&self, takes_certificates: bool) -> Result<(), String> {
         let mut admins = self.users.values().filter(|user| user.rights.contains(&Permission::Admin)).peekable();
         let remedy = match admins.peek() {
             None => "`kv user remove-all` lets everybody do everything again",
@@ -150,7 +150,7 @@ impl Users {
     }
 
     /// Whether a token or a permission that counts `before` is missing here.
-    pub fn revoke_any_of(&self, before: &Users) -> bool {
+    pub fn revokes_access_of(&self, before: &Users) -> bool {
         before.users.iter().any(|(name, old)| {
             self.users.get(name).is_none_or(|new| {
                 old.token.is_some() && old.token != new.token
@@ -173,8 +173,8 @@ pub fn mark(secret: &str, owner: &str, session: &str) -> String {
     hex(&tag.as_ref()[..MARK_BYTES])
 }
 
-/// [`Users::token_of_nodes`] in a cluster with this secret.
-pub fn token_of_nodes(secret: &str) -> String {
+/// [`Users::peer_token`] in a cluster with this secret.
+pub fn peer_token(secret: &str) -> String {
     format!("{TOKEN}node_{}", mark(secret, NODES, ""))
 }
 
@@ -184,7 +184,7 @@ pub fn is_mark(text: &str) -> bool {
 }
 
 /// Whether the log may have this value under the key of the users.
-pub(crate) fn are_users(value: &str) -> bool {
+pub(crate) fn is_users_record(value: &str) -> bool {
     Users::parse(value).is_ok()
 }
 
@@ -237,13 +237,13 @@ mod tests {
         let mut users = Users::default();
         let user = |right: &str, token: &str| User { rights: rights(&[right]), token: Some(hash(token)) };
         users.set("a", user("read:", "x")).expect("a reader");
-        assert!(users.must_have_admin(true).is_err());
+        assert!(users.check_has_admin(true).is_err());
         users.set("root", User { token: None, ..user("admin", "") }).expect("an administrator");
-        assert!(users.must_have_admin(true).is_ok() && users.must_have_admin(false).is_err());
+        assert!(users.check_has_admin(true).is_ok() && users.check_has_admin(false).is_err());
         users.set("root", user("admin", "y")).expect("an administrator");
-        assert_eq!(users.must_have_admin(false), Ok(()));
+        assert_eq!(users.check_has_admin(false), Ok(()));
         let before = users.clone();
-        assert!(users.remove("a") && users.revoke_any_of(&before) && !before.revoke_any_of(&users));
+        assert!(users.remove("a") && users.revokes_access_of(&before) && !before.revokes_access_of(&users));
         assert_ne!(users.owner("a"), before.owner("a"));
         let as_released: Users = serde_json::from_str(&users.value()).expect("the record has no new field");
         assert_eq!(Users::parse(&as_released.value()).as_ref(), Ok(&users));
@@ -252,7 +252,7 @@ mod tests {
         }
         assert_eq!(Users::parse(&users.value()).as_ref(), Ok(&users));
         assert_ne!(users.mark("a", "1.0"), users.mark("b", "1.0"));
-        assert!(users.token_of_nodes().is_some() && Users::default().token_of_nodes().is_none());
+        assert!(users.peer_token().is_some() && Users::default().peer_token().is_none());
         let mut others = Users::default();
         others.set("root", user("admin", "y")).expect("an administrator");
         assert_ne!(users.mark("a", "1.0"), others.mark("a", "1.0"));

@@ -5,7 +5,7 @@ use super::udp;
 use crate::MessageOf;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
-use crate::machine::in_bytes;
+use crate::machine::append_encoded;
 use crate::node::Addressed;
 use crate::node::{Links, Peers};
 use crate::options::Kind;
@@ -91,7 +91,7 @@ impl<M: Hosted> Network<M> {
             let is_promise = matches!(message, Message::Promise { .. });
             let length = encoded.len();
             let report = report.filter(|_| Report::goes_with::<M>(&message));
-            let whole = Encoded::from(report.iter().fold(encoded, |bytes, report| in_bytes(report, bytes)));
+            let whole = Encoded::from(report.iter().fold(encoded, |bytes, report| append_encoded(report, bytes)));
             for dst in to.into_iter().filter(|dst| self.versions.can_read(*dst, &message)) {
                 let has_report = self.versions.of(usize::from(dst) as u64).reads_reports && whole.len() <= MESSAGE_MAX;
                 let encoded = whole.slice(..if has_report { whole.len() } else { length });

@@ -20,7 +20,7 @@ pub(crate) mod timers;
 
 use super::flow::{FlowControl, is_leaving_leader};
 use crate::errors::Failure;
-use crate::machine::{Hosted, Intake};
+use crate::machine::{Hosted, RequestConstraints};
 use crate::memory::Pressure;
 use crate::storage::{self, Usage};
 use crate::telemetry::log_throttle::dropped;
@@ -105,7 +105,7 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     /// See [`ReplicaDriver::take_progress`].
     has_progressed: bool,
     /// Of the applied state, as it was last published.
-    intake: Intake,
+    request_constraints: RequestConstraints,
     /// See [`ReplicaDriver::free_log`].
     frees_log: bool,
     pressure: Pressure,
@@ -166,7 +166,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             unsaved: Unsaved::default(),
             participation: Participation::default(),
             has_progressed: true,
-            intake: Intake::default(),
+            request_constraints: RequestConstraints::default(),
             frees_log: false,
             pressure: Pressure::Low,
             store_wants_applied: false,
@@ -321,10 +321,10 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     fn publish_intake(&mut self) {
-        let intake = M::intake(self.applied());
-        if std::mem::replace(&mut self.intake, intake) != intake {
-            self.router.vitals.set_intake(intake);
-            self.router.granted().entry_bytes = intake.command_bytes;
+        let request_constraints = M::request_constraints(self.applied());
+        if std::mem::replace(&mut self.request_constraints, request_constraints) != request_constraints {
+            self.router.vitals.set_intake(request_constraints);
+            self.router.granted().entry_bytes = request_constraints.command_bytes;
         }
     }
 

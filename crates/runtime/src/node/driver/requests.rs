@@ -54,7 +54,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let at_quorum = self.free_at_quorum.unwrap_or_else(|| self.reports.free(&self.replica, self.state()));
         self.free_at_quorum = Some(at_quorum);
         let free = self.space.free().min(at_quorum);
-        let lacks_memory = self.intake.lacks_memory || self.pressure == Pressure::Exhausted;
+        let lacks_memory = self.request_constraints.lacks_memory || self.pressure == Pressure::Exhausted;
         M::brings_values(command) && (lacks_memory || M::size(command) as u64 >= free)
     }
 

@@ -4,7 +4,7 @@
 use super::retention::Retained;
 pub use super::retention::RetentionLoss;
 use super::timeouts::Timeouts;
-use crate::machine::{Intake, OperationCounts};
+use crate::machine::{OperationCounts, RequestConstraints};
 use crate::node::driver::timers::now;
 use crate::node::kept_log::NoSnapshot;
 use crate::node::requests::waiter::WriteQueues;
@@ -44,7 +44,7 @@ const EVENTS_MAX: usize = 32;
 pub struct Vitals {
     measured: Mutex<Measured>,
     /// Each request reads these two several times, so reading them must take no lock.
-    intake: AtomicCell<Intake>,
+    request_constraints: AtomicCell<RequestConstraints>,
     timeouts: AtomicCell<Timeouts>,
     /// When the node last knew a leader.
     pub leader_known_at: AtomicCell<Option<Instant>>,
@@ -229,13 +229,13 @@ impl Vitals {
         (measured.probing, measured.failed_probe) = (None, probed.err().map(|error| (now(), error.to_string())));
     }
 
-    pub(crate) fn set_intake(&self, intake: Intake) {
-        self.intake.store(intake);
+    pub(crate) fn set_intake(&self, request_constraints: RequestConstraints) {
+        self.request_constraints.store(request_constraints);
     }
 
     /// It is as new as the answers that have left.
-    pub fn intake(&self) -> Intake {
-        self.intake.load()
+    pub fn request_constraints(&self) -> RequestConstraints {
+        self.request_constraints.load()
     }
 
     pub(crate) fn set_timeouts(&self, timeouts: Timeouts, links: BTreeMap<Id, LinkReading>) {

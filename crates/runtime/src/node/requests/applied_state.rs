@@ -89,7 +89,7 @@ impl<M: Hosted> StatePublisher<M> {
             return;
         }
         if self.channel.published.receiver_count() > 0 {
-            let machine = state.machine.for_tasks();
+            let machine = state.machine.clone_for_background_tasks();
             let sessions = state.sessions.clone();
             let settings = state.settings.clone();
             self.publish(Executor { applied: state.applied, machine, sessions, settings });

@@ -6,7 +6,7 @@
 
 use super::pending_requests::ClientAnswer;
 use crate::machine::sizes::ELEMENT_BYTES;
-use crate::machine::{Hosted, in_bytes};
+use crate::machine::{Hosted, append_encoded};
 use crate::node::{NodeHandle, Peers};
 use crate::telemetry::log_throttle::count_dropped;
 use crate::util::mutex::Mutex;
@@ -73,7 +73,7 @@ impl<M: Hosted> Delegator<M> {
     }
 
     fn send(&self, dst: Id, frame: &Frame<M::Command, M::Reply>) -> bool {
-        let body = in_bytes(frame, vec![TAG]);
+        let body = append_encoded(frame, vec![TAG]);
         let peers = self.peers.upgrade();
         body.len() <= FRAME_BYTES_MAX && peers.is_some_and(|peers| peers.send_delegation(dst, body))
     }

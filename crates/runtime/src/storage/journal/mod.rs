@@ -9,7 +9,7 @@ pub(crate) mod gradual;
 use super::OpenError;
 use super::identity::{Identity, StoreId};
 use crate::StoredOf;
-use crate::machine::{Hosted, in_bytes, of_bytes};
+use crate::machine::{Hosted, append_encoded, decode_exact};
 use crate::util::private_files;
 use paxos_model::replica::operation::entry_bytes;
 use paxos_model::storage::delta::Delta;
@@ -49,12 +49,12 @@ pub(super) fn sectors_of(store: StoreId) -> Sectors {
 
 /// The record for `delta`.
 pub fn encode<M: Hosted>(delta: &Delta<M>) -> Vec<u8> {
-    in_bytes(delta, Vec::with_capacity(USUAL_BYTES + delta.entries().map(entry_bytes::<M>).sum::<usize>()))
+    append_encoded(delta, Vec::with_capacity(USUAL_BYTES + delta.entries().map(entry_bytes::<M>).sum::<usize>()))
 }
 
 /// The opposite of [`encode`]. An error says what is wrong with the record.
 pub fn decode<M: Hosted>(record: &[u8]) -> Result<Delta<M>, String> {
-    of_bytes(record)
+    decode_exact(record)
 }
 
 /// Creates an empty journal in `directory`, in the place of any other.

@@ -1,6 +1,6 @@
 //! The form of records in LMDB: four bytes of checksum over key and value, then the encoded value.
 
-use crate::machine::{in_bytes, of_bytes};
+use crate::machine::{append_encoded, decode_exact};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -17,7 +17,7 @@ fn checksum(key: &[u8], value: &[u8]) -> [u8; CHECKSUM_BYTES] {
 
 /// Encodes `value` as the record of `key`.
 pub(crate) fn encode<T: Serialize>(key: &[u8], value: &T) -> Vec<u8> {
-    encode_by(key, Vec::with_capacity(USUAL_BYTES), |record| in_bytes(value, record))
+    encode_by(key, Vec::with_capacity(USUAL_BYTES), |record| append_encoded(value, record))
 }
 
 /// The record of `key` whose value is what `append` appends. It reuses the memory of `record`.
@@ -31,7 +31,7 @@ pub(crate) fn encode_by(key: &[u8], mut record: Vec<u8>, append: impl FnOnce(Vec
 
 /// Decodes the record of `key`. An error says what is wrong with the record.
 pub(crate) fn decode<T: DeserializeOwned>(key: &[u8], record: &[u8]) -> Result<T, String> {
-    of_bytes(value_in(key, record)?)
+    decode_exact(value_in(key, record)?)
 }
 
 /// The encoded value in the record of `key`. An error says what is wrong with the record.

@@ -71,7 +71,7 @@ pub fn encode(message: &Msg) -> Option<Vec<u8>> {
 #[doc(hidden)]
 pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
     let room = Vec::with_capacity(sizes::of_message::<M>(message) + 2 * size_of::<Report>());
-    let bytes = crate::machine::in_bytes(message, room);
+    let bytes = crate::machine::append_encoded(message, room);
     (bytes.len() <= MESSAGE_MAX).then_some(bytes)
 }
 
