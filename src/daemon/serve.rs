@@ -164,7 +164,7 @@ pub async fn one_node_until(
             store.1.refused.setup.get_or_init(|| setup.clone());
             // Otherwise the defaults do for `node recover` and `node replace`.
             let is_needed = config.tls.is_some() || matches!(seat, Seat::Joins(..));
-            let client_cert_auth = config.serving.tls.demands_certificate;
+            let client_cert_auth = config.serving.tls.requires_client_certificate;
             StartedWith::new(file.filter(|_| is_needed), config.details(index).listen, client_cert_auth)
                 .record(&config.nodes[index].data);
             spare_bootstrap::keep(&config.nodes[index].data);

@@ -93,7 +93,8 @@ impl Setup {
             node,
             rpc: own.rpc.clone(),
             http: own.store.clone(),
-            has_tls: config.tls.as_ref().is_some_and(|tls| tls.clients != TlsMode::Off) && !serving.tls.asks_in_plain,
+            has_tls: config.tls.as_ref().is_some_and(|tls| tls.clients != TlsMode::Off)
+                && !serving.tls.queries_peers_without_tls,
             data: absolute(own.data.ancestors().nth(2).filter(|_| etcd.is_some()).unwrap_or(&own.data)),
             file: file.map(absolute),
             nodes_in_file: file.map_or(0, |_| config.nodes.len() as u64),

@@ -150,7 +150,7 @@ impl<M: Hosted> Running<M> {
         let scrub = store.scrub();
         let own = &config.nodes[index];
         let serving = config.serving.clone();
-        if serving.tls.demands_certificate && config.tls.is_none() {
+        if serving.tls.requires_client_certificate && config.tls.is_none() {
             return Err(Failure::Other("--client-cert-auth needs the option `tls`, with `client_ca`".into()));
         }
         let open = |(options, rules)| tls::open(config, (options, rules), number, &own.rpc).map(Arc::new);
@@ -242,7 +242,7 @@ impl<M: Hosted> Running<M> {
             background.push(of_peers.spawn(follows));
             background.push(of_peers.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())));
         }
-        background.extend(tls.iter().chain(&peer_tls).map(|tls| spawn(tls::follow_files(tls.clone()))));
+        background.extend(tls.iter().chain(&peer_tls).map(|tls| spawn(tls::reload_on_change(tls.clone()))));
         if config.raise_level_after_ms > 0 {
             let time = Duration::from_millis(config.raise_level_after_ms);
             background.push(spawn(level::run(node.clone(), pins.versions.clone(), number, in_file.clone(), time)));

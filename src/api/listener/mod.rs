@@ -25,7 +25,7 @@ use paxos_runtime::memory::Pressure;
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
 use paxos_runtime::options::Audience;
 use paxos_runtime::telemetry::log_throttle;
-use paxos_runtime::tls::{ClientCertificate, Secured, Tls, Welcomed, of_io};
+use paxos_runtime::tls::{ClientCertificate, Incoming, Secured, Tls, of_io};
 use std::collections::VecDeque;
 use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
 use std::net::SocketAddr;
@@ -219,8 +219,8 @@ impl Accepted {
                     () = async { stopped(&mut stop).await; sleep(YOUNG).await } => return,
                 };
                 match accepted {
-                    Ok(Ok(Welcomed::Secured(stream))) => (stream, false),
-                    Ok(Ok(Welcomed::Refused(stream))) => {
+                    Ok(Ok(Incoming::Secured(stream))) => (stream, false),
+                    Ok(Ok(Incoming::Refused(stream))) => {
                         audience = plain_audience.unwrap_or(audience);
                         (stream, plain_audience.is_none())
                     }

@@ -321,7 +321,7 @@ fn run(cli: Cli) -> Result<(), String> {
     let own_limits = OwnLimits { operations: cli.limits.max_txn_ops, bytes: cli.limits.max_request_bytes };
     let revision_jump = RevisionJump { is_short: cli.etcd_revisions, floor: cli.revision_floor.unwrap_or(0) };
     let with_flags = |config: Options| {
-        let tls = TlsRules { demands_certificate: cli.client_cert_auth, ..TlsRules::default() };
+        let tls = TlsRules { requires_client_certificate: cli.client_cert_auth, ..TlsRules::default() };
         let serving = Serving {
             tls,
             is_auth_open: cli.etcd_auth,

@@ -221,7 +221,7 @@ impl<'a> Translation<'a> {
         let (options, tls) =
             security::of_clients(flags, &serving.ports, (&folder.join("fixtures/client"), hosts(client_urls)))?.unzip();
         (config.tls, serving.tls) = (options, tls.unwrap_or_default());
-        serving.tls.asks_in_plain = !urls::first_tcp(client_urls).is_https;
+        serving.tls.queries_peers_without_tls = !urls::first_tcp(client_urls).is_https;
         if serving.has_gateway_certificate_login() {
             tracing::warn!("unlike in etcd, certificates log in at the gateway: --enable-grpc-gateway=false closes it");
         }

@@ -167,7 +167,7 @@ fn side(flags: &Flags, names: &Names, has_https: bool, made: SelfSigned<'_>) -> 
         (None, None) if flags.is_set(is_automatic) => {
             let why = format!("--{is_automatic} checks no certificates: give --{certificate} and --{key}");
             have_no_effect(&[restrictions, other_files], &why)?;
-            rules.verifies_nobody = true;
+            rules.skips_verification = true;
             let [certificate, key, ca] = self_signed(flags, made)?;
             return Ok(Some((options_of(certificate, key, Some(ca)), rules)));
         }
@@ -189,7 +189,7 @@ fn side(flags: &Flags, names: &Names, has_https: bool, made: SelfSigned<'_>) -> 
 pub(crate) fn of_clients(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) -> Result<Side, String> {
     let has_https = ports.iter().any(|port| port.audience != Audience::Peers && !port.is_plain);
     let least = flags.one_of("tls-min-version", &["TLS1.2", "TLS1.3"])?;
-    let lacks_tls13 = flags.one_of("tls-max-version", &["", "TLS1.2", "TLS1.3"])? == "TLS1.2";
+    let disables_tls13 = flags.one_of("tls-max-version", &["", "TLS1.2", "TLS1.3"])? == "TLS1.2";
     let suites = flags.list("cipher-suites");
     if suites.iter().any(|suite| !suite.starts_with("TLS_")) {
         return Err(flags.wrong("cipher-suites", "a list of names that begin with TLS_"));
@@ -197,10 +197,10 @@ pub(crate) fn of_clients(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) ->
     let tls12_suites = if least == "TLS1.3" { Some(Vec::new()) } else { Some(suites).filter(|it| !it.is_empty()) };
     Ok(side(flags, &CLIENTS, has_https, made)?.map(|(options, rules)| {
         // The CA of a self-signed certificate vouches for no client.
-        let client_ca = options.ca.clone().filter(|_| !rules.verifies_nobody);
-        let demands_certificate = client_ca.is_some();
-        let login = certificate_login(flags, demands_certificate);
-        let rules = TlsRules { demands_certificate, login, tls12_suites, lacks_tls13, ..rules };
+        let client_ca = options.ca.clone().filter(|_| !rules.skips_verification);
+        let requires_client_certificate = client_ca.is_some();
+        let login = certificate_login(flags, requires_client_certificate);
+        let rules = TlsRules { requires_client_certificate, login, tls12_suites, disables_tls13, ..rules };
         (TlsOptions { client_ca, clients: TlsMode::Required, ..options }, rules)
     }))
 }
@@ -220,7 +220,7 @@ pub(crate) fn of_peers(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) -> R
     if flags.given("cipher-suites").is_some() || flags.text("tls-max-version").eq_ignore_ascii_case("TLS1.2") {
         tracing::warn!("--cipher-suites and --tls-max-version have no effect on peers, which always use TLS 1.3");
     }
-    rules.takes_any_host = flags.is_set("peer-skip-client-san-verification")
+    rules.allows_any_peer_host = flags.is_set("peer-skip-client-san-verification")
         || flags.is_set("experimental-peer-skip-client-san-verification");
     Ok(Some((TlsOptions { peers: TlsMode::Required, ..options }, rules)))
 }

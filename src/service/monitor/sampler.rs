@@ -94,7 +94,7 @@ impl Sampler {
             replacements: self.replacements(),
             exposed: self.node.deployment.is_exposed,
             tls: deployment.requires_tls,
-            takes_certificates: deployment.takes_certificates || serving.tls.demands_certificate,
+            takes_certificates: deployment.takes_certificates || serving.tls.requires_client_certificate,
             client_at_peer_port: self.node.deployment.refused_stores.has_refused_client(),
             implicit_certificate_login: serving.tls.login == CertificateLogin::Implicit,
             gateway_certificate_login: serving.has_gateway_certificate_login(),

@@ -113,8 +113,9 @@ impl Deployment {
             tls: running.tls.clone(),
             peer_tls: running.peer_tls.clone(),
             requires_tls: config.requires_tls(),
-            demands_certificates: serving.tls.demands_certificate && !serving.ports.iter().any(Port::has_keys_in_plain),
-            has_open_metrics: serving.is_like_etcd || serving.tls.demands_certificate,
+            demands_certificates: serving.tls.requires_client_certificate
+                && !serving.ports.iter().any(Port::serves_keys_without_tls),
+            has_open_metrics: serving.is_like_etcd || serving.tls.requires_client_certificate,
             serving,
             file: running.settings.clone(),
             authorizes: true,

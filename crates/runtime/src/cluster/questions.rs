@@ -56,7 +56,9 @@ pub(super) fn get(address: &str, path: &str, asker: &Asker) -> Result<(u16, Valu
     };
     let by = |scheme: &str, agent: Agent| get_by(&agent, &format!("{scheme}://{address}{path}"), asker);
     let plain = || by("http", Agent::new_with_config(config().build()));
-    let Some(tls) = asker.tls.as_ref().filter(|tls| tls.clients() != TlsMode::Off && !tls.rules().asks_in_plain) else {
+    let Some(tls) =
+        asker.tls.as_ref().filter(|tls| tls.clients() != TlsMode::Off && !tls.rules().queries_peers_without_tls)
+    else {
         return plain();
     };
     match by("https", tls.agent(address, config())) {

@@ -63,7 +63,7 @@ impl Serving {
 
     /// Whether `--client-cert-auth` lets certificates log in at the gateway, which etcd refuses.
     pub fn has_gateway_certificate_login(&self) -> bool {
-        self.tls.demands_certificate
+        self.tls.requires_client_certificate
             && self.tls.login == CertificateLogin::On
             && self.ports.iter().any(|port| !port.is_plain && port.audience.has_gateway())
     }
@@ -154,7 +154,7 @@ impl Audience {
 
 impl Port {
     /// Whether a client can reach keys here without TLS.
-    pub fn has_keys_in_plain(&self) -> bool {
+    pub fn serves_keys_without_tls(&self) -> bool {
         let audience = if self.is_plain { Some(self.audience) } else { self.plain_audience };
         audience.is_some_and(|audience| audience.has_grpc() || audience.has_gateway())
     }
@@ -164,7 +164,7 @@ impl Port {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsRules {
     /// Whether a client without a certificate is refused.
-    pub demands_certificate: bool,
+    pub requires_client_certificate: bool,
     /// Whether a client's certificate stands for a user.
     pub login: CertificateLogin,
     /// Whether the last of several common names counts, and callers must pass etcd's checks, too.
@@ -176,15 +176,15 @@ pub struct TlsRules {
     /// The same for its hosts.
     pub allowed_hosts: Vec<String>,
     /// Whether a peer that calls may have a certificate for any host.
-    pub takes_any_host: bool,
+    pub allows_any_peer_host: bool,
     /// Whether TLS only encrypts, and no certificate is checked.
-    pub verifies_nobody: bool,
+    pub skips_verification: bool,
     /// The cipher suites of TLS 1.2 that clients may use, by their standard names. `None` is all.
     pub tls12_suites: Option<Vec<String>>,
     /// Whether clients cannot use TLS 1.3.
-    pub lacks_tls13: bool,
+    pub disables_tls13: bool,
     /// Whether other nodes are asked without TLS at their addresses for clients.
-    pub asks_in_plain: bool,
+    pub queries_peers_without_tls: bool,
     /// The certificate that the node presents when it connects to others, if it has a separate one.
     pub outgoing: Option<CertificateFiles>,
     /// Whether the trusted CAs are the system's. The node does not warn when one of those expires.
@@ -243,7 +243,7 @@ impl Options {
     /// Whether neither peers nor clients can connect without TLS.
     pub fn requires_tls(&self) -> bool {
         let Serving { ports, peer_tls, .. } = &self.serving;
-        let has_plain_port = ports.iter().any(Port::has_keys_in_plain);
+        let has_plain_port = ports.iter().any(Port::serves_keys_without_tls);
         self.tls.as_ref().is_some_and(|tls| {
             tls.clients == TlsMode::Required
                 && !has_plain_port

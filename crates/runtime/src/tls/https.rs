@@ -3,7 +3,7 @@
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a blocking socket with a time limit")]
 
-use super::Material;
+use super::Credentials;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const BUFFER_BYTES: usize = 128 << 10;
 
 /// A client for one request over HTTPS to the node at `address`.
 pub(super) fn agent(
-    material: &Material,
+    material: &Credentials,
     connects_itself: bool,
     address: &str,
     config: ConfigBuilder<AgentScope>,

@@ -35,11 +35,11 @@ pub(crate) struct Node {
 impl Node {
     /// The names that its certificate may have.
     fn names(&self) -> Vec<ServerName<'static>> {
-        self.names_of(self.number, Some(&self.host))
+        self.accepted_names(self.number, Some(&self.host))
     }
 
     /// The names that the certificate of node `number` in its cluster may have.
-    pub(super) fn names_of(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
+    pub(super) fn accepted_names(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
         let mut names = node_names(&self.cluster, number, host);
         names.extend(self.rules.shared_name.clone().and_then(|name| ServerName::try_from(name).ok()));
         names
@@ -56,7 +56,7 @@ pub(super) fn node_names(cluster: &str, number: u64, host: Option<&str>) -> Vec<
 /// The certificates that somebody shows, and what this node makes of them.
 pub(crate) type Chain = [CertificateDer<'static>];
 
-pub(crate) struct Material {
+pub(crate) struct Credentials {
     chain: Vec<CertificateDer<'static>>,
     /// The chain that it presents when it connects, if that is another one.
     outgoing_chain: Option<Vec<CertificateDer<'static>>>,
@@ -70,7 +70,7 @@ pub(crate) struct Material {
     peers_verifier: Option<Arc<dyn ClientCertVerifier>>,
     users_verifier: Option<Arc<dyn ClientCertVerifier>>,
     revoked: Arc<Revoked>,
-    verifies_nobody: bool,
+    skips_verification: bool,
     /// For connections of clients.
     pub(super) of_clients: Arc<ServerConfig>,
     /// For questions to other nodes over HTTP.
@@ -96,9 +96,9 @@ pub(super) fn client_verifier(
     Ok(Some(Arc::new(UnlessRevoked { verifier, revoked: revoked.clone() })))
 }
 
-impl Material {
+impl Credentials {
     /// Makes everything from the files of `node`. An error begins with the option that is wrong.
-    pub(super) fn new(options: &TlsOptions, texts: &Texts, node: &Node) -> Result<Material, String> {
+    pub(super) fn new(options: &TlsOptions, texts: &Texts, node: &Node) -> Result<Credentials, String> {
         let incoming = texts.pair(INCOMING)?;
         let outgoing_options = if node.rules.outgoing.is_some() { OUTGOING } else { INCOMING };
         let outgoing = texts.pair(outgoing_options)?;
@@ -132,18 +132,19 @@ impl Material {
         let users_verifier =
             client_verifier(&client_roots, &revoked, true).map_err(|why| texts.wrong("client_ca", why))?;
         let wrong_key = |error: Error| texts.wrong("certificate", of_refused(&error));
-        let TlsRules { verifies_nobody, demands_certificate, .. } = node.rules;
+        let TlsRules { skips_verification, requires_client_certificate, .. } = node.rules;
         let of_peers = match &peers_verifier {
             None => None,
             Some(verifier) => {
                 let config = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
-                let verifier = if verifies_nobody { WebPkiClientVerifier::no_client_auth() } else { verifier.clone() };
+                let verifier =
+                    if skips_verification { WebPkiClientVerifier::no_client_auth() } else { verifier.clone() };
                 let config = config.map_err(|error| error.to_string())?.with_client_cert_verifier(verifier);
                 let config = config.with_single_cert(chain.clone(), key.clone_key()).map_err(wrong_key)?;
                 Some(Arc::new(without_resumption(config)))
             }
         };
-        if demands_certificate && (client_roots.is_empty() || options.clients != TlsMode::Required) {
+        if requires_client_certificate && (client_roots.is_empty() || options.clients != TlsMode::Required) {
             return Err(
                 "client_ca: to demand certificates of clients, it must be set, and `clients` be \"required\"".into()
             );
@@ -153,7 +154,8 @@ impl Material {
         let config = config.map_err(|error| error.to_string())?;
         // Nodes ask each other over HTTP, and show their certificates there, too.
         let all: Vec<_> = roots.iter().chain(&client_roots).cloned().collect();
-        let config = match client_verifier(&all, &revoked, demands_certificate)?.filter(|_| !verifies_nobody) {
+        let config = match client_verifier(&all, &revoked, requires_client_certificate)?.filter(|_| !skips_verification)
+        {
             Some(verifier) => config.with_client_cert_verifier(verifier),
             None => config.with_no_client_auth(),
         };
@@ -173,14 +175,14 @@ impl Material {
             config.resumption = Resumption::disabled();
             Some((config, verifier))
         };
-        let material = Material {
+        let material = Credentials {
             roots: all,
             of_peers,
             to_peers,
             peers_verifier,
             users_verifier,
             revoked,
-            verifies_nobody,
+            skips_verification,
             of_clients: Arc::new(of_clients),
             #[cfg(feature = "server")]
             questions: super::agent::of_node(&roots, &outgoing.chain, texts.key_text(outgoing_options))?,
@@ -226,7 +228,7 @@ impl Material {
     }
 
     fn any_name(&self, verifier: &Arc<WebPkiServerVerifier>, names: &[ServerName<'static>]) -> AnyName {
-        let names = (!self.verifies_nobody).then(|| names.to_vec());
+        let names = (!self.skips_verification).then(|| names.to_vec());
         AnyName { verifier: verifier.clone(), revoked: self.revoked.clone(), names }
     }
 

@@ -46,9 +46,9 @@ mod tests;
 #[cfg(test)]
 mod usual_files;
 
-pub(crate) use material::{Chain, Material};
+pub(crate) use material::{Chain, Credentials};
 pub(crate) use secured::WritingHalf;
-pub(crate) use shown::Shown;
+pub(crate) use shown::PresentedChain;
 #[doc(hidden)]
 pub use {
     client_certificate::ClientCertificate, names::Holder, paxos_certificates::tls_errors::of_io, secured::Secured,
@@ -101,7 +101,7 @@ pub fn read_again() -> bool {
 
 /// How a connection of a client begins.
 #[doc(hidden)]
-pub enum Welcomed<S> {
+pub enum Incoming<S> {
     Secured(Secured<S>),
     /// The client does not encrypt the connection, and must.
     Refused(Secured<S>),
@@ -116,7 +116,7 @@ pub struct Tls {
     memory: Option<Gauge>,
     options: TlsOptions,
     node: Node,
-    present: watch::Sender<Arc<Material>>,
+    present: watch::Sender<Arc<Credentials>>,
     /// What the files had when they were last read, even if that could not be used.
     seen: Mutex<Texts>,
     /// Why the files could not be read the last time.
@@ -143,7 +143,7 @@ impl Tls {
         let options = options.of_node(node.number);
         let wrong = |why| format!("tls.{why}");
         let texts = Texts::read(&options, &node.rules, None).map_err(wrong)?;
-        let present = Material::new(&options, &texts, &node).map_err(wrong)?;
+        let present = Credentials::new(&options, &texts, &node).map_err(wrong)?;
         if let Some(Err(why)) = node.rules.starts_untrusted.then(|| present.check_own(&node)) {
             log_throttle::warn("peers will refuse this member, so it can only serve alone", "own certificate", why);
         }
@@ -160,7 +160,7 @@ impl Tls {
     }
 
     /// What was read last.
-    pub(crate) fn present(&self) -> Arc<Material> {
+    pub(crate) fn present(&self) -> Arc<Credentials> {
         self.present.borrow().clone()
     }
 
@@ -181,14 +181,16 @@ impl Tls {
 
     /// The certificate names accepted for peer `number`. `host` is the peer's host, if known from
     /// the configuration or the log.
-    pub(crate) fn names_of(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
-        self.node.names_of(number, host)
+    pub(crate) fn accepted_names(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
+        self.node.accepted_names(number, host)
     }
 
     /// Whether these certificates belong to peer `number`, whose address has this `host`.
     pub(crate) fn is_node(&self, chain: &Chain, number: u64, host: Option<&str>) -> bool {
         rules::stands_for_any_host(self.rules(), chain)
-            || chain.first().is_some_and(|certificate| material::has_name(certificate, &self.names_of(number, host)))
+            || chain
+                .first()
+                .is_some_and(|certificate| material::has_name(certificate, &self.accepted_names(number, host)))
     }
 
     /// Whether these certificates belong to a peer at `host`.
@@ -236,21 +238,21 @@ impl Tls {
         let config = self.present().of_peers.clone();
         let from = stream.peer_addr().map_err(|error| of_io(&error))?.ip();
         match accept(stream, self.peers(), config, self.buffer_bytes()).await.map_err(|error| of_io(&error))? {
-            Welcomed::Secured(stream) => {
+            Incoming::Secured(stream) => {
                 let chain = stream.certificates().unwrap_or_default();
-                if self.rules().checks_callers_like_etcd() && !self.rules().takes_any_host {
+                if self.rules().checks_callers_like_etcd() && !self.rules().allows_any_peer_host {
                     like_etcd::check_source(&chain, from)?;
                 }
                 self.check_caller(chain).await.map(|()| stream)
             }
-            Welcomed::Refused(_) => Err("it does not use TLS, and must".into()),
+            Incoming::Refused(_) => Err("it does not use TLS, and must".into()),
         }
     }
 
     /// Takes a connection of a client. One that offers both versions of HTTP gets HTTP/2, unless
     /// this node `prefers_http1`.
     #[doc(hidden)]
-    pub async fn accept_client<S>(&self, stream: S, prefers_http1: bool) -> io::Result<Welcomed<S>>
+    pub async fn accept_client<S>(&self, stream: S, prefers_http1: bool) -> io::Result<Incoming<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -259,7 +261,7 @@ impl Tls {
             Arc::make_mut(&mut config).alpn_protocols.reverse();
         }
         let welcomed = accept(stream, self.clients(), Some(config), self.buffer_bytes()).await?;
-        if let Welcomed::Secured(stream) = &welcomed {
+        if let Incoming::Secured(stream) = &welcomed {
             let chain = stream.certificates().unwrap_or_default();
             self.check_caller(chain).await.map_err(io::Error::other)?;
         }
@@ -274,7 +276,7 @@ impl Tls {
     ) -> io::Result<Secured<TcpStream>> {
         let config = self.present().to_peer(names).ok_or(io::Error::other("no CA for nodes is configured"))?;
         let name = names.first().ok_or(io::Error::other("the peer has no name to verify"))?.clone();
-        let stream = TlsConnector::from(Arc::new(config)).connect(name, secured::Begun::new(stream)).await;
+        let stream = TlsConnector::from(Arc::new(config)).connect(name, secured::PeekedStream::new(stream)).await;
         let stream = Secured::Encrypted(Box::new(stream?.into()));
         rules::check_names(self.rules(), &stream.certificates().unwrap_or_default())
             .map(|()| stream)
@@ -284,7 +286,12 @@ impl Tls {
     /// A client for one request over HTTPS to the node at `address`.
     #[cfg(feature = "server")]
     pub(crate) fn agent(&self, address: &str, config: ConfigBuilder<AgentScope>) -> ureq::Agent {
-        https::agent(&self.present(), self.options.revoked.is_some() || self.rules().verifies_nobody, address, config)
+        https::agent(
+            &self.present(),
+            self.options.revoked.is_some() || self.rules().skips_verification,
+            address,
+            config,
+        )
     }
 
     /// Reloads the certificate files if they have changed: all of them, or none if one is unusable.
@@ -320,7 +327,7 @@ impl Tls {
         }
         #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
         let now = SystemTime::now();
-        let material = Material::new(&self.options, &texts, &self.node).and_then(|material| {
+        let material = Credentials::new(&self.options, &texts, &self.node).and_then(|material| {
             if self.rules().starts_untrusted && self.present().check_own(&self.node).is_ok() {
                 material.check_own(&self.node)?;
             }
@@ -420,26 +427,26 @@ async fn accept<S>(
     mode: TlsMode,
     config: Option<Arc<ServerConfig>>,
     buffer_bytes: usize,
-) -> io::Result<Welcomed<S>>
+) -> io::Result<Incoming<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let mut begun = secured::Begun::new(stream);
+    let mut begun = secured::PeekedStream::new(stream);
     let Some(config) = config.filter(|_| mode != TlsMode::Off) else {
-        return Ok(Welcomed::Secured(Secured::Plain(begun)));
+        return Ok(Incoming::Secured(Secured::Plain(begun)));
     };
     if !begun.begins_handshake().await? {
         let plain = Secured::Plain(begun);
-        return Ok(if mode == TlsMode::Optional { Welcomed::Secured(plain) } else { Welcomed::Refused(plain) });
+        return Ok(if mode == TlsMode::Optional { Incoming::Secured(plain) } else { Incoming::Refused(plain) });
     }
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake was not completed in time");
     let mut stream = timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(begun)).await.map_err(late)??;
     stream.get_mut().1.set_buffer_limit(Some(buffer_bytes));
-    Ok(Welcomed::Secured(Secured::Encrypted(Box::new(stream.into()))))
+    Ok(Incoming::Secured(Secured::Encrypted(Box::new(stream.into()))))
 }
 
 /// Reloads a node's TLS files when they change or on request, until the task is aborted.
-pub(crate) async fn follow_files(tls: Arc<Tls>) {
+pub(crate) async fn reload_on_change(tls: Arc<Tls>) {
     let mut asked = ASKED.subscribe();
     let mut warned: Option<Instant> = None;
     let mut is_asked = false;

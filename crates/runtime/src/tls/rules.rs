@@ -15,7 +15,7 @@ pub(super) fn for_clients(
     rules: &TlsRules,
 ) -> Result<(Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>), String> {
     let is_allowed = |suite: &SupportedCipherSuite| match (suite.tls13(), &rules.tls12_suites) {
-        (Some(_), _) => !rules.lacks_tls13,
+        (Some(_), _) => !rules.disables_tls13,
         (None, None) => true,
         // Go also has names without the hash.
         (None, Some(names)) => suite
@@ -48,7 +48,7 @@ pub(super) fn stands_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
         content.is_some_and(|content| content.names.is_empty() && content.addresses.is_empty())
     };
     let has_shared_name = rules.shared_name.as_ref().is_some_and(|name| has_host(chain, name));
-    rules.takes_any_host || has_shared_name || rules.outgoing.is_some() && names_no_host()
+    rules.allows_any_peer_host || has_shared_name || rules.outgoing.is_some() && names_no_host()
 }
 
 /// Refuses a certificate that has none of the allowed names or hosts.

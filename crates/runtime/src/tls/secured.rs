@@ -17,16 +17,16 @@ const HANDSHAKE: [fn(u8) -> bool; 3] = [|byte| byte == 0x16, |byte| byte == 3, |
 /// A stream whose first bytes may have been read already, to see what it is.
 #[derive(Debug)]
 #[doc(hidden)]
-pub struct Begun<S> {
+pub struct PeekedStream<S> {
     first: [u8; HANDSHAKE.len()],
     /// The part of `first` that was read, and is still to be given out.
     left: std::ops::Range<usize>,
     stream: S,
 }
 
-impl<S: AsyncRead + Unpin> Begun<S> {
+impl<S: AsyncRead + Unpin> PeekedStream<S> {
     pub(crate) fn new(stream: S) -> Self {
-        Begun { first: [0; HANDSHAKE.len()], left: 0..0, stream }
+        PeekedStream { first: [0; HANDSHAKE.len()], left: 0..0, stream }
     }
 
     /// Whether the other side wants to encrypt the connection.
@@ -42,7 +42,7 @@ impl<S: AsyncRead + Unpin> Begun<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Begun<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for PeekedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.left.is_empty() {
             return Pin::new(&mut self.stream).poll_read(cx, buffer);
@@ -55,7 +55,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Begun<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Begun<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for PeekedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
@@ -85,15 +85,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Begun<S> {
 #[derive(Debug)]
 #[doc(hidden)]
 pub enum Secured<S> {
-    Plain(Begun<S>),
-    Encrypted(Box<TlsStream<Begun<S>>>),
+    Plain(PeekedStream<S>),
+    Encrypted(Box<TlsStream<PeekedStream<S>>>),
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
     /// A connection that is not encrypted.
     #[doc(hidden)]
     pub fn plain(stream: S) -> Self {
-        Secured::Plain(Begun::new(stream))
+        Secured::Plain(PeekedStream::new(stream))
     }
 
     /// The certificate chain that the other side presented.
@@ -159,14 +159,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<S> {
 #[derive(Debug)]
 pub(crate) enum ReadingHalf {
     Plain(OwnedReadHalf),
-    Encrypted(ReadHalf<TlsStream<Begun<TcpStream>>>),
+    Encrypted(ReadHalf<TlsStream<PeekedStream<TcpStream>>>),
 }
 
 /// The half of a connection that is written.
 #[derive(Debug)]
 pub(crate) enum WritingHalf {
     Plain(OwnedWriteHalf),
-    Encrypted(WriteHalf<TlsStream<Begun<TcpStream>>>),
+    Encrypted(WriteHalf<TlsStream<PeekedStream<TcpStream>>>),
 }
 
 impl Secured<TcpStream> {

@@ -1,7 +1,7 @@
 //! The certificates that the other side of a connection has shown.
 
 use super::names::Content;
-use super::{Chain, Material, Secured, Tls};
+use super::{Chain, Credentials, Secured, Tls};
 use crate::util::mutex::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -14,25 +14,25 @@ const CHECK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The certificates presented on a connection. They are verified again when one expires, and after
 /// a reload, which may remove a CA or revoke a certificate.
-pub(crate) struct Shown {
+pub(crate) struct PresentedChain {
     tls: Arc<Tls>,
     chain: Vec<CertificateDer<'static>>,
     /// When the first of them ends.
     ends: Option<SystemTime>,
     /// What the node had when it accepted them last.
-    accepted: Mutex<Option<Arc<Material>>>,
+    accepted: Mutex<Option<Arc<Credentials>>>,
 }
 
-impl Shown {
+impl PresentedChain {
     /// `None` if the connection is not encrypted, or if the other side has shown none.
-    pub(crate) fn of<S>(tls: Option<&Arc<Tls>>, stream: &Secured<S>) -> Option<Shown>
+    pub(crate) fn of<S>(tls: Option<&Arc<Tls>>, stream: &Secured<S>) -> Option<PresentedChain>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let chain = stream.certificates()?;
         let ends =
             chain.iter().filter_map(|certificate| Content::of(certificate).ok()).map(|content| content.ends).min();
-        Some(Shown { tls: tls?.clone(), chain, ends, accepted: Mutex::default() })
+        Some(PresentedChain { tls: tls?.clone(), chain, ends, accepted: Mutex::default() })
     }
 
     pub(crate) fn chain(&self) -> &Chain {
@@ -40,7 +40,7 @@ impl Shown {
     }
 
     /// The result of `check`, which must be the same function each time.
-    pub(crate) fn check(&self, check: impl Fn(&Material, &Chain) -> Result<(), String>) -> Result<(), String> {
+    pub(crate) fn check(&self, check: impl Fn(&Credentials, &Chain) -> Result<(), String>) -> Result<(), String> {
         let present = self.tls.present();
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let has_ended = self.ends.is_some_and(|ends| ends < SystemTime::now());
@@ -53,7 +53,7 @@ impl Shown {
     }
 
     /// Waits until `check` fails, and returns why. A reload wakes it at once.
-    pub(crate) async fn until_refused(&self, check: impl Fn(&Material, &Chain) -> Result<(), String>) -> String {
+    pub(crate) async fn until_refused(&self, check: impl Fn(&Credentials, &Chain) -> Result<(), String>) -> String {
         let mut reloads = self.tls.present.subscribe();
         loop {
             if let Err(why) = self.check(&check) {

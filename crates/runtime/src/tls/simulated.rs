@@ -39,7 +39,7 @@ impl Nodes {
 
     /// A connection of node `from` to node `to`, after its handshake.
     pub fn connect(&self, from: usize, to: usize) -> Result<Link, String> {
-        let names = self.0[from].names_of(to as u64, None);
+        let names = self.0[from].accepted_names(to as u64, None);
         let config = self.0[from].present().to_peer(&names).ok_or("there is no CA")?;
         let name = names.into_iter().next().ok_or("the node has no name")?;
         let sender = ClientConnection::new(Arc::new(config), name).map_err(|error| error.to_string())?;

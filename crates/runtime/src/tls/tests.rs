@@ -36,16 +36,17 @@ async fn meet(server: &Tls, client: &Tls, number: u64) -> [Result<(), String>; 2
         let (stream, _) = listener.accept().await.expect("a connection");
         let config = server.present().of_peers.clone();
         match accept(stream, TlsMode::Required, config, 1 << 16).await.map_err(|error| of_io(&error))? {
-            Welcomed::Secured(mut stream) => {
+            Incoming::Secured(mut stream) => {
                 let written = async { stream.write_all(b"x").await.and(stream.flush().await) };
                 written.await.map_err(|error| of_io(&error))
             }
-            Welcomed::Refused(_) => Err("it is not encrypted".into()),
+            Incoming::Refused(_) => Err("it is not encrypted".into()),
         }
     };
     let connect = async {
         let stream = TcpStream::connect(address).await.expect("somebody listens");
-        let mut stream = client.connect(stream, &client.names_of(number, None)).await.map_err(|error| of_io(&error))?;
+        let mut stream =
+            client.connect(stream, &client.accepted_names(number, None)).await.map_err(|error| of_io(&error))?;
         stream.read_u8().await.map(drop).map_err(|error| of_io(&error))
     };
     let (server, client) = tokio::join!(serve, connect);
@@ -220,15 +221,15 @@ async fn a_certificate_that_ends_counts_no_more_on_an_open_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     let serve = async { good.accept_peer(listener.accept().await.expect("a connection").0).await.expect("a peer") };
-    let names = peer.names_of(0, None);
+    let names = peer.accepted_names(0, None);
     let connect = async { peer.connect(TcpStream::connect(address).await.expect("it listens"), &names).await };
     let (stream, _connected) = tokio::join!(serve, connect);
-    let shown = Shown::of(Some(&good), &stream).expect("a certificate");
-    assert_eq!(shown.check(Material::check_peer), Ok(()));
-    while shown.check(Material::check_peer).is_ok() {
+    let shown = PresentedChain::of(Some(&good), &stream).expect("a certificate");
+    assert_eq!(shown.check(Credentials::check_peer), Ok(()));
+    while shown.check(Credentials::check_peer).is_ok() {
         sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(shown.check(Material::check_peer), Err("it has expired: renew it".into()));
+    assert_eq!(shown.check(Credentials::check_peer), Err("it has expired: renew it".into()));
 }
 
 #[test]

@@ -91,9 +91,10 @@ async fn ask(member: &str, question: Question, tls: Option<&Tls>, config: &Optio
 
 async fn ask_on(stream: TcpStream, member: &str, question: Question, tls: Option<&Tls>) -> Result<Answer, String> {
     let mut stream = match tls {
-        Some(tls) => {
-            tls.connect(stream, &tls.names_of(0, split(member).map(|(host, _)| host))).await.map_err(|it| of_io(&it))?
-        }
+        Some(tls) => tls
+            .connect(stream, &tls.accepted_names(0, split(member).map(|(host, _)| host)))
+            .await
+            .map_err(|it| of_io(&it))?,
         None => Secured::plain(stream),
     };
     let question = postcard::to_stdvec(&(MARK, question)).expect("a question has a form in bytes");

@@ -21,7 +21,7 @@ use crate::node::NodeHandle;
 use crate::options::split;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::{self, LossReasons, dropped};
-use crate::tls::{self, Material, Secured, Shown};
+use crate::tls::{self, Credentials, PresentedChain, Secured};
 use crate::transport::probe::rival_answers;
 use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
@@ -104,9 +104,9 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                 tracing::info!(node, %address, %at, "connected");
                 let begun = Instant::now();
                 let seal = Seal::of(&Hello { to: node, ..book.me.clone() });
-                let shown = Shown::of(pins.tls.as_ref(), &stream);
+                let shown = PresentedChain::of(pins.tls.as_ref(), &stream);
                 let host = pins.roster.host(node, &book);
-                let names = pins.tls.as_ref().map_or_else(Vec::new, |tls| tls.names_of(node, host.as_deref()));
+                let names = pins.tls.as_ref().map_or_else(Vec::new, |tls| tls.accepted_names(node, host.as_deref()));
                 let distrusted = async {
                     match &shown {
                         Some(shown) => shown.until_refused(|now, chain| now.check_server(chain, &names)).await,
@@ -388,7 +388,7 @@ async fn receive_frames<M: Hosted>(
     let peer = handshake.hello.from;
     let seal = Seal::of(&handshake.hello);
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
-    let shown = Shown::of(pins.tls.as_ref(), &stream);
+    let shown = PresentedChain::of(pins.tls.as_ref(), &stream);
     let links = to.upgrade()?.node.links.clone();
     let mut body = Vec::new();
     let received_bytes = metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[]));
@@ -407,7 +407,7 @@ async fn receive_frames<M: Hosted>(
                 return Some(Err(refused));
             }
         }
-        if let Some(Err(why)) = shown.as_ref().map(|shown| shown.check(Material::check_peer)) {
+        if let Some(Err(why)) = shown.as_ref().map(|shown| shown.check(Credentials::check_peer)) {
             return Some(Ok(("certificate", format!("the certificate of node {peer}: {why}"))));
         }
         if body.is_empty() {

@@ -172,10 +172,10 @@ async fn introduce(
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     let mut stream = match pins.tls.as_ref().filter(|_| encrypts) {
         Some(tls) => {
-            let mut names = tls.names_of(node, pins.roster.host(node, book).as_deref());
+            let mut names = tls.accepted_names(node, pins.roster.host(node, book).as_deref());
             if is_probe {
                 // An operator may ask for a node at its new host.
-                names.extend(tls.names_of(node, split(address).map(|(host, _)| host)));
+                names.extend(tls.accepted_names(node, split(address).map(|(host, _)| host)));
             }
             tls.connect(stream, &names).await?
         }
