@@ -22,7 +22,7 @@ use paxos_runtime::advice::Setup;
 use paxos_runtime::cluster::repair::Repair;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::memory::TOO_SMALL;
+use paxos_runtime::memory::INSUFFICIENT_MEMORY;
 use paxos_runtime::memory::connections::CONNECTIONS_MIN;
 use paxos_runtime::memory::shares;
 use paxos_runtime::options::{NodeConfig, Options};
@@ -191,7 +191,7 @@ pub async fn one_node_until(
         // A process that ended would be started over and over, and could tell the doctor nothing.
         if let Failure::OutOfMemory(_) = error {
             let config = Options { stays_out: true, ..config.clone() };
-            tracing::error!("this node stays out of its cluster: {TOO_SMALL}");
+            tracing::error!("this node stays out of its cluster: {INSUFFICIENT_MEMORY}");
             let empty = (MemoryStore::of_machine(&config.cluster, seat.number()), Pins::open(None, 0, false)?);
             let mut idle =
                 vec![(seat.number(), start(&config, seat, empty, released(bind).await?, metrics.clone(), None)?)];

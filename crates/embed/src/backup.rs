@@ -58,7 +58,7 @@ impl<M: Hosted> Backup<M> {
                 &Executor::default(),
             )
             .map_err(invalid)?;
-            let mut file = BufWriter::new(NewFile::of_user(path.as_ref())?);
+            let mut file = BufWriter::new(NewFile::at_user_path(path.as_ref())?);
             let mut sum = crc32fast::Hasher::new();
             let mut write = |bytes: postcard::Result<Vec<u8>>| {
                 let bytes = bytes.map_err(invalid)?;

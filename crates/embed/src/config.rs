@@ -91,7 +91,7 @@ impl Config {
         let options =
             options.of_joining(self.options.cluster.clone(), node_at(&ticket.address, directory.into()), listen);
         let mut options = options.map_err(|error| error.to_string())?;
-        (options.whole_name, options.peer_hosts) = (Some(ticket.cluster.clone()), hosts);
+        (options.full_cluster_name, options.peer_hosts) = (Some(ticket.cluster.clone()), hosts);
         options.limit_store(1)?;
         Ok(options)
     }

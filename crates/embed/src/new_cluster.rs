@@ -20,7 +20,7 @@ use paxos_runtime::cluster::recovery::{OldStore, RETIRED_FILE};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::Options;
 use paxos_runtime::storage::disk::DiskStore;
-use paxos_runtime::storage::{OpenError, STORE_FILE, Store, is_free_for_store, is_in_use, refuse_network};
+use paxos_runtime::storage::{OpenError, STORE_FILE, Store, can_create_store, is_in_use, refuse_network};
 use paxos_runtime::tls;
 use paxos_runtime::transport::pins::{Pins, has_joined_in, last_address_in};
 use paxos_runtime::transport::predecessors::PredecessorFile;
@@ -118,7 +118,7 @@ impl<M: Hosted> Node<M> {
         state.snapshot.settings.iter_mut().for_each(|it| Arc::make_mut(it).begin_again(ticket.cluster_id, &[]));
 
         let options = config.of_joining::<M>(&ticket, directory).map_err(StartError::Config)?;
-        if !is_free_for_store(directory) {
+        if !can_create_store(directory) {
             let remedy = "If its node has run, call `Node::open`. Otherwise move it aside, or name an unused directory";
             return Err(StartError::Storage(format!(
                 "nothing was changed: {} is not empty. {remedy}",

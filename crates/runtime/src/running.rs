@@ -87,7 +87,7 @@ pub fn open_directory<M: Hosted>(
                 pins => (pins?, false),
             },
         };
-        let stored = store.outline()?;
+        let stored = store.load_outline()?;
         pins.adopt((number, store.identity().store), Opened::of(&stored, joins))?;
         if is_edited && !pins.has_met_majority_of(nodes) {
             return Err(format!(

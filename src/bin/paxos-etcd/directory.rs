@@ -7,7 +7,7 @@ use paxos::daemon::directory::{EtcdDirectory, has_store};
 use paxos::daemon::placeholders;
 use paxos::storage::identity_in;
 use paxos_runtime::image_paths;
-use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE as FILE, STORE_FILE};
+use paxos_runtime::storage::{BOOTSTRAP_FILE as FILE, ETCD_SUBDIRECTORY, STORE_FILE};
 use paxos_runtime::transport::pins::has_joined_in;
 use std::fs;
 use std::io::ErrorKind;
@@ -27,7 +27,7 @@ pub(crate) fn open(flags: &Flags) -> Result<EtcdDirectory, String> {
 
 /// Refuses to start empty on a "backup" that has only the placeholders of etcd's files.
 pub(crate) fn refuse_placeholders_alone(directory: &EtcdDirectory) -> Result<(), String> {
-    let store = directory.path.join(BELOW_ETCD);
+    let store = directory.path.join(ETCD_SUBDIRECTORY);
     if store.exists() || !placeholders::is_placeholder(&directory.member.join("snap/db")) {
         return Ok(());
     }

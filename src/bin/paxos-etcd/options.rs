@@ -12,7 +12,7 @@ use paxos::model::mvcc::{
 use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::options::{Listen, NodeConfig, Options, OwnLimits, PasswordLogin, Serving};
-use paxos_runtime::storage::BELOW_ETCD;
+use paxos_runtime::storage::ETCD_SUBDIRECTORY;
 use std::path::Path;
 use std::time::Duration;
 
@@ -249,7 +249,7 @@ impl<'a> Translation<'a> {
         let config = self.config.clone();
         let mut serving = self.config.serving.clone();
         let name = flags.text("name");
-        let data = directory.path.join(BELOW_ETCD);
+        let data = directory.path.join(ETCD_SUBDIRECTORY);
         // Only a first start knows that it has peers, which will check its certificate.
         if let Some((_, rules)) = &mut serving.peer_tls {
             rules.starts_untrusted = bootstrap.others.is_empty() || has_store;

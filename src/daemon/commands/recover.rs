@@ -16,7 +16,7 @@ use futures_util::FutureExt;
 use paxos_model::mvcc::RevisionJump;
 use paxos_model::storage::planner::{Outcome, Refusal, Request, plan};
 use paxos_runtime::options::{Options, split};
-use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE, data_directory};
+use paxos_runtime::storage::{BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, data_directory};
 use stateright::actor::Id;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -76,15 +76,15 @@ impl Recovery {
 
     /// The target for the node whose data directory is `data`.
     fn target(&self, data: &Path) -> Result<Target, String> {
-        if !absolute(data).ends_with(BELOW_ETCD) && !data.join(BOOTSTRAP_FILE).exists() {
+        if !absolute(data).ends_with(ETCD_SUBDIRECTORY) && !data.join(BOOTSTRAP_FILE).exists() {
             return Ok(Target { is_of_etcd: false, into: self.into.clone(), new_data: self.into.clone() });
         }
         if !self.add.is_empty() {
             return Err("this is a member of paxos-etcd: leave out --add, and use `etcdctl member add` later".into());
         }
-        let above = self.into.ancestors().nth(2).filter(|_| self.into.ends_with(BELOW_ETCD));
+        let above = self.into.ancestors().nth(2).filter(|_| self.into.ends_with(ETCD_SUBDIRECTORY));
         let into = above.map_or_else(|| self.into.clone(), |above| Path::new(".").join(above));
-        Ok(Target { is_of_etcd: true, new_data: into.join(BELOW_ETCD), into })
+        Ok(Target { is_of_etcd: true, new_data: into.join(ETCD_SUBDIRECTORY), into })
     }
 
     /// Shows what the node has, and makes the new cluster from it if that is accepted.

@@ -15,7 +15,7 @@ use paxos_model::mvcc::Mvcc;
 use paxos_model::storage::planner::{Need, Plan, Step};
 use paxos_runtime::cluster::recovery::RETIRED_FILE;
 use paxos_runtime::options::Options;
-use paxos_runtime::storage::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, STORE_FILE, free_bytes, space_for};
+use paxos_runtime::storage::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, STORE_FILE, free_bytes, required_free_bytes};
 use paxos_runtime::transport::joining::find_founder;
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
@@ -119,10 +119,10 @@ impl Operation<'_> {
                     Some(new) => (new.state.snapshot.machine.present_bytes(), self.discarded_bytes()),
                     None => (self.inputs.seed_bytes, self.etcd().1.freed_bytes(self.etcd().0)),
                 };
-                let needed = space_for(bytes);
+                let needed = required_free_bytes(bytes);
                 let free = free_bytes(existing(self.folder())).saturating_add(freed);
                 if needed >= free {
-                    let most = self.inputs.new.as_ref().map(|_| space_for(3 * bytes).div_ceil(1 << 20));
+                    let most = self.inputs.new.as_ref().map(|_| required_free_bytes(3 * bytes).div_ceil(1 << 20));
                     let most = most.map(|mib| format!(". It may need up to {mib} MiB")).unwrap_or_default();
                     let needed = needed.div_ceil(1 << 20);
                     let folder = self.folder().display();
@@ -166,7 +166,7 @@ impl Operation<'_> {
                 building.commit(&cluster.state)?;
                 let usage = building.usage();
                 if usage.is_nearly_full() && usage.limit < (cluster.config.store_max_mib as u64) << 20 {
-                    let needed = space_for(usage.used).div_ceil(1 << 20);
+                    let needed = required_free_bytes(usage.used).div_ceil(1 << 20);
                     return Err(format!("the new store needs more than {needed} MiB of free space").into());
                 }
                 if etcd.is_some() {

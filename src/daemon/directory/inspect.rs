@@ -11,7 +11,9 @@ use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::settings::Settings as ClusterSettings;
 use paxos_model::storage::planner::{Facts, NewStore, Request, Source};
 use paxos_runtime::cluster::recovery::{digest, retired_for};
-use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE, STORE_FILE, is_free_for_store, is_in_use, lock_for_reading};
+use paxos_runtime::storage::{
+    BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, STORE_FILE, can_create_store, is_in_use, lock_for_reading,
+};
 use paxos_runtime::transport::pins::has_run_in;
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use std::fs;
@@ -36,7 +38,7 @@ pub struct Paths {
 
 impl From<EtcdDirectory> for Paths {
     fn from(etcd: EtcdDirectory) -> Paths {
-        Paths { store: etcd.path.join(BELOW_ETCD), new: etcd.member.join("paxos.new"), etcd: Some(etcd) }
+        Paths { store: etcd.path.join(ETCD_SUBDIRECTORY), new: etcd.member.join("paxos.new"), etcd: Some(etcd) }
     }
 }
 
@@ -110,7 +112,7 @@ pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Fo
 fn new_store(paths: &Paths, has_store: bool, settings: &Settings) -> Result<(NewStore, Option<Built>), String> {
     let new = &paths.new;
     let is_forced = paths.etcd.is_some();
-    if !new.exists() || !is_forced && is_free_for_store(new) {
+    if !new.exists() || !is_forced && can_create_store(new) {
         return Ok((NewStore::Absent, None));
     }
     let disk = PredecessorFile::open(new).get().disks().first().copied();

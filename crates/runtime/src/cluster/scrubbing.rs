@@ -4,7 +4,7 @@
 use crate::identity::pin_files;
 use crate::node::health::vitals::Vitals;
 use crate::node::no_thread;
-use crate::storage::scrub::{Scrub, Stop};
+use crate::storage::scrub::{Scrub, ScrubError};
 use crate::telemetry::group;
 use crate::telemetry::log_throttle;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
@@ -61,13 +61,14 @@ fn run(scrub: &Scrub, vitals: &Vitals, remedy: &str, passes: &metrics::Counter, 
     while pause(wait) {
         let begin = Instant::now();
         let in_pins = || pin_files::damage(|name| scrub.read(name));
-        let ended = in_pins().and_then(|_| in_pins()).map_or_else(|| scrub.pass(&pause), |why| Err(Stop::Damaged(why)));
+        let ended =
+            in_pins().and_then(|_| in_pins()).map_or_else(|| scrub.pass(&pause), |why| Err(ScrubError::Damaged(why)));
         wait = PAUSE_MIN.max(PAUSE_FACTOR * begin.elapsed());
         let damage = match ended {
             _ if !pause(Duration::ZERO) => return,
             Ok(()) => None,
-            Err(Stop::Damaged(why)) => Some(why),
-            Err(Stop::Undecided(why)) => {
+            Err(ScrubError::Damaged(why)) => Some(why),
+            Err(ScrubError::Inconclusive(why)) => {
                 log_throttle::warn("a scrub has not ended", "scrub", why);
                 continue;
             }

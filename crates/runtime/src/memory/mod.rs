@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use tokio::sync::watch;
 
 /// Why a node stays out, with the remedy.
-pub const TOO_SMALL: &str = "it has too little memory for the data, so it neither votes nor serves. Its store is \
+pub const INSUFFICIENT_MEMORY: &str = "it has too little memory for the data, so it neither votes nor serves. Its store is \
                              intact: start it again with more memory, and a higher --memory-max-mib if that is set";
 
 /// What a node needs beside the loaded data, in bytes.
@@ -31,7 +31,7 @@ const RUNNING_BYTES: u64 = 24 << 20;
 const LOAD_STEP_BYTES: usize = 256 << 10;
 /// How often the largest request is in memory beyond what the pressure has seen: as a body, a
 /// message, a record and a page, and for a few requests at once.
-pub(crate) const COPIES: u64 = 12;
+pub(crate) const REQUEST_COPIES: u64 = 12;
 /// The memory that the deletion of a short key takes until the history is trimmed, in bytes.
 pub const DELETION_BYTES: u64 = 512;
 
@@ -186,7 +186,8 @@ impl Gauge {
         let limit = self.limit();
         let largest = self.0.largest.load(Relaxed);
         // The last 16th is free in any case.
-        let expected = (COPIES * largest).saturating_sub(limit / 16).min(limit / 3) + self.0.reserved.load(Relaxed);
+        let expected =
+            (REQUEST_COPIES * largest).saturating_sub(limit / 16).min(limit / 3) + self.0.reserved.load(Relaxed);
         self.0.largest.fetch_sub(largest / 128, Relaxed);
         if pressure_of(used().unwrap_or(0) + expected, limit) > Pressure::Low || self.headroom() != Headroom::Enough {
             purge();
@@ -219,13 +220,13 @@ impl Gauge {
     }
 
     /// Whether the system is about to end the process, or it is at a quota that was set.
-    pub(crate) fn is_at_last_limit(self) -> bool {
+    pub(crate) fn is_at_hard_limit(self) -> bool {
         self.pressure() == Pressure::Exhausted
             && used().is_some_and(|used| used / 15 >= self.0.limits.load().ceiling / 16)
     }
 
     /// Whether the process can take `bytes`, and keep so many `halves` of the margin.
-    pub(crate) fn can_take(self, bytes: u64, halves: u64) -> bool {
+    pub(crate) fn can_allocate(self, bytes: u64, halves: u64) -> bool {
         let (left, limit) = self.below_system();
         self.0.reading.borrow().is_none() || left >= bytes + margin(limit) / 2 * halves
     }
@@ -237,8 +238,8 @@ impl Gauge {
 
     /// Fails unless the process can take `bytes` for the store that it loads.
     pub(crate) fn check_load(self, bytes: u64) -> Result<(), String> {
-        self.0.has_refused_load.fetch_or(!self.can_take(bytes, 0), Relaxed);
-        if self.has_refused_load() { Err(TOO_SMALL.into()) } else { Ok(()) }
+        self.0.has_refused_load.fetch_or(!self.can_allocate(bytes, 0), Relaxed);
+        if self.has_refused_load() { Err(INSUFFICIENT_MEMORY.into()) } else { Ok(()) }
     }
 
     /// The same check for the size of each record that is loaded.

@@ -5,7 +5,7 @@ use super::notifier::Notifier;
 use super::requests::applied_state::StatePublisher;
 use crate::RequestOf;
 use crate::machine::{Hosted, PermissionsRecord};
-use crate::memory::TOO_SMALL;
+use crate::memory::INSUFFICIENT_MEMORY;
 use crossbeam_channel::Receiver;
 use paxos_model::identity::{Participation, View};
 use paxos_model::kv::Kv;
@@ -86,7 +86,7 @@ pub(crate) struct Admission {
 impl Admission {
     /// That of a node which could not load its data.
     pub(crate) fn too_small() -> Admission {
-        let fenced = Some(TOO_SMALL.into());
+        let fenced = Some(INSUFFICIENT_MEMORY.into());
         Admission { participation: Participation::Excluded, fenced, is_removed: false, is_too_small: true }
     }
 }

@@ -16,7 +16,7 @@ use super::shared_loop::SharedLoop;
 use crate::machine::sizes;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::memory::Gauge;
-use crate::memory::TOO_SMALL;
+use crate::memory::INSUFFICIENT_MEMORY;
 use crate::memory::shares;
 use crate::{MessageOf, RequestOf};
 use crossbeam_channel::{Sender, bounded};
@@ -232,7 +232,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// Why this node neither votes nor serves, with the remedy: see [`paxos_model::identity`].
     pub fn fenced(&self) -> Option<Arc<str>> {
         let fenced = self.admission.borrow().fenced.clone();
-        fenced.or_else(|| self.stays_out().then(|| TOO_SMALL.into()))
+        fenced.or_else(|| self.stays_out().then(|| INSUFFICIENT_MEMORY.into()))
     }
 
     /// Whether it is fenced for lack of memory.

@@ -6,7 +6,7 @@
 use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use crate::memory::{COPIES, Headroom, TOO_SMALL};
+use crate::memory::{Headroom, INSUFFICIENT_MEMORY, REQUEST_COPIES};
 use crate::telemetry::log_throttle;
 use paxos_model::replica::message::{Act, Operation, Payload};
 use std::sync::atomic::AtomicBool;
@@ -33,7 +33,7 @@ impl MemoryGuard {
 
     /// A snapshot must also fit a quota that was set, beside the old state.
     fn lacks_memory(&self, is_for_chunk: bool) -> bool {
-        self.memory.headroom() == Headroom::Spent || is_for_chunk && self.memory.is_at_last_limit()
+        self.memory.headroom() == Headroom::Spent || is_for_chunk && self.memory.is_at_hard_limit()
     }
 
     /// Whether the replica gets `message`, which takes so many `bytes`.
@@ -44,7 +44,7 @@ impl MemoryGuard {
             Payload::Operations(operations) if self.lacks_memory(false) => return !bring_values::<M>(operations),
             // A node that has just managed to load its data must not drop out at the first put.
             Payload::Entries(entries)
-                if self.lacks_memory(false) && !self.memory.can_take(COPIES * bytes as u64, 1) =>
+                if self.lacks_memory(false) && !self.memory.can_allocate(REQUEST_COPIES * bytes as u64, 1) =>
             {
                 self.ignoring = entries.iter().any(|it| bring_values::<M>(it.operations())).then_some((now, false));
             }
@@ -59,7 +59,7 @@ impl MemoryGuard {
         self.ignoring = self.ignoring.filter(|(_, is_for_chunk)| self.lacks_memory(*is_for_chunk));
         let stays_out = self.ignoring.is_some_and(|(since, _)| now >= since + PEAK_TIME);
         if !published.swap(stays_out, Relaxed) && stays_out {
-            log_throttle::warn("this node stays out of its cluster", "too_small", TOO_SMALL);
+            log_throttle::warn("this node stays out of its cluster", "too_small", INSUFFICIENT_MEMORY);
         }
     }
 }

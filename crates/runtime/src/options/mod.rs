@@ -233,7 +233,7 @@ options! {
     #[serde(skip)] stays_out: bool = false;
 
     /// The whole name of an embedded cluster, if a ticket has it. A recovery changes the name.
-    #[serde(skip)] whole_name: Option<String> = None;
+    #[serde(skip)] full_cluster_name: Option<String> = None;
 }
 
 /// The defaults of the replica.
@@ -333,7 +333,7 @@ impl Options {
     /// that its nodes are never mistaken for those of the key-value store.
     pub fn cluster_of<M: Hosted>(&self) -> String {
         let usual = || if M::NAME == Kv::NAME { self.cluster.clone() } else { format!("{}/{}", self.cluster, M::NAME) };
-        self.whole_name.clone().unwrap_or_else(usual)
+        self.full_cluster_name.clone().unwrap_or_else(usual)
     }
 
     /// Lowers `store_max_mib` if `nodes` stores of that size would exceed the process's resource

@@ -29,13 +29,13 @@ pub const STORE_FILE: &str = file_names::FILE;
 
 /// Where `paxos-etcd` has its data directory, below etcd's `--data-dir`.
 #[doc(hidden)]
-pub const BELOW_ETCD: &str = "member/paxos";
+pub const ETCD_SUBDIRECTORY: &str = "member/paxos";
 
 /// The data directory that `path` means: itself, or the one of `paxos-etcd` below it.
 #[doc(hidden)]
 pub fn data_directory(path: &Path) -> PathBuf {
     // `path` may also be the folder `member`, which operators move aside.
-    let below = Some(path.join(BELOW_ETCD)).filter(|it| it.is_dir());
+    let below = Some(path.join(ETCD_SUBDIRECTORY)).filter(|it| it.is_dir());
     let below = below.or_else(|| Some(path.join("paxos")).filter(|it| it.join(BOOTSTRAP_FILE).exists()));
     below.filter(|_| !path.join(file_names::FILE).exists()).unwrap_or_else(|| path.into())
 }
@@ -121,7 +121,7 @@ pub fn lock_for_reading(path: &Path) -> Option<Lock> {
 }
 
 /// Whether `path` has no file that keeps a new store from being created there.
-pub fn is_free_for_store(path: &Path) -> bool {
+pub fn can_create_store(path: &Path) -> bool {
     !path.exists() || super::lmdb::create::refuse_remains(path).is_ok()
 }
 

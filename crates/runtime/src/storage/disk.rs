@@ -80,7 +80,7 @@ impl<M: Hosted> DiskStore<M> {
 
     /// The stored value; or only its first undecided slot in LMDB, if that is above 0. Such a store
     /// may be too large to be read twice at a start.
-    pub(crate) fn outline(&mut self) -> Result<StoredOf<M>, OpenError> {
+    pub(crate) fn load_outline(&mut self) -> Result<StoredOf<M>, OpenError> {
         match self.files.lmdb.decided()? {
             0 => Ok(self.load()?.unwrap_or_default()),
             decided => Ok(Durable { decided, ..Durable::default() }.into()),
@@ -98,10 +98,10 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError> {
-        Ok(self.commit_typed(value)?)
+        Ok(self.commit_with_cause(value)?)
     }
 
-    fn commit_typed(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
+    fn commit_with_cause(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
         // A learner saves on each resend tick, also if it has learned nothing. So does a node that
         // is short of space, and each of its commits compacts a part of the log.
         if self.last_given.as_ref().is_some_and(|last| Arc::ptr_eq(last, value)) && !self.storage.may_free(&self.files)
@@ -142,7 +142,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         self.files.lmdb.budget.compacts(self.files.usage(self.storage.held()))
     }
 
-    fn owe(&mut self, credit: Credit) {
+    fn set_granted_credit(&mut self, credit: Credit) {
         self.files.owed = credit;
     }
 

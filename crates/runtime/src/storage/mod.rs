@@ -39,8 +39,8 @@ pub use crate::compat::storage::CommitError;
 use crate::machine::Hosted;
 #[doc(hidden)]
 pub use directory::{
-    BELOW_ETCD, BOOTSTRAP_FILE, Lock, NEW_TOKEN_FILE, SPARE_BOOTSTRAP_FILE, STORE_FILE, data_directory,
-    is_free_for_store, is_in_use, lock_for_reading,
+    BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, Lock, NEW_TOKEN_FILE, SPARE_BOOTSTRAP_FILE, STORE_FILE, can_create_store,
+    data_directory, is_in_use, lock_for_reading,
 };
 pub use errors::OpenError;
 pub(crate) use errors::SaveError;
@@ -57,7 +57,7 @@ pub(crate) use paxos_model::storage::{SpaceClass, delta::changes_snapshots};
 pub(crate) use space::class::space_class;
 #[doc(hidden)]
 pub use space::{
-    estimates::{bytes_on_disk, space_for},
+    estimates::{bytes_on_disk, required_free_bytes},
     full_disk::free_bytes,
 };
 use std::path::Path;
@@ -82,7 +82,7 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
 
     /// The same, with an error that tells damage from other failures.
     #[doc(hidden)]
-    fn commit_typed(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
+    fn commit_with_cause(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
         Ok(self.commit(value)?)
     }
 
@@ -112,7 +112,7 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
 
     /// Lets later commits use the space that is held back, for the entries that `credit` covers.
     #[doc(hidden)]
-    fn owe(&mut self, _credit: Credit) {}
+    fn set_granted_credit(&mut self, _credit: Credit) {}
 
     /// Asks the store to hold back enough space for an entry of `bytes`.
     #[doc(hidden)]

@@ -43,11 +43,11 @@ pub(crate) type Pause<'a> = &'a dyn Fn(Duration) -> bool;
 
 /// Why a pass has ended early.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum ScrubError {
     /// The file, and what is wrong with it.
     Damaged(String),
     /// The pass says nothing, for this reason.
-    Undecided(String),
+    Inconclusive(String),
 }
 
 /// The scrub of one store.
@@ -66,9 +66,9 @@ struct Metered<'a> {
 
 impl Metered<'_> {
     /// Waits for as long as the reads so far may take.
-    fn rest(&self) -> Result<(), Stop> {
+    fn rest(&self) -> Result<(), ScrubError> {
         let goes_on = (self.pause)(Duration::from_secs_f64(self.bytes.take() as f64 / BYTES_A_SECOND));
-        if goes_on { Ok(()) } else { Err(Stop::Undecided("the node stops".into())) }
+        if goes_on { Ok(()) } else { Err(ScrubError::Inconclusive("the node stops".into())) }
     }
 }
 
@@ -104,7 +104,7 @@ impl Source for WhileIdle<'_> {
 
 impl Scrub {
     /// Reads both files once.
-    pub(crate) fn pass(&self, pause: Pause<'_>) -> Result<(), Stop> {
+    pub(crate) fn pass(&self, pause: Pause<'_>) -> Result<(), ScrubError> {
         let commit = *self.writer.lock();
         let seen = Cell::new(commit);
         let busy = Cell::new(Duration::ZERO);
@@ -132,11 +132,11 @@ impl Scrub {
         // A read may miss a record that is being appended, and see the next. It then finds that
         // record the second time. A commit moves the start of the journal.
         let is_same_commit = || commit.is_some() && *self.writer.lock() == commit;
-        if self.memory.can_take((2 * start.sectors * journal::SECTOR_BYTES) as u64, 2)
+        if self.memory.can_allocate((2 * start.sectors * journal::SECTOR_BYTES) as u64, 2)
             && let Some(why) = broken_chain()?.filter(|_| is_same_commit())
             && broken_chain()?.is_some_and(|again| again == why && is_same_commit())
         {
-            return Err(Stop::Damaged(format!("{}: {why}", journal::FILE)));
+            return Err(ScrubError::Damaged(format!("{}: {why}", journal::FILE)));
         }
         for table in schema::table_names(identity.format).into_iter().filter(|table| !schema::is_rests(table)) {
             let rests = rests_of(table, identity.format);
@@ -168,31 +168,33 @@ impl Scrub {
         file.read_bytes(&mut bytes, 0).map(|()| bytes)
     }
 
-    fn open<'a>(&self, name: &str, pause: Pause<'a>) -> Result<Metered<'a>, Stop> {
+    fn open<'a>(&self, name: &str, pause: Pause<'a>) -> Result<Metered<'a>, ScrubError> {
         match DirectFile::open(&self.path.join(name)) {
             Ok(file) => Ok(Metered { file, bytes: Cell::new(0), pause }),
-            Err(error) if error.kind() == ErrorKind::NotFound => Err(Stop::Damaged(format!("{name}: it is missing"))),
-            Err(error) => Err(Stop::Undecided(format!("{name} cannot be opened: {error}"))),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(ScrubError::Damaged(format!("{name}: it is missing")))
+            }
+            Err(error) => Err(ScrubError::Inconclusive(format!("{name} cannot be opened: {error}"))),
         }
     }
 
     /// Runs a short read transaction. If it fails, runs it again while the writer waits.
-    fn confirmed<T>(&self, read: impl Fn() -> Checked<T>) -> Result<T, Stop> {
+    fn confirmed<T>(&self, read: impl Fn() -> Checked<T>) -> Result<T, ScrubError> {
         read().or_else(|_| match *self.writer.lock() {
-            Some(_) => read().map_err(Stop::Damaged),
-            None => Err(Stop::Undecided("the last write to LMDB has failed".into())),
+            Some(_) => read().map_err(ScrubError::Damaged),
+            None => Err(ScrubError::Inconclusive("the last write to LMDB has failed".into())),
         })
     }
 
     /// The counts of a large table, and that no page is used twice, can be checked only against one
     /// whole commit. So this gives up at the next one.
-    fn whole_commit(&self, file: &Metered<'_>) -> Result<(), Stop> {
+    fn whole_commit(&self, file: &Metered<'_>) -> Result<(), ScrubError> {
         let before = *self.writer.lock();
         let is_idle = || before.is_some() && *self.writer.lock() == before;
         let verify = || verify_file(&self.path, &WhileIdle { file, is_idle: &is_idle });
         let found = verify().or_else(|_| verify());
         file.rest()?;
-        found.err().filter(|_| is_idle()).map_or(Ok(()), |error| Err(Stop::Damaged(in_words(error))))
+        found.err().filter(|_| is_idle()).map_or(Ok(()), |error| Err(ScrubError::Damaged(in_words(error))))
     }
 
     /// Reads the journal, and checks each sector by itself.
@@ -201,7 +203,7 @@ impl Scrub {
         sectors: usize,
         pause: Pause<'_>,
         is_sound: &dyn Fn(usize, &[u8]) -> bool,
-    ) -> Result<Vec<u8>, Stop> {
+    ) -> Result<Vec<u8>, ScrubError> {
         let file = self.open(journal::FILE, pause)?;
         let mut all = vec![0; sectors * journal::SECTOR_BYTES];
         for (at, bytes) in (0..).step_by(JOURNAL_READ_BYTES).zip(all.chunks_mut(JOURNAL_READ_BYTES)) {
@@ -217,7 +219,7 @@ impl Scrub {
             };
             let found = look();
             if let Some((why, _)) = found.filter(|found| pause(CONFIRM_TIME) && look().as_ref() == Some(found)) {
-                return Err(Stop::Damaged(format!("{}: {why}", journal::FILE)));
+                return Err(ScrubError::Damaged(format!("{}: {why}", journal::FILE)));
             }
             file.rest()?;
         }

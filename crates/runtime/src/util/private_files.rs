@@ -150,7 +150,7 @@ impl NewFile {
 
     /// Begins a file that a user named. If it replaces another one, it keeps the owner of that.
     #[doc(hidden)]
-    pub fn of_user(path: &Path) -> io::Result<NewFile> {
+    pub fn at_user_path(path: &Path) -> io::Result<NewFile> {
         // A link stays, and the file that it leads to is replaced.
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.into());
         let file = NewFile::beside(&path)?;
@@ -210,7 +210,7 @@ impl Output {
         if Output::is_stream(path) {
             return Ok(Output::Stream(Box::new(OpenOptions::new().write(true).open(path)?)));
         }
-        NewFile::of_user(path).map(Output::File)
+        NewFile::at_user_path(path).map(Output::File)
     }
 
     /// Whether `path` names something that is written to, and not replaced.

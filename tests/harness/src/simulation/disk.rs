@@ -257,8 +257,8 @@ impl Store<Mvcc> for Disk {
         self.nearly_full || self.under().compacts()
     }
 
-    fn owe(&mut self, credit: Credit) {
-        self.under_mut().owe(credit);
+    fn set_granted_credit(&mut self, credit: Credit) {
+        self.under_mut().set_granted_credit(credit);
     }
 
     fn expect_entries(&mut self, bytes: usize) {

@@ -86,7 +86,7 @@ fn commit<M: Hosted, S: Store<M> + ?Sized>(
         store.offer_applied(*applied);
     }
     let begin = clock();
-    let committed = store.commit_typed(&value);
+    let committed = store.commit_with_cause(&value);
     let end = clock();
     router.commit_seconds.record(end - begin);
     let outcome = match committed {

@@ -53,7 +53,7 @@ impl Granted {
             (Some(room), None) => self.grant.offer(room),
             (None, _) => self.follow(store.usage()),
         }
-        store.owe(self.grant.owed);
+        store.set_granted_credit(self.grant.owed);
     }
 
     /// A store that holds no space back takes values until it is nearly full.

@@ -29,7 +29,7 @@ pub(crate) struct Files<M: Hosted> {
     pub(crate) lmdb: LmdbStore<M>,
     pub(crate) journal: File,
     pub(crate) gradual_bytes_min: u64,
-    /// See [`crate::storage::Store::owe`].
+    /// See [`crate::storage::Store::set_granted_credit`].
     pub(crate) owed: Credit,
     /// See [`crate::storage::Store::on_long_commit`].
     pub(crate) announce_long_commit: Box<dyn Fn() + Send + Sync>,

@@ -23,6 +23,6 @@ pub fn bytes_on_disk(bytes: usize) -> RangeInclusive<u64> {
 }
 
 /// The free space with which a new store of so many `bytes` still takes values.
-pub fn space_for(bytes: u64) -> u64 {
+pub fn required_free_bytes(bytes: u64) -> u64 {
     bytes + (bytes / 9).min(MARGIN_MAX) + (journal::BYTES + reserve::BYTES) as u64
 }

@@ -7,7 +7,7 @@ use super::mvcc::{entry, put};
 use crate::storage::disk::DiskStore;
 use crate::storage::lmdb::file_names::FILE as LMDB;
 use crate::storage::lmdb::layout::meta_pages;
-use crate::storage::scrub::Stop;
+use crate::storage::scrub::ScrubError;
 use crate::storage::{CommitError, OpenError, Store, journal};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Mvcc, NEWEST_LEVEL};
@@ -69,13 +69,20 @@ fn a_running_store_finds_exactly_the_damage_that_a_restart_would() {
         fs::copy(&file, copy.path().join(LMDB)).unwrap();
         let scrubbed = scrub.pass(&|_| true);
         let restarted = open(copy.path()).err();
-        assert_eq!(matches!(scrubbed, Err(Stop::Damaged(_))), restarted.is_some(), "{at}: {scrubbed:?}, {restarted:?}");
+        assert_eq!(
+            matches!(scrubbed, Err(ScrubError::Damaged(_))),
+            restarted.is_some(),
+            "{at}: {scrubbed:?}, {restarted:?}"
+        );
         found += usize::from(restarted.is_some());
         overwrite(&file, at, &[sound[at]]);
     }
     assert!(found > 80, "{found}");
     overwrite(&directory.path().join(journal::FILE), 0, &[0; journal::SECTOR_BYTES]);
-    assert_eq!(scrub.pass(&|_| true), Err(Stop::Damaged("journal: the checksum of sector 0 does not match".into())));
+    assert_eq!(
+        scrub.pass(&|_| true),
+        Err(ScrubError::Damaged("journal: the checksum of sector 0 does not match".into()))
+    );
 }
 
 #[test]
@@ -97,7 +104,7 @@ fn a_sector_that_has_its_older_content_again_is_found() {
     let at = changed - changed % journal::SECTOR_BYTES;
     overwrite(&file, at, &journals[0][at..][..journal::SECTOR_BYTES]);
     let found = scrub.pass(&|_| true);
-    assert!(matches!(&found, Err(Stop::Damaged(why)) if why.contains("is not whole")), "{found:?}");
+    assert!(matches!(&found, Err(ScrubError::Damaged(why)) if why.contains("is not whole")), "{found:?}");
 }
 
 #[test]
@@ -129,7 +136,7 @@ fn damaged_lists_of_free_pages_are_found_although_no_commit_lasts() {
     let [newest, _] = meta_pages(&fs::File::open(&file).unwrap()).unwrap();
     overwrite(&file, (newest.free.root as usize + 1) * PAGE - 1800, &[0; 1800]);
     let scrubbed = scrub.pass(&|_| scrub.writer.lock().as_mut().map(|commit| *commit += 1).is_some());
-    assert!(matches!(&scrubbed, Err(Stop::Damaged(why)) if why.contains("tree free")), "{scrubbed:?}");
+    assert!(matches!(&scrubbed, Err(ScrubError::Damaged(why)) if why.contains("tree free")), "{scrubbed:?}");
 }
 
 #[test]
