@@ -68,12 +68,12 @@ const REASONS_MAX: usize = 16;
 /// Remembers which reasons for failing to reach a peer were logged, so that each is logged once.
 /// Attempts to reach a powered-off host can alternate between timeouts and "no route" for hours.
 #[derive(Debug, Default)]
-pub(crate) struct LossReasons {
+pub(crate) struct DisconnectReasons {
     last: String,
     logged: BTreeSet<String>,
 }
 
-impl LossReasons {
+impl DisconnectReasons {
     /// Returns whether to log `why`.
     pub(crate) fn admits(&mut self, why: &str) -> bool {
         if why == self.last {
@@ -91,7 +91,7 @@ impl LossReasons {
     }
 
     /// Notes that the connection lasted, so that its end is news whatever the reason is.
-    pub(crate) fn lasted(&mut self) {
+    pub(crate) fn mark_connection_stable(&mut self) {
         self.last.clear();
     }
 }
@@ -179,13 +179,14 @@ mod tests {
 
     #[test]
     fn reasons_that_take_turns_are_logged_once_until_the_peer_is_connected() {
-        let mut reasons = LossReasons::default();
-        let admitted = |reasons: &mut LossReasons, all: &[&str]| all.iter().filter(|why| reasons.admits(why)).count();
+        let mut reasons = DisconnectReasons::default();
+        let admitted =
+            |reasons: &mut DisconnectReasons, all: &[&str]| all.iter().filter(|why| reasons.admits(why)).count();
         assert_eq!(admitted(&mut reasons, &["silent", "no route", "silent", "no route", "refused", "silent"]), 3);
         reasons.connected();
         assert_eq!(admitted(&mut reasons, &["silent", "refused", "silent"]), 2, "the same reason ended both");
         reasons.connected();
-        reasons.lasted();
+        reasons.mark_connection_stable();
         assert_eq!(admitted(&mut reasons, &["silent", "silent"]), 1);
         let many: Vec<String> = (0..100).map(|n| n.to_string()).collect();
         assert_eq!(many.iter().filter(|why| reasons.admits(why)).count(), REASONS_MAX - 1);

@@ -36,7 +36,7 @@ pub fn tell_fenced(node: u64, is_fenced: bool) {
 }
 
 /// Sets the gauge of a certificate of `node`. `None` stands for one that is gone.
-pub(crate) fn tell_certificate(node: u64, file: &'static str, subject: &str, days: Option<u64>) {
+pub(crate) fn set_certificate_days(node: u64, file: &'static str, subject: &str, days: Option<u64>) {
     gauge!("paxos_certificate_days", group::labels(&[("node", &node), ("file", &file), ("subject", &subject)]))
         .set(days.map_or(f64::NAN, |days| days as f64));
 }

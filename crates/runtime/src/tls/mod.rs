@@ -339,7 +339,7 @@ impl Tls {
                 // What is gone must not be taken for something that ends soon.
                 for (option, _, subject, _) in self.present().days(SystemTime::UNIX_EPOCH) {
                     group::within(self.group.clone(), || {
-                        metrics::tell_certificate(self.node.number, option, subject, None)
+                        metrics::set_certificate_days(self.node.number, option, subject, None)
                     });
                 }
                 self.present.send_replace(Arc::new(material));
@@ -393,7 +393,7 @@ impl Tls {
         }
         for ((option, subject), days) in first {
             group::within(self.group.clone(), || {
-                metrics::tell_certificate(self.node.number, option, subject, Some(days))
+                metrics::set_certificate_days(self.node.number, option, subject, Some(days))
             });
         }
     }

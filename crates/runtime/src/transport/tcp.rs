@@ -20,7 +20,7 @@ use crate::memory::Gauge;
 use crate::node::NodeHandle;
 use crate::options::split;
 use crate::telemetry::group;
-use crate::telemetry::log_throttle::{self, LossReasons, dropped};
+use crate::telemetry::log_throttle::{self, DisconnectReasons, dropped};
 use crate::tls::{self, Credentials, PresentedChain, Secured};
 use crate::transport::probe::rival_answers;
 use crate::util::mutex::Mutex;
@@ -79,7 +79,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
     let mut name = Name::new(address.clone());
     let mut pause = BACK_OFF.0;
     let mut patience = ANSWER_TIME;
-    let mut reasons = LossReasons::default();
+    let mut reasons = DisconnectReasons::default();
     let arrived = pins.arrivals.of(node);
     pins.roster.started().await;
     let mut reached_at = None;
@@ -134,7 +134,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                         // Reset the backoff only after a lasting connection. Otherwise a peer that
                         // accepts and immediately closes would cause a busy loop.
                         if begun.elapsed() > BACK_OFF.1 {
-                            reasons.lasted();
+                            reasons.mark_connection_stable();
                             pause = BACK_OFF.0;
                         }
                         (tls::of_io(&error), None)

@@ -268,12 +268,12 @@ impl<M: Hosted> ReplicaDriver<M> {
         let asks_again = waits && state.following.is_some() && state.following != followed;
         // With fast disks a removal is complete before the next tick. Then the peers would refuse
         // the hand-over, and wait for an election timeout.
-        let hands_over = !was_leaving && is_leaving_leader(self.id, &state);
+        let mark_saves_submitted = !was_leaving && is_leaving_leader(self.id, &state);
         self.state = Some(state);
         self.carry_out(out, now);
         self.count_operations(applied);
         // The replica does both on a resend tick.
-        if (asks_again || hands_over) && self.timers.cancel(&Timer::Resend) {
+        if (asks_again || mark_saves_submitted) && self.timers.cancel(&Timer::Resend) {
             self.timers.set(Timer::Resend, Duration::ZERO..Duration::ZERO, now);
         }
         true
@@ -520,7 +520,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         } else if let Some(value) = &self.batch.save {
             self.router.keepalive.set_writes_snapshot(storage::changes_snapshots(&self.stored, value));
             if let Some(trace) = self.router.trace() {
-                trace.hands_over();
+                trace.mark_saves_submitted();
             }
             if self.store_wants_applied {
                 self.batch.applied = Some(Box::new(self.state().executor.clone()));

@@ -132,7 +132,7 @@ impl<M: Hosted> Trace<M> {
     }
 
     /// Notes that all saves so far now go to the disk.
-    pub(crate) fn hands_over(&self) {
+    pub(crate) fn mark_saves_submitted(&self) {
         let mut writer = self.0.lock();
         writer.handed_over = writer.step.saturating_sub(1);
         writer.flush();
