@@ -125,7 +125,7 @@ impl Roster {
     /// Tells `calling` who moves this node.
     pub(crate) fn prepare(&self, calling: &mut Calling, stored: &Common) {
         if let Some(log) = stored.settings.as_ref().filter(|_| self.own.keeps_address) {
-            calling.leave_moves_to_operator(id(self.own.number), log);
+            calling.require_dial_after_move(id(self.own.number), log);
         }
     }
 

@@ -1,6 +1,6 @@
 //! A new node asks members, at their ports for peers, for its cluster and its number.
 //!
-//! The question takes the place of a handshake. [`paxos_model::identity::Vacancy`] is the answer.
+//! The question takes the place of a handshake. [`paxos_model::identity::JoinAnswer`] is the answer.
 
 use crate::addresses::{Listeners, connect_by_name};
 use crate::identity::address_book::AddressBook;
@@ -13,7 +13,7 @@ use futures_util::future::{join_all, select_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
 use paxos_certificates::tls_errors::of_io;
-use paxos_model::identity::Vacancy;
+use paxos_model::identity::JoinAnswer;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,7 +37,7 @@ const CALLERS_MAX: usize = 16;
 
 #[derive(Serialize, Deserialize)]
 struct Answer {
-    vacancy: Vacancy,
+    vacancy: JoinAnswer,
     cluster: String,
     /// The hosts of members, which their certificates must name.
     hosts: BTreeMap<u64, String>,
@@ -129,7 +129,7 @@ pub async fn find_place(
         for ((member, own), answer) in questions.iter().zip(join_all(asked).await) {
             let answer = answer.unwrap_or_else(|_| Err("no answer in time".into()));
             said.push(match &answer {
-                Ok(Answer { vacancy: Vacancy::Unmet { others, .. }, .. }) => format!(
+                Ok(Answer { vacancy: JoinAnswer::Unmet { others, .. }, .. }) => format!(
                     "{member} has not met this founder, but all {} other members must say so. If one is down, start it. \
                      If members were added since, remove this member and add it again",
                     others.len()
@@ -142,17 +142,17 @@ pub async fn find_place(
         if answers.is_empty() && asked_at.elapsed() >= answer_time {
             answer_time = (2 * answer_time).min(ASKING_TIME / 4);
         }
-        let taken = match Vacancy::of_all(&Vec::from_iter(answers.iter().map(|answer| answer.vacancy.clone()))) {
-            Vacancy::Open(node, cluster_id) => {
+        let taken = match JoinAnswer::combine(&Vec::from_iter(answers.iter().map(|answer| answer.vacancy.clone()))) {
+            JoinAnswer::Open(node, cluster_id) => {
                 let is_of_it = |answer: &Answer| match answer.vacancy {
-                    Vacancy::Open(_, id) | Vacancy::Unmet { place: (_, id), .. } => id == cluster_id,
-                    Vacancy::Taken(_) | Vacancy::Unknown => false,
+                    JoinAnswer::Open(_, id) | JoinAnswer::Unmet { place: (_, id), .. } => id == cluster_id,
+                    JoinAnswer::Taken(_) | JoinAnswer::Unknown => false,
                 };
                 let Answer { cluster, hosts, .. } = answers.into_iter().find(is_of_it).expect("a member has said so");
                 return Ok(Place { cluster, cluster_id, node: usize::from(node) as u64, hosts });
             }
-            Vacancy::Taken(node) => Some(usize::from(node)),
-            Vacancy::Unknown | Vacancy::Unmet { .. } => None,
+            JoinAnswer::Taken(node) => Some(usize::from(node)),
+            JoinAnswer::Unknown | JoinAnswer::Unmet { .. } => None,
         };
         let said = said.join("; ");
         match taken {
@@ -215,7 +215,7 @@ async fn answer_before_start((own, listeners): (&str, &Listeners), config: &Opti
             None => Secured::plain(stream),
         };
         question_in(&read(&mut stream, Seal::NONE, HELLO_MAX).await.ok()?)?;
-        let answer = Answer { vacancy: Vacancy::Unknown, cluster: config.cluster.clone(), hosts: BTreeMap::new() };
+        let answer = Answer { vacancy: JoinAnswer::Unknown, cluster: config.cluster.clone(), hosts: BTreeMap::new() };
         write(&mut stream, &postcard::to_stdvec(&answer).ok()?).await.ok()
     };
     let callers = stream::unfold((), async |()| Some((listeners.accept().await.ok()?.0, ())));
@@ -242,9 +242,9 @@ pub async fn is_new_to_all(
         let of_itself = ask(member, (member.clone(), (0, 0)), tls.as_ref(), config).await?.vacancy;
         Ok(match ask(member, (own.into(), founder), tls.as_ref(), config).await?.vacancy {
             // The others were quicker, and are waiting for this node.
-            Vacancy::Unmet { .. } => true,
-            Vacancy::Unknown => of_itself == Vacancy::Unknown,
-            Vacancy::Taken(_) | Vacancy::Open(..) => false,
+            JoinAnswer::Unmet { .. } => true,
+            JoinAnswer::Unknown => of_itself == JoinAnswer::Unknown,
+            JoinAnswer::Taken(_) | JoinAnswer::Open(..) => false,
         })
     };
     let until_answered = async |member: &String| {

@@ -512,7 +512,9 @@ async fn welcome(
     let is_renamed = founders[1] != 0 && descends_from(&hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster);
     if (is_of_this_name || is_renamed) && names.is_err() && !peer.is_probe() {
         let is_proven = proves(&stream, &peer.told.address);
-        pins.apply_in(book.me.nodes, |identity, view| identity.heed_stray_call(&peer.greeting(), is_proven, view));
+        pins.apply_in(book.me.nodes, |identity, view| {
+            identity.handle_misdirected_dial(&peer.greeting(), is_proven, view)
+        });
     }
     let mut contact = Contact::new(pins.roster.is_address_of(hello.from, &peer.told.address, book), false);
     let checked = match names {

@@ -97,7 +97,7 @@ impl Identity {
     /// Handles the handshake of a peer that has dialed this node, and returns whether to accept the
     /// connection.
     pub fn meet(&mut self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
-        self.heed(peer, contact, view);
+        self.handle_evidence(peer, contact, view);
         self.admit(peer, contact, view)
     }
 
@@ -140,17 +140,17 @@ impl Identity {
         if self.has_other_log(peer) {
             return Err(Refusal::OtherCluster);
         }
-        self.take_successor(peer, view);
+        self.accept_replacement_disk(peer, view);
         if let Some(pin) = self.record.pins.get(&peer.node) {
             pin.check(peer, contact, view)?;
         }
-        self.check_own_side(peer)?;
+        self.check_exclusion_and_floor(peer)?;
         // Pin only members: the log may yet assign an unknown number to another disk.
         if standing == Standing::Member {
             self.record.pins.entry(peer.node).or_insert_with(|| Pin::new(Holder::Met(peer.store)));
         }
         if let (Some(pin), Some(told)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
-            pin.note(told);
+            pin.record_evidence(told);
         }
         Ok(())
     }
@@ -164,7 +164,7 @@ impl Identity {
     pub fn admit_again(&mut self, peer: &Greeting, view: &View) -> Result<(), Refusal> {
         self.clone().admit(peer, Contact::default(), view)?;
         if let (Some(pin), Some(told)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
-            pin.note(told);
+            pin.record_evidence(told);
         }
         Ok(())
     }
@@ -189,7 +189,7 @@ impl Identity {
     }
 
     /// Refuses if either node is excluded, or if the peer is below this node's floor.
-    fn check_own_side(&self, peer: &Greeting) -> Result<(), Refusal> {
+    fn check_exclusion_and_floor(&self, peer: &Greeting) -> Result<(), Refusal> {
         let told = peer.testimony.as_ref();
         // A forced peer is below the floor, too, but no other node is left from which it could
         // catch up.
@@ -241,25 +241,25 @@ impl Identity {
 
 impl Pin {
     /// Keeps what an admitted peer has `told` of its disk.
-    fn note(&mut self, told: &Testimony) {
+    fn record_evidence(&mut self, told: &Testimony) {
         self.runs.clone_from(&told.runs);
         self.created = told.created;
     }
 
     /// The testimony of `peer`, if it has the ID of the disk whose runs this pin knows.
-    fn told_by_its_disk<'a>(&self, peer: &'a Greeting) -> Option<&'a Testimony> {
+    fn evidence_from_same_disk<'a>(&self, peer: &'a Greeting) -> Option<&'a Testimony> {
         let is_pinned = self.holder.store().or(self.lost.and_then(Holder::store)) == Some(peer.store);
         peer.testimony.as_ref().filter(|_| is_pinned)
     }
 
     /// Whether `peer` has the pinned disk, but lacks its last known run.
     pub(super) fn detects_copy(&self, peer: &Greeting) -> bool {
-        self.told_by_its_disk(peer).is_some_and(|told| !told.runs.continue_from(&self.runs))
+        self.evidence_from_same_disk(peer).is_some_and(|told| !told.runs.continue_from(&self.runs))
     }
 
     /// Whether `peer` has the pinned disk, and not a copy of it.
     fn check(&self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
-        if let Some(told) = self.told_by_its_disk(peer) {
+        if let Some(told) = self.evidence_from_same_disk(peer) {
             if self.detects_copy(peer) {
                 let is_ancestor = told.runs.latest().is_some() && self.runs.continue_from(&told.runs);
                 return Err(if is_ancestor { Refusal::Displaced } else { Refusal::Copy });
@@ -271,7 +271,7 @@ impl Pin {
         match self.holder.store() {
             None => Err(Refusal::NotAdmittedYet),
             Some(store) if store != peer.store => Err(Refusal::OtherStore),
-            Some(_) if self.holds_back_release(peer, view) => Err(Refusal::NotAdmittedYet),
+            Some(_) if self.delays_legacy_peer(peer, view) => Err(Refusal::NotAdmittedYet),
             Some(_) => Ok(()),
         }
     }

@@ -72,7 +72,7 @@ impl Calling {
     /// Call this at the start if only the operator changes the address of node `own`, as in etcd.
     /// Its peers then dial it after a move, so without a call it may be a copy.
     #[doc(hidden)]
-    pub fn leave_moves_to_operator(&mut self, own: Id, log: &Settings) {
+    pub fn require_dial_after_move(&mut self, own: Id, log: &Settings) {
         let has_run = |node: &Id| log.registration(*node).is_some_and(|known| !known.store.is_empty());
         self.needs_call = log.latest().members.keys().any(|node| *node != own && has_run(node));
     }

@@ -11,7 +11,7 @@
 //! So two clusters only refuse each other. Nobody can tell which is the real one. `pausing.rs` has
 //! two kinds of disk that wait for a witness instead, and `legacy.rs` the rules of level 0.
 
-use super::legacy::Legacy;
+use super::legacy::LegacyEvidence;
 use super::{Contact, Greeting, History, Holder, Identity, Known, Origin, Refusal, StoreNumber, Testimony, View};
 use crate::coverage::LaterPoint;
 use crate::replica::ballot::Slot;
@@ -57,11 +57,11 @@ pub enum Fence {
 
 /// How a witness has reached this node.
 #[derive(Clone, Copy)]
-pub(super) enum Call {
+pub(super) enum Dial {
     /// By a handshake in which the names and numbers match.
     Matching(Contact),
-    /// See [`Identity::heed_stray_call`].
-    Stray { is_proven: bool },
+    /// See [`Identity::handle_misdirected_dial`].
+    Misdirected { is_proven: bool },
 }
 
 impl Identity {
@@ -102,7 +102,7 @@ impl Identity {
     /// so it accepts such evidence and does not bootstrap. The handshake has no other effect.
     pub fn overhear(&mut self, peer: &Greeting, view: &View) {
         if self.may_be_lost_disk(view) && self.record.origin == Origin::Implicit {
-            self.weigh(peer, Call::Matching(Contact::default()), view);
+            self.handle_witness(peer, Dial::Matching(Contact::default()), view);
         }
     }
 
@@ -113,13 +113,13 @@ impl Identity {
     /// calling its old number there. `is_proven` says whether the caller has shown that it is at
     /// the address that it claims, or needs no certificate.
     #[doc(hidden)]
-    pub fn heed_stray_call(&mut self, peer: &Greeting, is_proven: bool, view: &View) {
+    pub fn handle_misdirected_dial(&mut self, peer: &Greeting, is_proven: bool, view: &View) {
         let claims_address = |told: &Testimony| told.is_at_its_address && told.of_receiver != Known::Removed;
         if self.record.origin == Origin::Implicit
             && peer.testimony.as_ref().is_some_and(claims_address)
             && !self.is_of_same_cluster(peer)
         {
-            self.weigh(peer, Call::Stray { is_proven }, view);
+            self.handle_witness(peer, Dial::Misdirected { is_proven }, view);
         }
     }
 
@@ -137,7 +137,7 @@ impl Identity {
     }
 
     /// Acts on what `peer` knows about this node's number: fences this node, or admits it.
-    pub(super) fn heed(&mut self, peer: &Greeting, contact: Contact, view: &View) {
+    pub(super) fn handle_evidence(&mut self, peer: &Greeting, contact: Contact, view: &View) {
         let Some(told) = peer.testimony.as_ref().filter(|told| !told.is_excluded) else { return };
         match told.of_receiver {
             // An empty peer must not lift a fence: it may have lost its disk, too, and the two
@@ -147,15 +147,15 @@ impl Identity {
             // a crash.
             Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
                 if !self.is_foreign(peer, view) {
-                    self.take_admission((peer, told), holder, floor, view);
+                    self.handle_own_admission((peer, told), holder, floor, view);
                 }
             }
-            _ => self.weigh(peer, Call::Matching(contact), view),
+            _ => self.handle_witness(peer, Dial::Matching(contact), view),
         }
     }
 
     /// The table at the top of this file.
-    fn weigh(&mut self, peer: &Greeting, call: Call, view: &View) {
+    fn handle_witness(&mut self, peer: &Greeting, call: Dial, view: &View) {
         let is_witness = |told: &&Testimony| !told.is_excluded && told.history != History::Blank;
         let Some(told) = peer.testimony.as_ref().filter(is_witness) else { return };
         let (fence, is_later) = match told.of_receiver {
@@ -175,7 +175,7 @@ impl Identity {
         if self.is_of_same_cluster(peer) {
             self.fence(is_later.then_some(fence));
         } else if self.record.is_at_level_0() {
-            self.heed_legacy(Legacy::Witness(peer, told, call), view);
+            self.apply_legacy_rule(LegacyEvidence::Witness(peer, told, call), view);
         } else {
             LaterPoint::OtherClusterOnlyRefused.hit();
             self.pause_if_wiped((peer, told), call, view);
@@ -193,7 +193,7 @@ impl Identity {
     /// but a node of an earlier release refuses without a handshake message.
     pub fn heed_verdict(&mut self, peer: &Greeting, verdict: Result<(), Refusal>, view: &View) {
         if peer.testimony.is_none() {
-            return self.heed_legacy(Legacy::Verdict(peer.node, verdict), view);
+            return self.apply_legacy_rule(LegacyEvidence::Verdict(peer.node, verdict), view);
         }
         // In a copied cluster every node takes the originals for copies. So trust this verdict only
         // from a peer that this node would admit.

@@ -1,5 +1,5 @@
 //! The rules for clusters at feature level 0, and for peers of the first two releases. A new
-//! cluster needs none of them. [`Identity::heed_legacy`] is their only way to change a record.
+//! cluster needs none of them. [`Identity::apply_legacy_rule`] is their only way to change a record.
 //!
 //! At level 0 a cluster has no ID, so a node cannot tell its own cluster from another. A disk that
 //! bootstrapped implicitly is then fenced by a witness that has its address for an older disk. If
@@ -12,7 +12,7 @@
 //! have restarted since the loss, because a candidate may hold the lost disk's promise. The lost
 //! disk must never return.
 
-use super::fencing::Call;
+use super::fencing::Dial;
 use super::{
     Contact, Fence, Greeting, History, Holder, Identity, Known, Origin, Pin, Record, Refusal, StoreNumber, Testimony,
     View,
@@ -21,9 +21,9 @@ use crate::replica::ballot::Slot;
 use stateright::actor::Id;
 
 /// Evidence that only these rules use.
-pub(super) enum Legacy<'a> {
+pub(super) enum LegacyEvidence<'a> {
     /// A witness denies a disk at level 0 its number.
-    Witness(&'a Greeting, &'a Testimony, Call),
+    Witness(&'a Greeting, &'a Testimony, Dial),
     /// A node of an early release gives no evidence but its verdict.
     Verdict(Id, Result<(), Refusal>),
     /// A peer at level 0 may say that another node has admitted it in place of a lost disk.
@@ -40,17 +40,17 @@ impl Record {
 
 impl Pin {
     /// A node of an earlier release knows no floors, so its peers enforce the floor for it.
-    pub(super) fn holds_back_release(&self, peer: &Greeting, view: &View) -> bool {
+    pub(super) fn delays_legacy_peer(&self, peer: &Greeting, view: &View) -> bool {
         peer.testimony.is_none() && view.applied < self.floor
     }
 }
 
 impl Identity {
-    pub(super) fn heed_legacy(&mut self, evidence: Legacy<'_>, view: &View) {
+    pub(super) fn apply_legacy_rule(&mut self, evidence: LegacyEvidence<'_>, view: &View) {
         match evidence {
-            Legacy::Witness(peer, told, call) => self.heed_at_level_0((peer, told), call, view),
-            Legacy::Verdict(peer, verdict) => self.heed_release(peer, verdict, view),
-            Legacy::Successor(peer, told) => {
+            LegacyEvidence::Witness(peer, told, call) => self.handle_witness_at_level_0((peer, told), call, view),
+            LegacyEvidence::Verdict(peer, verdict) => self.handle_legacy_verdict(peer, verdict, view),
+            LegacyEvidence::Successor(peer, told) => {
                 let Some(pin) = self.record.pins.get_mut(&peer.node) else { return };
                 let is_new = pin.lost.and_then(Holder::store) != Some(peer.store);
                 if pin.holder == Holder::Expected && told.is_replacement && is_new && told.registered == 0 {
@@ -59,10 +59,10 @@ impl Identity {
                     *pin = Pin { holder, floor: told.floor, lost: pin.lost, runs, created: 0 };
                 }
             }
-            Legacy::Barrier(peer, store, barrier) => {
+            LegacyEvidence::Barrier(peer, store, barrier) => {
                 let Some(pin) = self.record.pins.get_mut(&peer) else { return };
                 if view.applied > barrier {
-                    pin.pass_to(Holder::Admitted(store), barrier);
+                    pin.replace_disk(Holder::Admitted(store), barrier);
                 }
             }
         }
@@ -88,16 +88,16 @@ impl Identity {
         2 * (0..nodes).map(Id::from).filter(is_known).count() >= nodes
     }
 
-    fn heed_at_level_0(&mut self, (peer, told): (&Greeting, &Testimony), call: Call, view: &View) {
+    fn handle_witness_at_level_0(&mut self, (peer, told): (&Greeting, &Testimony), call: Dial, view: &View) {
         // Addresses get reused, so only an older cluster can claim this one's.
         let was_first = told.created < self.record.created;
         let second = self.is_foreign(peer, view).then_some(Fence::SecondCluster { witness: peer.node });
         let fence = match (call, told.of_receiver) {
-            (Call::Stray { is_proven }, _) => second.filter(|_| is_proven && was_first),
-            (Call::Matching(contact), Known::Pinned { holder, .. }) => {
-                self.fence_by((peer, told), holder, contact, view)
+            (Dial::Misdirected { is_proven }, _) => second.filter(|_| is_proven && was_first),
+            (Dial::Matching(contact), Known::Pinned { holder, .. }) => {
+                self.fence_for_other_disk((peer, told), holder, contact, view)
             }
-            (Call::Matching(contact), _) => {
+            (Dial::Matching(contact), _) => {
                 // The witness may have forgotten the removed node's address. Then it is enough that
                 // this node has the witness's address.
                 let is_in_its_place = told.is_at_its_address || contact.is_at_its_address;
@@ -130,7 +130,7 @@ impl Identity {
 
     /// The fence, if any, that follows when a witness has pinned another disk for this node's
     /// number.
-    fn fence_by(
+    fn fence_for_other_disk(
         &self,
         (peer, told): (&Greeting, &Testimony),
         holder: Holder,
@@ -156,7 +156,7 @@ impl Identity {
             .then_some(other_store)
     }
 
-    fn heed_release(&mut self, witness: Id, verdict: Result<(), Refusal>, view: &View) {
+    fn handle_legacy_verdict(&mut self, witness: Id, verdict: Result<(), Refusal>, view: &View) {
         let of_release = Fence::OtherStore { witness, holder: None };
         match verdict {
             Err(Refusal::OtherStore | Refusal::NotAdmittedYet) if self.may_be_lost_disk(view) => {

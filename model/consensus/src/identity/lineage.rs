@@ -14,7 +14,7 @@ const RECOVERED_DIGITS: usize = 8;
 /// So much of the old name fits before them, in bytes.
 const KEPT_MAX: usize = CLUSTER_NAME_MAX - 1 - RECOVERED_DIGITS;
 
-fn cut(name: &str, bytes: usize) -> &str {
+fn truncate(name: &str, bytes: usize) -> &str {
     &name[..name.floor_char_boundary(bytes)]
 }
 
@@ -27,7 +27,7 @@ pub fn is_unambiguous(token: &str) -> bool {
 /// The name of the cluster that members with this `token` restore. `id` stands for the members
 /// and the snapshot.
 pub fn restored(token: &str, id: u64) -> String {
-    format!("{}{RESTORED}{id:016x}", cut(token, STEM_MAX))
+    format!("{}{RESTORED}{id:016x}", truncate(token, STEM_MAX))
 }
 
 /// The token and the ID in a name that has come from [`restored`]. A recovery may have cut the ID.
@@ -47,21 +47,21 @@ fn lineage(name: &str) -> impl Iterator<Item = &str> {
 }
 
 /// What a recovery keeps of the name `old`. A cut within an earlier suffix would end the lineage.
-fn kept(old: &str) -> &str {
-    lineage(old).find(|name| name.len() <= KEPT_MAX).unwrap_or_else(|| cut(old, KEPT_MAX))
+fn stem_for_recovery(old: &str) -> &str {
+    lineage(old).find(|name| name.len() <= KEPT_MAX).unwrap_or_else(|| truncate(old, KEPT_MAX))
 }
 
 /// A new name for a cluster that is recovered from `old`, with a `random` suffix.
 pub fn recovered(old: &str, random: u32) -> String {
-    format!("{}-{random:0RECOVERED_DIGITS$x}", kept(old))
+    format!("{}-{random:0RECOVERED_DIGITS$x}", stem_for_recovery(old))
 }
 
 /// Whether the cluster `name` came from one called `first`, by a restore or by recoveries.
 pub fn descends_from(name: &str, is_recovered: bool, first: &str) -> bool {
     if let Some((token, _)) = split_restored(name) {
-        return token == cut(first, STEM_MAX);
+        return token == truncate(first, STEM_MAX);
     }
-    is_recovered && lineage(name).skip(1).any(|earlier| earlier == kept(first))
+    is_recovered && lineage(name).skip(1).any(|earlier| earlier == stem_for_recovery(first))
 }
 
 /// Whether two clusters have come from one name.

@@ -55,7 +55,7 @@
 //! 2. In a handshake the dialer sends [`Identity::greet`]. The listener passes that to
 //!    [`Identity::meet`], and answers with the verdict and its own message. The dialer passes both
 //!    to [`Identity::answered`]. Messages flow only if neither side refuses. A call that the
-//!    listener cannot take as one for itself goes to [`Identity::heed_stray_call`].
+//!    listener cannot take as one for itself goes to [`Identity::handle_misdirected_dial`].
 //! 3. When the replica's [`View`] changes, it calls [`Identity::observe`]. After any change it asks
 //!    [`Identity::admit`] again for each open connection.
 //! 4. It hands the replica only the inputs that [`Identity::participation`] takes.
@@ -99,7 +99,7 @@ pub use dialing::{ABANDONED_MAX, Abandoned, Addresses, Calling};
 pub use fencing::Fence;
 pub use handshake::{Contact, Greeting, Known, Testimony};
 #[doc(hidden)]
-pub use joining::Vacancy;
+pub use joining::JoinAnswer;
 pub use opening::Opened;
 pub use participation::Participation;
 pub use replacement::{Step, is_pair};

@@ -10,7 +10,7 @@
 //! A restored disk also waits if another founder has restored the snapshot alone, as with a
 //! forgotten `--force-new-cluster`. That wait is saved, and outlasts silence: both may restart.
 
-use super::fencing::Call;
+use super::fencing::Dial;
 use super::{Fence, Greeting, Identity, Known, Origin, Testimony, View};
 use crate::coverage::LaterPoint;
 use crate::replica::configuration::Configuration;
@@ -32,7 +32,7 @@ impl Identity {
     /// has the digests of this node's list of founders and of the peer's; 0 for a node that joined.
     /// If a peer with this node's list `has_voted`, their cluster exists, and needs this node.
     #[doc(hidden)]
-    pub fn heed_founders(&mut self, (dialed, has_voted): (Id, bool), founders: [u64; 2], view: &View) {
+    pub fn compare_initial_members(&mut self, (dialed, has_voted): (Id, bool), founders: [u64; 2], view: &View) {
         let [own, other] = founders;
         if own == other {
             self.record.lone_founder.take_if(|founder| *founder == dialed || has_voted);
@@ -48,9 +48,9 @@ impl Identity {
         self.record.origin == Origin::Implicit && !view.is_restored && numbers == 1 && !self.record.is_at_level_0()
     }
 
-    pub(super) fn pause_if_wiped(&mut self, (peer, told): (&Greeting, &Testimony), call: Call, view: &View) {
+    pub(super) fn pause_if_wiped(&mut self, (peer, told): (&Greeting, &Testimony), call: Dial, view: &View) {
         LaterPoint::WitnessLacksQuorum.hit_if(peer.lacks_quorum && self.may_be_wiped_member(view));
-        let is_proven = !matches!(call, Call::Stray { is_proven: false });
+        let is_proven = !matches!(call, Dial::Misdirected { is_proven: false });
         let is_its_member = told.is_at_its_address && told.of_receiver != Known::Removed;
         if self.may_be_wiped_member(view) && is_proven && is_its_member && !peer.lacks_quorum {
             self.fence(Some(Fence::SecondCluster { witness: peer.node }));

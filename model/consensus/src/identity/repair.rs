@@ -101,7 +101,7 @@ impl Identity {
         };
         let record = Record::new(self.wanted_successor()?, Origin::Awaiting, false, now);
         let mut successor = Identity::start(self.node, record, None);
-        successor.heed(peer, Contact::default(), &View::default());
+        successor.handle_evidence(peer, Contact::default(), &View::default());
         (self.is_of_same_cluster(peer) && !successor.is_excluded()).then_some(successor.record)
     }
 
@@ -119,7 +119,7 @@ impl Identity {
             && registered != successor
             && pin.runs.latest().is_none()
             && !settings.latest().is_voter(peer.node);
-        let returning = returning(settings);
+        let pending_voters = pending_voters(settings);
         let agrees = (is_member || is_left_over)
             && self.is_of_same_cluster(peer)
             // The operator may have declared the disk lost.
@@ -129,7 +129,7 @@ impl Identity {
             // An old request must not replace the successor that a later process has created.
             && request.dialed_at == settings.since
             && allows_repair(settings)
-            && (returning.is_empty() || returning.contains(&peer.node));
+            && (pending_voters.is_empty() || pending_voters.contains(&peer.node));
         match replace_in_log(settings, peer.node, successor, view.is_complete()) {
             Step::Submit(act) if agrees => Some(act),
             _ => None,
@@ -143,7 +143,7 @@ fn successor_id(runs: &Runs, random: u64) -> StoreNumber {
 }
 
 /// The learners that have a disk, and wait to vote.
-fn returning(settings: &Settings) -> Vec<Id> {
+fn pending_voters(settings: &Settings) -> Vec<Id> {
     let waiting = settings.registered.iter().filter(|(node, known)| {
         let is_learner = settings.latest().members.get(node) == Some(&Role::Learner);
         is_learner && known.promotion != Promotion::Never && !known.store.is_empty()
@@ -154,5 +154,5 @@ fn returning(settings: &Settings) -> Vec<Id> {
 /// Whether a cluster with these settings repairs its nodes. One that is being repaired still
 /// counts.
 pub(super) fn allows_repair(settings: &Settings) -> bool {
-    settings.level >= REPAIR_LEVEL && settings.latest().voters().count() + returning(settings).len() >= VOTERS_MIN
+    settings.level >= REPAIR_LEVEL && settings.latest().voters().count() + pending_voters(settings).len() >= VOTERS_MIN
 }

@@ -13,7 +13,7 @@
 //!
 //! Level 0 has a third way: see `legacy.rs`.
 
-use super::legacy::Legacy;
+use super::legacy::LegacyEvidence;
 use super::{Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, StoreNumber, Testimony, View};
 use crate::machine::{StateMachine, Value};
 use crate::replica::ballot::Slot;
@@ -80,7 +80,7 @@ impl Record {
 }
 
 impl Pin {
-    pub(super) fn pass_to(&mut self, holder: Holder, floor: Slot) {
+    pub(super) fn replace_disk(&mut self, holder: Holder, floor: Slot) {
         // If the lost disk itself returns, keep its runs, so that its copies are still refused.
         if self.lost.and_then(Holder::store) != holder.store() {
             (self.runs, self.created) = Default::default();
@@ -91,7 +91,7 @@ impl Pin {
 
 impl Identity {
     /// Pins the disk of `peer` if it is known to succeed the pinned one.
-    pub(super) fn take_successor(&mut self, peer: &Greeting, view: &View) {
+    pub(super) fn accept_replacement_disk(&mut self, peer: &Greeting, view: &View) {
         let told = peer.testimony.as_ref();
         // The peer may have applied its registration before this node has. It enforces its floor
         // itself.
@@ -106,13 +106,13 @@ impl Identity {
             let holder = Holder::Forced(peer.store, runs.latest());
             *pin = Pin { holder, floor: view.stored, lost: pin.lost, runs, created: 0 };
         } else if let Some(told) = told.filter(|_| view.settings.is_none()) {
-            self.heed_legacy(Legacy::Successor(peer, told), view);
+            self.apply_legacy_rule(LegacyEvidence::Successor(peer, told), view);
         }
     }
 
     /// A witness has pinned this node's own disk as `holder`. Lifts the fence if that admits the
     /// disk as a replacement.
-    pub(super) fn take_admission(
+    pub(super) fn handle_own_admission(
         &mut self,
         (peer, told): (&Greeting, &Testimony),
         holder: Holder,
@@ -161,12 +161,12 @@ impl Identity {
             return Step::Done;
         };
         let Some(settings) = &view.settings else {
-            self.heed_legacy(Legacy::Barrier(peer, store, barrier), view);
+            self.apply_legacy_rule(LegacyEvidence::Barrier(peer, store, barrier), view);
             return if self.record.pins[&peer].holder == Holder::Expected { Step::Save } else { Step::Done };
         };
         if view.registered_store(peer) == Some(store) {
             // The operator was wrong about the loss, or another node has done the work.
-            pin.pass_to(Holder::Registered(store, settings.since), 0);
+            pin.replace_disk(Holder::Registered(store, settings.since), 0);
             pin.lost = None;
             return Step::Done;
         }

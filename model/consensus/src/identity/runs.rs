@@ -7,13 +7,13 @@
 use serde::{Deserialize, Serialize};
 
 /// How many runs a disk remembers.
-const KEPT: usize = 16;
+const RECENT_RUNS_MAX: usize = 16;
 
 /// The starts of a disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Runs {
     count: u64,
-    /// The numbers of the last [`KEPT`] runs, the latest last.
+    /// The numbers of the last [`RECENT_RUNS_MAX`] runs, the latest last.
     recent: Vec<u64>,
 }
 
@@ -21,7 +21,7 @@ impl Runs {
     pub(super) fn begin(&mut self, run: u64) {
         self.count = self.count.saturating_add(1);
         self.recent.push(run);
-        self.recent.drain(..self.recent.len().saturating_sub(KEPT));
+        self.recent.drain(..self.recent.len().saturating_sub(RECENT_RUNS_MAX));
     }
 
     /// The number of the latest run.
@@ -31,7 +31,7 @@ impl Runs {
 
     /// Whether these runs include the latest of `earlier`, or may have forgotten it.
     pub(super) fn continue_from(&self, earlier: &Runs) -> bool {
-        let is_forgotten = earlier.count.saturating_add(KEPT as u64) <= self.count;
+        let is_forgotten = earlier.count.saturating_add(RECENT_RUNS_MAX as u64) <= self.count;
         is_forgotten || earlier.latest().is_none_or(|run| self.recent.contains(&run))
     }
 }

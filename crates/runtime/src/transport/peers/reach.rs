@@ -204,7 +204,7 @@ async fn introduce(
     if let Some(peer) = peer.as_ref().filter(|peer| peer.hello.cluster == book.me.cluster && pins.is_restored) {
         let founders = [pins.roster.founders(), peer.founders];
         let has_voted = peer.addendum.as_ref().is_some_and(|it| it.testimony.history != History::Blank);
-        pins.apply(|identity, view| identity.heed_founders((id(node), has_voted), founders, view));
+        pins.apply(|identity, view| identity.compare_initial_members((id(node), has_voted), founders, view));
     }
     let is_of_other_cluster = matches!(verdict, Err(Rejection::Cluster(_)))
         || peer.as_ref().is_some_and(|peer| peer.hello.cluster != book.me.cluster);

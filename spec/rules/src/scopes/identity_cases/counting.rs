@@ -7,7 +7,7 @@ use crate::scopes::probe::{configuration, naming, started};
 use crate::scopes::sequences::lists;
 use Member::{Learner, Removed, Returning, Unmet, Unstarted, Voter};
 use paxos_model::identity::succession::{Predecessor, Predecessors};
-use paxos_model::identity::{Contact, Fence, Holder, Pin, Vacancy, is_pair, repair};
+use paxos_model::identity::{Contact, Fence, Holder, JoinAnswer, Pin, is_pair, repair};
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::registration::{Promotion, Registration};
 use paxos_model::replica::{Options, executor::Executor};
@@ -81,10 +81,10 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
         }
         let others = members.members.keys().copied().filter(|other| *other != id).collect();
         let vacancy = match all[peer] {
-            Voter | Learner | Returning => Vacancy::Taken(id),
-            Unmet => Vacancy::Unmet { place: (id, 7), witness: 0.into(), others },
-            Unstarted => Vacancy::Open(id, 7),
-            Removed => Vacancy::Unknown,
+            Voter | Learner | Returning => JoinAnswer::Taken(id),
+            Unmet => JoinAnswer::Unmet { place: (id, 7), witness: 0.into(), others },
+            Unstarted => JoinAnswer::Open(id, 7),
+            Removed => JoinAnswer::Unknown,
         };
         tables.expect(&at, "the answer to an empty disk", identity.vacancy(&peer.to_string(), Some(id), view), vacancy);
 
@@ -118,20 +118,20 @@ fn late_founder(tables: &Tables<'_>, peers: usize) {
         let answers = said.iter().enumerate().flat_map(|(peer, word)| {
             let others = (0..peers).chain((*word == "one more member").then_some(9)).map(Id::from).collect();
             let place = (founder, if *word == "another cluster" { 8 } else { 7 });
-            match (*word, Vacancy::Unmet { place, witness: peer.into(), others }) {
+            match (*word, JoinAnswer::Unmet { place, witness: peer.into(), others }) {
                 ("silent", _) => vec![],
-                ("unknown", _) => vec![Vacancy::Unknown],
-                ("taken", _) => vec![Vacancy::Taken(founder)],
+                ("unknown", _) => vec![JoinAnswer::Unknown],
+                ("taken", _) => vec![JoinAnswer::Taken(founder)],
                 ("unmet, twice", unmet) => vec![unmet; 2],
                 (_, unmet) => vec![unmet],
             }
         });
         let all_say = |(word, _): &(&str, u64)| peers > 0 && said.iter().all(|it| it.starts_with(word));
         let wanted = match [("unmet", 7), ("another cluster", 8)].into_iter().find(all_say) {
-            Some((_, cluster)) => Vacancy::Open(founder, cluster),
-            None if said.contains(&"taken") => Vacancy::Taken(founder),
-            None => Vacancy::Unknown,
+            Some((_, cluster)) => JoinAnswer::Open(founder, cluster),
+            None if said.contains(&"taken") => JoinAnswer::Taken(founder),
+            None => JoinAnswer::Unknown,
         };
-        tables.expect(&said, "what a late founder concludes", Vacancy::of_all(&Vec::from_iter(answers)), wanted);
+        tables.expect(&said, "what a late founder concludes", JoinAnswer::combine(&Vec::from_iter(answers)), wanted);
     }
 }

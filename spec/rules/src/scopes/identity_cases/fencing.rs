@@ -3,7 +3,7 @@
 use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, runs};
 use paxos_model::identity::Holder::{Expected, Met, Registered};
 use paxos_model::identity::Origin::{Awaiting, Existing, Explicit, Implicit};
-use paxos_model::identity::{Fence, History, Holder, Known, Refusal, Vacancy};
+use paxos_model::identity::{Fence, History, Holder, JoinAnswer, Known, Refusal};
 
 pub(super) fn cases(tables: &Tables<'_>) {
     other_stores(tables);
@@ -126,7 +126,7 @@ fn stray_calls(tables: &Tables<'_>) {
     let t = tables.ask("the fences after a stray call, if the caller is unproven and proven", |c| {
         [false, true].map(|is_proven| {
             let mut identity = c.identity();
-            identity.heed_stray_call(&c.greeting(), is_proven, &c.view);
+            identity.handle_misdirected_dial(&c.greeting(), is_proven, &c.view);
             identity.record().fence
         })
     });
@@ -188,11 +188,11 @@ fn pauses(tables: &Tables<'_>) {
 
 fn vacancies(tables: &Tables<'_>) {
     let t = tables.ask("the answer to a new node at a:1", |c| c.identity().vacancy("a:1", None, &c.view));
-    t.is("no member is there", Vacancy::Unknown);
-    t.case("the node has no settings", |c| _ = c.blank(), Vacancy::Unknown);
+    t.is("no member is there", JoinAnswer::Unknown);
+    t.case("the node has no settings", |c| _ = c.blank(), JoinAnswer::Unknown);
     let registered = t.given(|c| _ = c.registers(2, OTHER));
-    registered.is("the member has registered a store", Vacancy::Taken(2.into()));
-    let unmet = |witness: usize, cluster, others: &[usize]| Vacancy::Unmet {
+    registered.is("the member has registered a store", JoinAnswer::Taken(2.into()));
+    let unmet = |witness: usize, cluster, others: &[usize]| JoinAnswer::Unmet {
         place: (2.into(), cluster),
         witness: witness.into(),
         others: others.iter().map(|other| (*other).into()).collect(),
@@ -200,35 +200,35 @@ fn vacancies(tables: &Tables<'_>) {
     let moved = registered.given(|c| c.settings().registered[0].1.store = "".into());
     moved.is("a founder was given that address before it ran", unmet(0, 7, &[0, 1]));
     let added = moved.given(|c| _ = c.members(&[0, 1], &[2]));
-    added.is("the member was only added", Vacancy::Open(2.into(), 7));
+    added.is("the member was only added", JoinAnswer::Open(2.into(), 7));
     let replaces_node_1 = |c: &mut Case| {
         c.registers(1, PEER).settings().registered.sort_by_key(|(node, _)| *node);
     };
-    added.case("it replaces a member at the same address", replaces_node_1, Vacancy::Open(2.into(), 7));
-    added.case("it is elsewhere", |c| c.settings().registered[0].1.rpc = "a:2".into(), Vacancy::Unknown);
-    added.case("the node has met its store", |c| c.settings().registered[0].0 = 1.into(), Vacancy::Taken(1.into()));
-    moved.case("it was removed again", |c| _ = c.members(&[0, 1], &[]), Vacancy::Unknown);
-    added.case("the node is fenced", |c| c.record.fence = other_store(None), Vacancy::Unknown);
+    added.case("it replaces a member at the same address", replaces_node_1, JoinAnswer::Open(2.into(), 7));
+    added.case("it is elsewhere", |c| c.settings().registered[0].1.rpc = "a:2".into(), JoinAnswer::Unknown);
+    added.case("the node has met its store", |c| c.settings().registered[0].0 = 1.into(), JoinAnswer::Taken(1.into()));
+    moved.case("it was removed again", |c| _ = c.members(&[0, 1], &[]), JoinAnswer::Unknown);
+    added.case("the node is fenced", |c| c.record.fence = other_store(None), JoinAnswer::Unknown);
 
     let t = tables.ask("the answers to the founders 0, 1 and 2 at a:9", |c| {
         [0, 1, 2].map(|founder| c.identity().vacancy("a:9", Some(founder.into()), &c.view))
     });
-    let with = |last| [Vacancy::Taken(0.into()), Vacancy::Taken(1.into()), last];
+    let with = |last| [JoinAnswer::Taken(0.into()), JoinAnswer::Taken(1.into()), last];
     t.is("node 0 has met only node 1", with(unmet(0, 7, &[0, 1])));
-    t.case("node 2 has registered elsewhere", |c| _ = c.registers(2, OTHER), with(Vacancy::Unknown));
-    t.case("node 2 was removed", |c| _ = c.members(&[0, 1], &[]), with(Vacancy::Unknown));
-    t.case("node 0 is fenced", |c| c.record.fence = other_store(None), [const { Vacancy::Unknown }; 3]);
+    t.case("node 2 has registered elsewhere", |c| _ = c.registers(2, OTHER), with(JoinAnswer::Unknown));
+    t.case("node 2 was removed", |c| _ = c.members(&[0, 1], &[]), with(JoinAnswer::Unknown));
+    t.case("node 0 is fenced", |c| c.record.fence = other_store(None), [const { JoinAnswer::Unknown }; 3]);
 
-    let open = |node: usize| Vacancy::Open(node.into(), 7);
-    let taken = |node: usize| Vacancy::Taken(node.into());
+    let open = |node: usize| JoinAnswer::Open(node.into(), 7);
+    let taken = |node: usize| JoinAnswer::Taken(node.into());
     let first = || unmet(0, 7, &[0, 1]);
-    let t = tables.ask("what a new node makes of all answers", |c| Vacancy::of_all(&c.vacancies));
+    let t = tables.ask("what a new node makes of all answers", |c| JoinAnswer::combine(&c.vacancies));
     for (name, answers, result) in [
-        ("no member knows it", vec![Vacancy::Unknown], Vacancy::Unknown),
-        ("one member knows that it was added", vec![Vacancy::Unknown, open(3)], open(3)),
+        ("no member knows it", vec![JoinAnswer::Unknown], JoinAnswer::Unknown),
+        ("one member knows that it was added", vec![JoinAnswer::Unknown, open(3)], open(3)),
         ("another has met its disk", vec![open(3), taken(3)], taken(3)),
         ("another knows only its old number", vec![open(3), taken(2)], open(3)),
-        ("a stranger answers, too", vec![first(), unmet(1, 7, &[0, 1]), Vacancy::Unknown], open(2)),
+        ("a stranger answers, too", vec![first(), unmet(1, 7, &[0, 1]), JoinAnswer::Unknown], open(2)),
     ] {
         t.case(name, |c| c.vacancies = answers, result);
     }

@@ -20,8 +20,8 @@ use super::identity::restart::lost_in_restart;
 use super::probe::{Broken, Tally, applied, configuration, naming};
 use super::standalone::Alone;
 use paxos_model::identity::{
-    Contact, Greeting, History, Holder, Identity, Known, Origin, Pin, Record, Refusal, Runs, StoreNumber, Testimony,
-    Vacancy, View,
+    Contact, Greeting, History, Holder, Identity, JoinAnswer, Known, Origin, Pin, Record, Refusal, Runs, StoreNumber,
+    Testimony, View,
 };
 use paxos_model::replica::Options;
 use paxos_model::replica::registration::Registration;
@@ -64,7 +64,7 @@ struct Case {
     /// The addresses with which node 0 has started.
     files: &'static [&'static str],
     /// What members have answered, if node 0 has asked for its number.
-    vacancies: Vec<Vacancy>,
+    vacancies: Vec<JoinAnswer>,
 }
 
 impl Case {

@@ -105,7 +105,7 @@ fn peers(tables: &Tables<'_>) {
 
     let t = tables.ask("under etcd's flags: whether time ends the wait, it lasts, a call ends it, it lasts", |c| {
         let mut calling = started(c, c.files).0;
-        calling.leave_moves_to_operator(0.into(), c.clone().settings());
+        calling.require_dial_after_move(0.into(), c.clone().settings());
         [calling.listened(), calling.awaits_call(), calling.was_called(), calling.awaits_call()]
     });
     let t = t.given(|c| c.files = &["a", "x"]);
@@ -123,7 +123,7 @@ fn peers(tables: &Tables<'_>) {
     let t = tables.ask("under etcd's flags: whether time ends the wait at node 0, 1 and 2", |c| {
         [0, 1, 2].map(|own: usize| {
             let mut calling = started(c, &["a", "x"]).0;
-            calling.leave_moves_to_operator(own.into(), c.clone().settings());
+            calling.require_dial_after_move(own.into(), c.clone().settings());
             calling.listened()
         })
     });

@@ -81,7 +81,7 @@ fn lone_founders(tables: &Tables<'_>) {
     let t = tables.ask("whether a founder waits after each answer", |c| {
         let mut identity = c.identity();
         [(1, 3), (1, 0), (1, 1), (2, 3), (1, 3), (1, 1), (3, 0), (3, 3)].map(|(node, founders): (usize, u64)| {
-            identity.heed_founders((node.into(), node == 3), [3, founders], &c.view);
+            identity.compare_initial_members((node.into(), node == 3), [3, founders], &c.view);
             identity.is_excluded() && identity.record().lone_founder == Some(1.into())
         })
     });

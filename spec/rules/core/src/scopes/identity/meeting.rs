@@ -160,7 +160,7 @@ impl<'a> Meeting<'a> {
         self.note_claim(caller, callee, meant);
         self.world.note_stray_call(caller, callee, meant);
         let view = self.world.view(callee);
-        self.world.hosts[callee].process_mut().identity.heed_stray_call(&greeting, true, &view);
+        self.world.hosts[callee].process_mut().identity.handle_misdirected_dial(&greeting, true, &view);
     }
 
     fn lacks_quorum(&self, caller: usize, meant: usize) -> bool {

@@ -326,9 +326,9 @@ fn late_founder_waits() -> bool {
     let mut identity = Identity::start(1.into(), Record::new(1, Origin::Implicit, true, 1), None);
     let mut view = View::default();
     (view.file, view.is_restored) = (3, true);
-    identity.heed_founders((0.into(), true), [3, 1], &view);
+    identity.compare_initial_members((0.into(), true), [3, 1], &view);
     let mut identity = Identity::start(1.into(), identity.record().clone(), None);
-    identity.heed_founders((2.into(), false), [3, 3], &view);
+    identity.compare_initial_members((2.into(), false), [3, 3], &view);
     identity.listened();
     (0..2).for_each(|_| identity.end_listening_period(&view));
     identity.participation(&view) == Participation::Excluded
