@@ -122,7 +122,7 @@ fn print(
     // A young store has all its keys in the log, so its snapshot does not tell it from an empty
     // one.
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
-    let state = replica.with_votes((identity.node as usize).into(), durable.clone());
+    let state = replica.state_after_votes((identity.node as usize).into(), durable.clone());
     let cluster = state.settings.as_ref().map_or("none".into(), |settings| format!("{:x}", settings.cluster_id));
     writeln!(out, "# with all entries: {}; cluster ID {cluster}", summary(&state))?;
     for (slot, entry) in &durable.log {

@@ -38,7 +38,7 @@ macro_rules! coverage_points {
             /// Records that this point was reached.
             #[inline]
             pub fn hit(self) {
-                if !self.reached() && $crate::coverage::is_seen() {
+                if !self.reached() && $crate::coverage::is_recording() {
                     REACHED[self as usize].store(true, std::sync::atomic::Ordering::Relaxed);
                 }
             }
@@ -342,20 +342,20 @@ coverage_points! {
 }
 
 thread_local! {
-    static UNSEEN: Cell<bool> = const { Cell::new(false) };
+    static IS_SUPPRESSED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Calls `run` without recording the coverage points that it hits. The checker uses this while it
 /// tests for progress (liveness). It does not check the other properties on the steps that it takes
 /// there, so those steps must not count as tested.
 pub fn unseen<T>(run: impl FnOnce() -> T) -> T {
-    let before = UNSEEN.replace(true);
+    let before = IS_SUPPRESSED.replace(true);
     let done = run();
-    UNSEEN.set(before);
+    IS_SUPPRESSED.set(before);
     done
 }
 
 #[doc(hidden)]
-pub fn is_seen() -> bool {
-    !UNSEEN.get()
+pub fn is_recording() -> bool {
+    !IS_SUPPRESSED.get()
 }

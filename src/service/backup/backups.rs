@@ -216,7 +216,7 @@ pub fn of_directory(data: &Path) -> Result<(Parts, usize), String> {
     let stored = stored.ok_or_else(|| format!("{} has no data", data.display()))?;
     let votes = stored.accepted.len();
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
-    let state = replica.with_votes((identity.node as usize).into(), stored);
+    let state = replica.state_after_votes((identity.node as usize).into(), stored);
     state.machine.check_restored().map_err(|error| error.to_string())?;
     let format = if fits_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Whole };
     Ok((parts(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?, votes))

@@ -56,7 +56,7 @@ impl<M: Hosted> OldStore<M> {
         let stored = stored.unwrap_or_default();
         let replica = Replica::<M>::new(Configuration::of_voters(founders), config.of_replica());
         let decided = replica.on_start(id, &Some(stored.clone()), &mut Out::new());
-        let voted = replica.with_votes(id, stored.clone());
+        let voted = replica.state_after_votes(id, stored.clone());
         let facts = Survivor {
             source: Source::of(identity.store.0, &stored, retired_for(data)),
             ancestors: PredecessorFile::open(data).get().disks(),

@@ -1,8 +1,8 @@
-//! Applies [`read_back`] with the limits and the disk format of a machine.
+//! Applies [`check_round_trip`] with the limits and the disk format of a machine.
 
 use super::mvcc::COMMAND_BYTES_MAX;
 use super::{COMMAND_MAX, Hosted, ITEM_MAX};
-use paxos_model::encoding::{encoded_bytes, read_back};
+use paxos_model::encoding::{check_round_trip, encoded_bytes};
 use std::fmt::Debug;
 
 /// LMDB takes no longer keys.
@@ -14,20 +14,20 @@ pub fn check_command<M: Hosted>(command: &M::Command) -> Result<(), String> {
         return Err(format!("the command is larger than {COMMAND_MAX} bytes, or not allowed"));
     }
     // A machine may allow larger commands, as far as a promise carries them.
-    let read = if M::IS_BUILT_IN { Ok(()) } else { read_back(command, COMMAND_BYTES_MAX, M::NESTING_MAX) };
+    let read = if M::IS_BUILT_IN { Ok(()) } else { check_round_trip(command, COMMAND_BYTES_MAX, M::NESTING_MAX) };
     read.map_err(|why| format!("the command {why}"))
 }
 
 /// The same for a reply that a session keeps.
 pub fn check_reply<M: Hosted>(reply: &M::Reply) -> Result<(), String> {
-    read_back(reply, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the reply {} {why}", beginning(reply)))
+    check_round_trip(reply, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the reply {} {why}", beginning(reply)))
 }
 
 /// The same for an item, both in a message and on disk.
 pub fn check_item<M: Hosted>(place: &M::Place, item: &M::Item) -> Result<(), String> {
-    read_back(place, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the key {} {why}", beginning(place)))?;
+    check_round_trip(place, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the key {} {why}", beginning(place)))?;
     let fault = |why: &str| format!("the item at {} {why}", beginning(place));
-    read_back(item, ITEM_MAX - encoded_bytes(place), M::NESTING_MAX).map_err(|why| fault(&why))?;
+    check_round_trip(item, ITEM_MAX - encoded_bytes(place), M::NESTING_MAX).map_err(|why| fault(&why))?;
     if !M::is_allowed_at(place, None) || !M::is_allowed_at(place, Some(item)) {
         return Err(fault(&format!("is larger than {ITEM_MAX} bytes, or not allowed")));
     }

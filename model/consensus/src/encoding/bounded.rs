@@ -71,7 +71,7 @@ impl<'a, T> Counted<'a, T> {
 }
 
 /// Methods that pass a call on to the inner deserializer, with the visitor wrapped.
-macro_rules! handed_on {
+macro_rules! forward_deserialize {
     ($($name:ident($($argument:ident: $type:ty),*);)*) => {$(
         fn $name<V: Visitor<'de>>(self, $($argument: $type,)* visitor: V) -> Result<V::Value, Self::Error> {
             let visitor = self.with(visitor);
@@ -83,7 +83,7 @@ macro_rules! handed_on {
 impl<'de, D: Deserializer<'de>> Deserializer<'de> for Counted<'_, D> {
     type Error = D::Error;
 
-    handed_on! {
+    forward_deserialize! {
         deserialize_any();
         deserialize_bool();
         deserialize_i8();
@@ -127,7 +127,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Counted<'_, D> {
 }
 
 /// Methods that pass a decoded value on to the inner visitor.
-macro_rules! found {
+macro_rules! forward_visit {
     ($($name:ident($type:ty);)*) => {$(
         fn $name<E: Error>(self, value: $type) -> Result<Self::Value, E> {
             self.inner.$name(value)
@@ -142,7 +142,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Counted<'_, V> {
         self.inner.expecting(f)
     }
 
-    found! {
+    forward_visit! {
         visit_bool(bool);
         visit_i8(i8);
         visit_i16(i16);

@@ -1,7 +1,7 @@
 //! Which values of a user's machine nodes can store, send and compare.
 //!
 //! Values are encoded by `postcard`, which writes no names and no types. Some of serde's attributes
-//! need those, and produce bytes that nobody can read. Nodes and the check both call [`read_back`]
+//! need those, and produce bytes that nobody can read. Nodes and the check both call [`check_round_trip`]
 //! to find such a value before anything depends on it.
 
 mod bounded;
@@ -59,12 +59,12 @@ pub fn encoded_bytes(value: &impl Serialize) -> usize {
 
 /// Fails unless a peer decodes `value` as equal, with no bytes left. The error completes a sentence
 /// about the value, and has the remedy.
-pub fn read_back<T: Serialize + DeserializeOwned + Eq>(
+pub fn check_round_trip<T: Serialize + DeserializeOwned + Eq>(
     value: &T,
     bytes_max: usize,
     nesting_max: usize,
 ) -> Result<(), String> {
-    let bytes = postcard::to_stdvec(value).map_err(|_| needs_names("cannot be encoded"))?;
+    let bytes = postcard::to_stdvec(value).map_err(|_| encoding_error("cannot be encoded"))?;
     if bytes.len() > bytes_max {
         return Err(format!("has {} bytes, and the limit is {bytes_max}: split it", bytes.len()));
     }
@@ -78,11 +78,11 @@ pub fn read_back<T: Serialize + DeserializeOwned + Eq>(
             Err("is read back as another value: encode every field that `==` compares, without `serde(skip)`".into())
         }
         None if left.get().nesting == 0 => Err("is nested more deeply than `Hosted::NESTING_MAX` allows".into()),
-        None => Err(needs_names("cannot be read as it is written")),
+        None => Err(encoding_error("cannot be read as it is written")),
     }
 }
 
-fn needs_names(fault: &str) -> String {
+fn encoding_error(fault: &str) -> String {
     format!(
         "{fault}. The encoding has no names or types, which serde's `tag`, `untagged`, `flatten` and \
          `skip_serializing_if` need, and takes no long list of empty values. Remove these, or wrap the type in \

@@ -141,7 +141,7 @@ impl<S: StateMachine> Replica<S> {
         if state.differs.is_some() {
             return;
         }
-        let mut handler = Handler { replica: self, id, state, out, save: false, is_all_handed_on: false };
+        let mut handler = Handler { replica: self, id, state, out, save: false, is_all_forwarded: false };
         run(&mut handler);
         if handler.save {
             out.save(state.durable.clone());
@@ -283,8 +283,8 @@ pub(crate) struct Handler<'a, 's, S: StateMachine> {
     save: bool,
     /// Set once this step has found that no request waits to be handed on. An entry ends hundreds
     /// of writes, and each would search all others again. It is never reset: a step that adds a
-    /// request schedules its own flush, in `take_request`.
-    is_all_handed_on: bool,
+    /// request schedules its own flush, in `register_request`.
+    is_all_forwarded: bool,
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {
@@ -343,8 +343,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             }
             Role::Leading(_) => self.resend_leader(),
         }
-        self.ask_successor();
-        self.ask_voters();
+        self.hand_over_if_due();
+        self.fetch_from_voters();
         self.compare_states();
         self.resend_requests();
         self.take_early_snapshot();
@@ -363,7 +363,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// `Request`, `HandOver` and `Forward` are accepted from any sender. The operations in a
     /// `Forward` come from clients anyway, and each is validated when it is applied. Keeping out
     /// nodes that do not belong to the cluster is left to the transport.
-    fn is_credible(&self, src: Id, message: &MessageOf<S>) -> bool {
+    fn is_acceptable(&self, src: Id, message: &MessageOf<S>) -> bool {
         if self.is_of_unknown_level(message) {
             CoveragePoint::LevelUnknown.hit();
             return false;
@@ -376,7 +376,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             Message::Part { slot, .. } if *slot >= NUMBER_MAX => false,
             _ if !self.may_be_member(src) => {
                 CoveragePoint::NotAMember.hit();
-                joining::leads_to_settings::<S>(message)
+                joining::may_bring_settings::<S>(message)
             }
             Message::PreVote { ballot: b, promised } => self.may_be_voter(src) && own(b) && ballot(promised),
             Message::Prepare { ballot: b } => self.may_be_voter(src) && own(b),
@@ -397,8 +397,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     fn on_message(&mut self, src: Id, message: MessageOf<S>) {
-        if !self.is_credible(src, &message) {
-            self.ask_unlisted_voter(src, &message);
+        if !self.is_acceptable(src, &message) {
+            self.fetch_from_unlisted_voter(src, &message);
             return;
         }
         match message {

@@ -3,7 +3,7 @@
 use crate::coverage::{CoveragePoint, LaterPoint};
 use crate::machine::StateMachine;
 use crate::replica::inputs::Flow;
-use crate::replica::operation::{Entry, Operation, fitting, operation_bytes};
+use crate::replica::operation::{Entry, Operation, count_fitting, operation_bytes};
 use crate::replica::{Handler, Role, Timer};
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let most = self.replica.options.batch_max;
             let gathered = waiting.min(most);
             let sizes = leader.queue.iter().take(gathered).map(operation_bytes::<S>);
-            let count = fitting(sizes, self.batch_bytes());
+            let count = count_fitting(sizes, self.batch_bytes());
             let is_full = count == most || count < waiting;
             let is_large = |least| leader.queue.iter().map(operation_bytes::<S>).sum::<usize>() >= least;
             let is_full = is_full || self.flow().and_then(|flow| flow.batch_bytes).is_some_and(is_large);
@@ -98,6 +98,6 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if let Some(wait) = batch_waits.into_iter().chain(self.begin_round(next_round)).min() {
             self.out.set_timer(Timer::Flush, wait..wait);
         }
-        self.fill_up();
+        self.pad_membership_change();
     }
 }

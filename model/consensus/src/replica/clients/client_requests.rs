@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A store counts fewer incarnations than this.
-const LIVES_MAX: u64 = 1 << 32;
+const INCARNATIONS_MAX: u64 = 1 << 32;
 
 /// The session of this node, in which it performs the acts of clients that have no session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -167,12 +167,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 CoveragePoint::LocalRead.hit();
                 self.answer(client, &query);
             }
-            Request::Read(query) => self.take_read(client, timeout, query),
+            Request::Read(query) => self.add_read(client, timeout, query),
             Request::LocalRead(query) => {
                 CoveragePoint::LocalReadConfirmed.hit();
-                self.take_read(client, timeout, query);
+                self.add_read(client, timeout, query);
             }
-            Request::Write { session, act } => self.take_write(client, timeout, session, act),
+            Request::Write { session, act } => self.add_write(client, timeout, session, act),
         }
     }
 
@@ -182,7 +182,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// session still has the operation's result, the client gets that result at once. If an earlier
     /// request with the same id is pending here, this one replaces it, and the earlier one is
     /// answered with an unknown outcome.
-    fn take_write(
+    fn add_write(
         &mut self,
         client: Client,
         timeout: Duration,
@@ -206,7 +206,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if self.refuse_if_busy(client) {
             return;
         }
-        let number = self.take_request(timeout);
+        let number = self.register_request(timeout);
         let gateway = &mut self.state.to_mut().gateway;
         let by_node = session.is_none();
         if let Some((id, _)) = session {
@@ -226,11 +226,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         busy
     }
 
-    fn take_read(&mut self, client: Client, timeout: Duration, query: S::Query) {
+    fn add_read(&mut self, client: Client, timeout: Duration, query: S::Query) {
         if self.refuse_if_busy(client) {
             return;
         }
-        let number = self.take_request(timeout);
+        let number = self.register_request(timeout);
         let read = PendingRead { client, query, stage: ReadStage::Waiting };
         self.state.to_mut().gateway.reads.insert(number, read);
     }
@@ -239,7 +239,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// never reused, neither after a restart nor for another session.
     pub(crate) fn claim_incarnation(&mut self) {
         if self.state.gateway.incarnation.is_none() {
-            let counted = self.counted_further().map_or(0, |life| life.saturating_add(LIVES_MAX));
+            let counted = self.incarnation_to_exceed().map_or(0, |life| life.saturating_add(INCARNATIONS_MAX));
             let durable = self.durable_mut();
             durable.incarnation = durable.incarnation.max(counted) + 1;
             self.save();
@@ -253,14 +253,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// The applied state records which incarnation opened the node's session, and a lower
     /// incarnation cannot replace that session. The node's number can be the lower one after its
     /// store was replaced, because a new store starts counting at an arbitrary number.
-    pub(crate) fn counted_further(&self) -> Option<u64> {
+    pub(crate) fn incarnation_to_exceed(&self) -> Option<u64> {
         let (_, life) = self.state.executor.session_of(self.id)?;
         (life > self.state.durable.incarnation).then_some(life)
     }
 
     /// Assigns a local request number, starts the request's deadline timer, and returns the number.
     /// Also schedules a flush, so that requests which arrive together go to the leader together.
-    fn take_request(&mut self, timeout: Duration) -> u64 {
+    fn register_request(&mut self, timeout: Duration) -> u64 {
         self.claim_incarnation();
         let gateway = &mut self.state.to_mut().gateway;
         gateway.requests += 1;
@@ -271,8 +271,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     pub(crate) fn arm_flush_if_waiting(&mut self) {
-        self.is_all_handed_on = self.is_all_handed_on || !self.state.gateway.waiting();
-        if !self.is_all_handed_on || self.awaits_members() {
+        self.is_all_forwarded = self.is_all_forwarded || !self.state.gateway.waiting();
+        if !self.is_all_forwarded || self.awaits_members() {
             self.out.set_timer(Timer::Flush, crate::replica::IMMEDIATELY);
         }
     }

@@ -8,7 +8,7 @@ use crate::coverage::{CoveragePoint, LaterPoint};
 use crate::machine::StateMachine;
 use crate::replica::inputs::Flow;
 use crate::replica::message::{Message, ReadId};
-use crate::replica::operation::{Act, Operation, OperationId, fitting, operation_bytes};
+use crate::replica::operation::{Act, Operation, OperationId, count_fitting, operation_bytes};
 use crate::replica::{Handler, Role};
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -95,7 +95,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Sends operations and rounds of reads to `peer`, in as many messages as they need.
     fn forward_to(&mut self, peer: Id, mut operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
         while !operations.is_empty() {
-            let count = fitting(operations.iter().map(operation_bytes::<S>), self.batch_bytes());
+            let count = count_fitting(operations.iter().map(operation_bytes::<S>), self.batch_bytes());
             let rest = operations.split_off(count);
             if !rest.is_empty() {
                 CoveragePoint::ForwardFullOfBytes.hit();
@@ -127,7 +127,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// that session. It is left out until it has an id. If the session is not open yet, the list
     /// begins with the operation that opens it.
     fn operations(&mut self, again: bool, bytes_max: usize) -> Vec<Operation<S::Command>> {
-        self.number_acts();
+        self.assign_operation_ids();
         let mut operations = Vec::new();
         let gateway = &self.state.gateway;
         if let Some(incarnation) = gateway.incarnation
@@ -148,7 +148,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 operations.push((Some(*number), Operation::InSession { id, by_node, acknowledged_below, act }));
             }
         }
-        let count = fitting(operations.iter().map(|(_, operation)| operation_bytes::<S>(operation)), bytes_max);
+        let count = count_fitting(operations.iter().map(|(_, operation)| operation_bytes::<S>(operation)), bytes_max);
         if count < operations.len() {
             CoveragePoint::ForwardAgainFullOfBytes.hit();
         }
@@ -165,7 +165,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// when `replies_max` sequence numbers are unacknowledged, because the session keeps no more
     /// results than that. If the session is not open, assigns no ids and only marks the session as
     /// opening; the caller then sends the operation that opens it.
-    fn number_acts(&mut self) {
+    fn assign_operation_ids(&mut self) {
         let gateway = &self.state.gateway;
         let unnamed: Vec<u64> =
             gateway.writes.iter().filter(|(_, write)| write.id.is_none()).map(|(n, _)| *n).collect();
@@ -178,7 +178,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 self.state.to_mut().gateway.session = NodeSession::Opening;
             }
             NodeSession::Opening => {
-                if self.counted_further().is_some() {
+                if self.incarnation_to_exceed().is_some() {
                     CoveragePoint::StoreReplaced.hit();
                     self.state.to_mut().gateway.incarnation = None;
                     self.claim_incarnation();

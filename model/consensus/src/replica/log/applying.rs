@@ -21,7 +21,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.state.to_mut().source = None;
         }
         self.count_lag(slot, &entry);
-        let (ruling, _) = self.all_configurations().latest();
+        let (effective_from, _) = self.all_configurations().latest();
         let saves_permissions = self.replica.mode.saves_permissions && !self.replica.measured.is_full;
         let permissions = saves_permissions.then(|| self.permissions_version());
         let verdicts = self.state.to_mut().executor.apply(slot, &entry, self.replica.configurations.at(slot));
@@ -35,7 +35,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.complete(key, verdict);
         }
         self.serve_reads();
-        self.lead_new_members(ruling);
+        self.lead_new_members(effective_from);
     }
 
     fn permissions_version(&self) -> u64 {

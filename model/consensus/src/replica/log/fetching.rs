@@ -1,6 +1,6 @@
 //! Sends decided entries to a member that lacks them, and takes those that another one sends.
 
-use super::operation::{Entry, entry_bytes, fitting};
+use super::operation::{Entry, count_fitting, entry_bytes};
 use crate::coverage::{CoveragePoint, LaterPoint};
 use crate::machine::StateMachine;
 use crate::replica::ballot::Slot;
@@ -22,7 +22,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         LaterPoint::EntriesUnderWay.hit_if(window.next > from);
         let durable = &self.state.durable;
         let mut from = from.max(window.next);
-        if from < self.first_for(dst) {
+        if from < self.first_sendable_slot(dst) {
             self.send_snapshot_chunk(dst, arriving);
             return;
         }
@@ -32,7 +32,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 break;
             }
             let sizes = (from..end).map(|slot| entry_bytes::<S>(&durable.log[&slot]));
-            let count = fitting(sizes, window.chunk_bytes);
+            let count = count_fitting(sizes, window.chunk_bytes);
             if (count as u64) < end - from {
                 CoveragePoint::DecidedFullOfBytes.hit();
             }

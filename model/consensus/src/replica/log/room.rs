@@ -185,7 +185,7 @@ impl Reports {
             spent.map_or(0, |spent| bytes.saturating_sub(spent + undecided))
         };
         let voters = state.executor.configurations(&replica.configurations).at(leader.next);
-        Some(of_quorum(voters, |node| Some(left(latest.get(&node)?.credit))).unwrap_or(0))
+        Some(quorum_amount(voters, |node| Some(left(latest.get(&node)?.credit))).unwrap_or(0))
     }
 
     /// The largest value that a quorum has space for, as far as this node knows. The node refuses
@@ -194,7 +194,7 @@ impl Reports {
         let known = match (&state.role, state.following) {
             (Role::Leading(leader), _) => {
                 let voters = state.executor.configurations(&replica.configurations).at(leader.next);
-                of_quorum(voters, |node| Some(self.latest.get(&node)?.free))
+                quorum_amount(voters, |node| Some(self.latest.get(&node)?.free))
             }
             (_, leader) => leader.and_then(|leader| Some(self.latest.get(&leader.node)?.free_at_quorum)),
         };
@@ -203,7 +203,7 @@ impl Reports {
 }
 
 /// The most that each voter of some quorum has. `None` if too few have an `amount`.
-fn of_quorum(voters: &Configuration, mut amount: impl FnMut(Id) -> Option<u64>) -> Option<u64> {
+fn quorum_amount(voters: &Configuration, mut amount: impl FnMut(Id) -> Option<u64>) -> Option<u64> {
     let mut amounts: Vec<(u64, Id)> = voters.voters().filter_map(|node| Some((amount(node)?, node))).collect();
     amounts.sort_unstable();
     let mut richest = BTreeSet::new();

@@ -122,7 +122,7 @@ fn chunks_of<S: StateMachine>(
 }
 
 /// The pause before a chunk is sent again doubles up to this many resend ticks.
-const AGAIN_MAX: u32 = 16;
+const RESEND_PAUSE_MAX: u32 = 16;
 
 impl<S: StateMachine> OutgoingTransfer<S> {
     /// The first slot whose entry the member will need.
@@ -191,10 +191,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// [`Options::kept_bytes`] plus the bytes of the snapshot that they have received.
     fn end_transfers_far_behind(&mut self) {
         let kept = self.replica.options.kept_bytes;
-        let is_left = |served: &OutgoingTransfer<S>| served.behind > kept.saturating_add(served.given);
-        if self.state.serving.values().any(is_left) {
+        let is_too_far_behind = |transfer: &OutgoingTransfer<S>| transfer.behind > kept.saturating_add(transfer.given);
+        if self.state.serving.values().any(is_too_far_behind) {
             CoveragePoint::ServedTooFarBehind.hit();
-            self.state.to_mut().serving.retain(|_, served| !is_left(served));
+            self.state.to_mut().serving.retain(|_, transfer| !is_too_far_behind(transfer));
         }
     }
 
@@ -203,8 +203,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(crate) fn count_lag(&mut self, slot: Slot, entry: &Entry<S::Command>) {
         if !self.state.serving.is_empty() {
             let bytes = entry_bytes::<S>(entry);
-            for served in self.state.to_mut().serving.values_mut().filter(|served| served.needs() <= slot) {
-                served.behind = served.behind.saturating_add(bytes);
+            for transfer in self.state.to_mut().serving.values_mut().filter(|transfer| transfer.needs() <= slot) {
+                transfer.behind = transfer.behind.saturating_add(bytes);
             }
         }
     }
@@ -297,9 +297,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if !self.state.serving.is_empty() {
             let serving = &mut self.state.to_mut().serving;
             let before = serving.len();
-            serving.retain(|_, served| {
-                served.silent += 1;
-                served.silent <= patience
+            serving.retain(|_, transfer| {
+                transfer.silent += 1;
+                transfer.silent <= patience
             });
             if serving.len() < before {
                 CoveragePoint::ServedNoMore.hit();
@@ -311,30 +311,30 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// chunk if they are truncated. If a transfer to the member is under way, first records the
     /// member's progress, and ends the transfer if the member has caught up.
     pub(crate) fn on_fetch(&mut self, src: Id, from: Slot, arriving: Option<Arrived<S::Place>>) {
-        if let Some(served) = self.state.serving.get(&src) {
+        if let Some(transfer) = self.state.serving.get(&src) {
             let durable = &self.state.durable;
             // The member now needs the log from slot `from` on, so `behind`, the size of the log
             // that is kept for it, must be adjusted. `from` may be above or below the slot that it
             // needed before.
             if from >= durable.decided {
                 self.state.to_mut().serving.remove(&src);
-            } else if from >= self.first_for(src) {
+            } else if from >= self.first_sendable_slot(src) {
                 let sent = Sent::Entries(from);
-                let needed = served.needs();
+                let needed = transfer.needs();
                 let passed = self.log_bytes(needed..from.max(needed));
-                let behind = (served.behind + self.log_bytes(from..needed.max(from))).saturating_sub(passed);
-                let served = match served.sent {
+                let behind = (transfer.behind + self.log_bytes(from..needed.max(from))).saturating_sub(passed);
+                let transfer = match transfer.sent {
                     // The member has made no progress, so `silent` is not reset. `from` can even
                     // decrease: a member that restarts may have saved fewer entries than it had
                     // learned, and then needs some of them a second time.
-                    Sent::Entries(before) if from <= before => OutgoingTransfer { sent, behind, ..served.clone() },
-                    Sent::Entries(_) => OutgoingTransfer { sent, silent: 0, again: 1, behind, ..*served },
+                    Sent::Entries(before) if from <= before => OutgoingTransfer { sent, behind, ..transfer.clone() },
+                    Sent::Entries(_) => OutgoingTransfer { sent, silent: 0, again: 1, behind, ..*transfer },
                     Sent::Parts(..) => {
                         CoveragePoint::ServedFromLogAgain.hit();
-                        OutgoingTransfer { sent, silent: 0, again: 1, behind, ..*served }
+                        OutgoingTransfer { sent, silent: 0, again: 1, behind, ..*transfer }
                     }
                 };
-                self.state.to_mut().serving.insert(src, served);
+                self.state.to_mut().serving.insert(src, transfer);
             }
         }
         self.send_decided(src, from, arriving);
@@ -347,13 +347,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// `dst` already has a part of the latest one.
     ///
     /// A chunk that was sent before may still be on its way. The [`Window`] knows that. Without
-    /// one, it is sent again after pauses that double, up to [`AGAIN_MAX`] resend ticks.
+    /// one, it is sent again after pauses that double, up to [`RESEND_PAUSE_MAX`] resend ticks.
     pub(crate) fn send_snapshot_chunk(&mut self, dst: Id, arriving: Option<Arrived<S::Place>>) {
         let latest = self.snapshot_for(dst);
         let has_latest = arriving.as_ref().is_some_and(|arrived| arrived.slot == latest.applied);
-        let kept = self.state.serving.get(&dst).and_then(|served| match &served.sent {
+        let kept = self.state.serving.get(&dst).and_then(|transfer| match &transfer.sent {
             Sent::Parts(snapshot, _) if has_latest && snapshot.applied != latest.applied => None,
-            Sent::Parts(snapshot, after) => Some((snapshot, after, served)),
+            Sent::Parts(snapshot, after) => Some((snapshot, after, transfer)),
             Sent::Entries(_) => None,
         });
         // A node that joins may be sent the applied state, which has not been checked yet.
@@ -364,20 +364,22 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let after = arriving.filter(|arrived| arrived.slot == snapshot.applied).and_then(|arrived| arrived.after);
         let sent_before = kept.filter(|(_, before, _)| after <= **before);
         let has_window = self.replica.window().is_some();
-        if !has_window && sent_before.is_some_and(|(.., served)| served.silent < served.again) {
+        if !has_window && sent_before.is_some_and(|(.., transfer)| transfer.silent < transfer.again) {
             CoveragePoint::PartSentBefore.hit();
             return;
         }
         let chunks = chunks_of(snapshot, after.as_ref(), self.window());
-        let served = match sent_before {
-            Some((.., served)) => {
-                OutgoingTransfer { again: served.silent + served.silent.min(AGAIN_MAX), ..served.clone() }
+        let transfer = match sent_before {
+            Some((.., transfer)) => {
+                OutgoingTransfer { again: transfer.silent + transfer.silent.min(RESEND_PAUSE_MAX), ..transfer.clone() }
             }
             None => {
                 let sent = Sent::Parts(snapshot.clone(), after.clone());
                 let to = after.as_ref();
                 let (behind, given) = match kept {
-                    Some((_, had, served)) => (served.behind, served.given + bytes_between(snapshot, had.as_ref(), to)),
+                    Some((_, had, transfer)) => {
+                        (transfer.behind, transfer.given + bytes_between(snapshot, had.as_ref(), to))
+                    }
                     // The member may have received these items from another node.
                     None => {
                         let decided = self.state.durable.decided;
@@ -387,7 +389,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 OutgoingTransfer { sent, silent: 0, again: 1, behind, given }
             }
         };
-        self.state.to_mut().serving.insert(dst, served);
+        self.state.to_mut().serving.insert(dst, transfer);
         chunks.into_iter().for_each(|chunk| self.out.send(dst, chunk));
     }
 
@@ -491,8 +493,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let state = self.state.to_mut();
         state.executor = executor;
         state.source = None;
-        state.serving.retain(|_, served| served.needs() >= slot);
-        self.answer_passed_over();
+        state.serving.retain(|_, transfer| transfer.needs() >= slot);
+        self.answer_writes_in_snapshot();
         self.serve_reads();
     }
 
@@ -503,7 +505,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// session ended in those slots, the snapshot has none of its results. Writes of that session
     /// that the node has already sent to the leader may or may not have been applied, so the node
     /// tells their clients that the outcome is unknown.
-    fn answer_passed_over(&mut self) {
+    fn answer_writes_in_snapshot(&mut self) {
         let executor = &self.state.executor;
         let gateway = &self.state.gateway;
         let mut settled = Vec::new();

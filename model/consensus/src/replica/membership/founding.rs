@@ -31,12 +31,12 @@ use crate::replica::proposer::Proposer;
 use crate::replica::{Handler, Role};
 
 /// Whether a vote is the founder's mark.
-fn is_mark<C: Value>(vote: &Vote<C>) -> bool {
+fn is_bootstrap_marker<C: Value>(vote: &Vote<C>) -> bool {
     vote.slot == 0 && vote.ballot == Ballot::default()
 }
 
 /// The feature level that a mark with this entry asks for.
-fn level_of_mark<C: Value>(entry: &Entry<C>) -> usize {
+fn level_of_marker<C: Value>(entry: &Entry<C>) -> usize {
     if *entry == Entry::Noop { 1 } else { 2 + entry.operations().len() }
 }
 
@@ -65,23 +65,23 @@ impl<S: StateMachine> Durable<S> {
 
 impl<C: Value> Proposer<C> {
     /// Whether every promise so far has reported the founder's mark.
-    fn founds(&self) -> bool {
+    fn is_bootstrapping(&self) -> bool {
         let raises = |entry: &Entry<C>| entry.operations().iter().any(|it| matches!(it, Operation::InSession { .. }));
         self.votes.get(&0).is_some_and(|(ballot, entry)| *ballot == Ballot::default() && raises(entry))
     }
 
     /// Gives up the founding entry for a no-op, unless the promise with these `votes` is a
     /// founder's. Gives up the raises above the level that this founder wants.
-    pub(crate) fn heed_mark(&mut self, votes: &[Vote<C>]) {
-        if self.founds() && !votes.iter().any(is_mark) {
+    pub(crate) fn apply_bootstrap_marker(&mut self, votes: &[Vote<C>]) {
+        if self.is_bootstrapping() && !votes.iter().any(is_bootstrap_marker) {
             self.votes.insert(0, (Ballot::default(), Entry::Noop));
         }
-        if self.founds()
-            && let Some(mark) = votes.iter().find(|vote| is_mark(vote))
+        if self.is_bootstrapping()
+            && let Some(mark) = votes.iter().find(|vote| is_bootstrap_marker(vote))
             && let Some((_, entry)) = self.votes.get_mut(&0)
         {
             // The entry opens a session, and then raises the level by one at a time.
-            *entry = Entry::Batch(entry.operations().iter().take(1 + level_of_mark(&mark.entry)).cloned().collect());
+            *entry = Entry::Batch(entry.operations().iter().take(1 + level_of_marker(&mark.entry)).cloned().collect());
         }
     }
 }
@@ -91,8 +91,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// place of its mark.
     pub(crate) fn votes_of_candidate(&self) -> Vec<Vote<S::Command>> {
         let mut votes = self.votes();
-        if let Some(mark) = votes.iter_mut().find(|vote| is_mark(vote)) {
-            mark.entry = self.founding_entry(self.replica.level.clamp(1, level_of_mark(&mark.entry) as u32));
+        if let Some(mark) = votes.iter_mut().find(|vote| is_bootstrap_marker(vote)) {
+            mark.entry = self.bootstrap_entry(self.replica.level.clamp(1, level_of_marker(&mark.entry) as u32));
         }
         votes
     }
@@ -102,7 +102,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// An act needs a session, so the entry opens one for this node. Its incarnation is 0, which no
     /// running node has: the node's first write replaces it. The cluster ID is this node's
     /// incarnation number, which is random in a new store.
-    fn founding_entry(&self, level: u32) -> Entry<S::Command> {
+    fn bootstrap_entry(&self, level: u32) -> Entry<S::Command> {
         let file = Settings::of_file(self.replica.configurations.at(0), &self.replica.options);
         let settings = Settings { cluster_id: self.state.durable.incarnation.max(1), ..file };
         let raise = |level: u32| {
@@ -117,8 +117,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Whether this candidate would found a cluster although some voter has not promised yet. It
     /// then leads only at its next resend tick, so that a running member which is no founder has
     /// time to answer.
-    pub(crate) fn awaits_founders(&self) -> bool {
+    pub(crate) fn awaits_initial_members(&self) -> bool {
         let Role::Preparing(proposer) = &self.state.role else { return false };
-        proposer.founds() && !self.replica.configurations.at(0).voters().all(|voter| proposer.promised.contains(&voter))
+        proposer.is_bootstrapping()
+            && !self.replica.configurations.at(0).voters().all(|voter| proposer.promised.contains(&voter))
     }
 }

@@ -21,7 +21,7 @@ use stateright::actor::Id;
 
 /// Whether a message can bring a replica at level 0 to level 1. The settings are the last item of a
 /// snapshot, so only the last chunk tells.
-pub(crate) fn leads_to_settings<S: StateMachine>(message: &MessageOf<S>) -> bool {
+pub(crate) fn may_bring_settings<S: StateMachine>(message: &MessageOf<S>) -> bool {
     match message {
         Message::Decided { entries, .. } => entries.iter().any(|entry| raises_above(0, entry)),
         Message::Part { pieces, last, .. } => !last || pieces.iter().any(|(key, _)| *key == SnapshotKey::Settings),
@@ -36,7 +36,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// The first slot whose entry `dst` may be sent. Below it, `dst` is sent a snapshot.
-    pub(crate) fn first_for(&self, dst: Id) -> Slot {
+    pub(crate) fn first_sendable_slot(&self, dst: Id) -> Slot {
         let durable = &self.state.durable;
         let first = durable.first();
         if first == 0 && durable.decided > 0 && self.has_joined(dst) { 1 } else { first }
@@ -53,7 +53,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Asks a leader or candidate for the log, if the file does not list it as a voter and this
     /// replica has no leader to learn from. This does not set `fetching`, so that a node which
     /// never answers cannot hold back the fetches from others.
-    pub(crate) fn ask_unlisted_voter(&mut self, src: Id, message: &MessageOf<S>) {
+    pub(crate) fn fetch_from_unlisted_voter(&mut self, src: Id, message: &MessageOf<S>) {
         let calls = matches!(message, Message::PreVote { .. } | Message::Prepare { .. } | Message::Heartbeat { .. });
         if calls && !self.may_be_voter(src) && self.state.following.is_none() {
             self.send_fetch(src);

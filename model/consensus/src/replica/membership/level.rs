@@ -97,14 +97,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         match &self.state.role {
             Role::Leading(leader) if leader.ballot == ballot => {
                 let horizon = self.state.executor.horizon(&self.replica.options);
-                let is_near = decided.is_some_and(|decided| decided.saturating_add(horizon) >= leader.next);
+                let is_within_horizon = decided.is_some_and(|decided| decided.saturating_add(horizon) >= leader.next);
                 // A learner of an older release cannot apply the log, however near it is.
-                let is_near = is_near && level >= self.state.executor.level();
-                let is_news = is_near && !leader.caught_up.contains(&src);
+                let is_within_horizon = is_within_horizon && level >= self.state.executor.level();
+                let is_news = is_within_horizon && !leader.caught_up.contains(&src);
                 if leader.levels.get(&src) != Some(&level) || is_news {
                     let leader = self.leader_mut();
                     leader.levels.insert(src, level);
-                    if is_near {
+                    if is_within_horizon {
                         leader.caught_up.insert(src);
                     }
                 }

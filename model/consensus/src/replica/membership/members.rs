@@ -48,8 +48,8 @@ const NODE_MAX: usize = 1 << 16;
 impl Settings {
     /// The latest membership change is complete once all slots below this one are decided.
     pub fn complete_at(&self) -> Slot {
-        let (ruling, _) = self.configurations.latest();
-        if ruling == 0 { 0 } else { ruling + self.horizon }
+        let (effective_from, _) = self.configurations.latest();
+        if effective_from == 0 { 0 } else { effective_from + self.horizon }
     }
 
     /// Whether `node` is or was a member.
@@ -120,8 +120,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Whether this replica, if it is no voter, may have been demoted: it has given a promise, the
     /// members have changed, and it is still one of them.
     pub(crate) fn may_be_demoted(&self) -> bool {
-        let (ruling, latest) = self.all_configurations().latest();
-        self.state.durable.promised > Ballot::default() && ruling > 0 && latest.members.contains_key(&self.id)
+        let (effective_from, latest) = self.all_configurations().latest();
+        self.state.durable.promised > Ballot::default() && effective_from > 0 && latest.members.contains_key(&self.id)
     }
 
     /// Whether to accept messages from `node` as coming from a member.
@@ -145,8 +145,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Whether `node` was removed, and the members without it rule.
     pub(crate) fn is_removed(&self, node: Id) -> bool {
         let Some(settings) = &self.state.executor.settings else { return false };
-        let (ruling, latest) = settings.configurations.latest();
-        settings.has_had(node) && !latest.members.contains_key(&node) && ruling <= self.state.durable.decided
+        let (effective_from, latest) = settings.configurations.latest();
+        settings.has_had(node) && !latest.members.contains_key(&node) && effective_from <= self.state.durable.decided
     }
 
     /// Returns whether every learner that `members` would promote to voter has caught up with this
@@ -175,11 +175,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// After a slot was applied: if it named other members, this leader needs their promises, too.
     pub(crate) fn lead_new_members(&mut self, before: Slot) {
-        let (ruling, _) = self.all_configurations().latest();
+        let (effective_from, _) = self.all_configurations().latest();
         if !matches!(self.state.role, Role::Leading(_)) {
             return;
         }
-        if ruling > before {
+        if effective_from > before {
             CoveragePoint::MembersNamed.hit();
             self.prepare();
         } else if self.awaits_members() {
@@ -219,7 +219,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Proposes no-ops while the leader's queue is empty and a membership change is incomplete. A
     /// change completes only after enough further slots are decided, and an idle cluster would
     /// otherwise never fill those slots.
-    pub(crate) fn fill_up(&mut self) {
+    pub(crate) fn pad_membership_change(&mut self) {
         while let Role::Leading(leader) = &self.state.role
             && leader.queue.is_empty()
             && leader.next < self.complete_at()
@@ -231,7 +231,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// On a resend tick: a leader asks the successor that is due to take over.
-    pub(crate) fn ask_successor(&mut self) {
+    pub(crate) fn hand_over_if_due(&mut self) {
         match self.replica.measured.flow.unwrap_or_default().successor {
             Successor::Unmeasured => self.hand_over_if_removed(),
             Successor::Nobody => {}
@@ -251,7 +251,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Runs on each resend tick. If this replica is a non-voter and hears no leader, it sends each
     /// voter its first undecided slot and asks for the decided entries from that slot on. Does
     /// nothing at feature level 0, or once this replica has left the cluster.
-    pub(crate) fn ask_voters(&mut self) {
+    pub(crate) fn fetch_from_voters(&mut self) {
         let hears_leader = self.state.following.is_some() || matches!(self.state.role, Role::Leading(_));
         if hears_leader || self.state.executor.level() == 0 || self.state.has_left(self.id) || self.is_voter() {
             return;
@@ -281,11 +281,11 @@ mod tests {
         let settings = Settings::of_file(&Configuration::of_voters(2), &Options::default());
         let changed = settings.with_members(10, 0, &named(&[(2, Learner)])).expect("a learner is added");
         assert_eq!((changed.since, changed.next_number), (11, 3));
-        let ruling = 11 + settings.horizon;
+        let effective_from = 11 + settings.horizon;
         let count = |slot| changed.configurations.at(slot).members.len();
-        assert_eq!((count(ruling - 1), count(ruling)), (2, 3));
+        assert_eq!((count(effective_from - 1), count(effective_from)), (2, 3));
         let complete = changed.complete_at();
-        assert_eq!(complete, ruling + settings.horizon);
+        assert_eq!(complete, effective_from + settings.horizon);
         assert_eq!(changed.with_members(complete - 1, 11, &named(&[(2, Voter)])), None, "it is not complete");
         let voting = changed.with_members(complete, 11, &named(&[(2, Voter)])).expect("the learner votes");
         let gone = voting.with_members(2 * complete, complete + 1, &named(&[])).expect("it is removed");

@@ -57,7 +57,7 @@ impl<S: StateMachine> Replica<S> {
     /// The applied state that a cluster reaches if it is recovered from `stored`, before its own
     /// first write. A node saves its decisions lazily, so its votes may hold answered writes.
     #[doc(hidden)]
-    pub fn with_votes(&self, id: Id, stored: Arc<Durable<S>>) -> Executor<S> {
+    pub fn state_after_votes(&self, id: Id, stored: Arc<Durable<S>>) -> Executor<S> {
         let State { durable, mut executor, .. } = self.on_start(id, &Some(stored), &mut Out::new());
         let end = durable.log.get_max().map_or(0, |(slot, _)| slot + 1);
         for slot in durable.decided..end {
@@ -70,7 +70,7 @@ impl<S: StateMachine> Replica<S> {
     /// applied later meets other members and revisions than those with which it was answered.
     #[doc(hidden)]
     pub fn decide_votes(&self, id: Id, stored: Arc<Durable<S>>) -> Durable<S> {
-        let snapshot = self.with_votes(id, stored.clone());
+        let snapshot = self.state_after_votes(id, stored.clone());
         let Durable { promised, incarnation, .. } = *stored;
         Durable { promised, incarnation, decided: snapshot.applied, snapshot, ..Durable::default() }
     }

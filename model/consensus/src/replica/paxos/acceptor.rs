@@ -66,7 +66,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             return;
         }
         let voted = durable.accepted.get(&slot).copied();
-        if !self.has_room_for_vote(slot, &entry, voted == Some(ballot)) {
+        if !self.may_vote(slot, &entry, voted == Some(ballot)) {
             return;
         }
         if voted == Some(ballot) {
@@ -101,13 +101,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///   replica must catch up first, and the leader sends the `Accept` again.
     /// - The entry is large, and the undecided votes would exceed [`VOTES_BYTES_MAX`]. The leader
     ///   sends it again, too.
-    fn has_room_for_vote(&self, slot: Slot, entry: &Entry<S::Command>, is_repeated: bool) -> bool {
+    fn may_vote(&self, slot: Slot, entry: &Entry<S::Command>, is_repeated: bool) -> bool {
         let durable = &self.state.durable;
         if slot < durable.decided {
             CoveragePoint::AcceptOfDecided.hit();
             return false;
         }
-        if !self.is_near(slot) {
+        if !self.is_within_horizon(slot) {
             CoveragePoint::AcceptBeyondHorizon.hit();
             return false;
         }
@@ -123,7 +123,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Whether a slot is within the horizon: close enough to the first undecided slot for this
     /// replica to vote in it.
-    pub(crate) fn is_near(&self, slot: Slot) -> bool {
+    pub(crate) fn is_within_horizon(&self, slot: Slot) -> bool {
         slot < self.state.durable.decided.saturating_add(self.state.executor.horizon(&self.replica.options))
     }
 

@@ -102,7 +102,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             _ if self.state.following.is_some() => CoveragePoint::PreVoteWhileFollowing.hit(),
             _ if ballot <= self.state.durable.promised => {
                 CoveragePoint::PreVoteBelowPromise.hit();
-                self.tell_promise(src);
+                self.report_promise(src);
             }
             Role::Following | Role::Polling { .. } | Role::Preparing(_) => {
                 CoveragePoint::PreVoteGranted.hit();
@@ -117,7 +117,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Sends nothing if this replica knows both itself and the candidate as voters: its election
     /// timer then makes it ask the candidate for a pre-vote. Otherwise that may never happen,
     /// although both may be voters by entries that this replica lacks.
-    fn tell_promise(&mut self, candidate: Id) {
+    fn report_promise(&mut self, candidate: Id) {
         if !(self.is_voter() && self.knows_as_voter(candidate)) {
             CoveragePoint::PromiseTold.hit();
             self.out.send(candidate, self.promise_as_pre_vote());

@@ -49,7 +49,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// `decided` is the leader's first undecided slot. A follower that is far behind that slot
     /// ignores the request: it would have to catch up before it could lead.
     pub(crate) fn on_take_over(&mut self, ballot: Ballot, decided: Slot) {
-        let lacks_much = !self.is_near(decided);
+        let lacks_much = !self.is_within_horizon(decided);
         if lacks_much || self.state.following != Some(ballot) || !self.is_voter() {
             CoveragePoint::TakeOverOutdated.hit();
             return;

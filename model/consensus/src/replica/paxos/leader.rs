@@ -7,7 +7,7 @@ use crate::machine::{StateMachine, Value};
 use crate::replica::configuration::{Configuration, Configurations};
 use crate::replica::inputs::Proposals;
 use crate::replica::message::{Message, ReadId};
-use crate::replica::operation::{Entry, Operation, OperationKey, entry_bytes, fitting};
+use crate::replica::operation::{Entry, Operation, OperationKey, count_fitting, entry_bytes};
 use crate::replica::{Handler, Role, Timer};
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
@@ -152,7 +152,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if let Role::Leading(leader) = &self.state.role {
             let ballot = leader.ballot;
             let count =
-                fitting(leader.proposals.values().map(|proposal| proposal.bytes), self.replica.options.bytes_max);
+                count_fitting(leader.proposals.values().map(|proposal| proposal.bytes), self.replica.options.bytes_max);
             if count < leader.proposals.len() {
                 CoveragePoint::AcceptsAgainFullOfBytes.hit();
             }

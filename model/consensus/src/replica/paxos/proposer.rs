@@ -107,7 +107,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             }
         }
         let decided = self.state.durable.decided;
-        if !votes.iter().all(|vote| self.is_near(vote.slot)) {
+        if !votes.iter().all(|vote| self.is_within_horizon(vote.slot)) {
             CoveragePoint::PromiseBeyondHorizon.hit();
             if first > decided {
                 self.fetch(src);
@@ -115,10 +115,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             return;
         }
         if let Role::Preparing(proposer) = &mut self.state.to_mut().role {
-            proposer.heed_mark(&votes);
+            proposer.apply_bootstrap_marker(&votes);
             proposer.take(src, first, votes);
         }
-        if self.awaits_founders() {
+        if self.awaits_initial_members() {
             self.arm_resend();
             return;
         }

@@ -11,7 +11,7 @@ use crate::display::Words;
 use crate::engine::panic_text;
 use crate::properties::effect::digest;
 use crate::properties::specified::{Checkable, SIZE_SLACK, written};
-use paxos_model::encoding::{COMMAND_MAX, ITEM_MAX, read_back};
+use paxos_model::encoding::{COMMAND_MAX, ITEM_MAX, check_round_trip};
 use paxos_model::machine::{StateMachine, Value};
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
@@ -168,7 +168,7 @@ fn misstated<M: Checkable>(machine: &M) -> Option<String> {
 
 /// A value that is written, as nodes write it, and read again is the same.
 fn misread<T: Value>(what: &str, value: &T, bytes_max: usize) -> Option<String> {
-    read_back(value, bytes_max, usize::MAX).err().map(|why| format!("{what} {why}\nit is {}", shown(value)))
+    check_round_trip(value, bytes_max, usize::MAX).err().map(|why| format!("{what} {why}\nit is {}", shown(value)))
 }
 
 /// The beginning of `value`, which may be huge.

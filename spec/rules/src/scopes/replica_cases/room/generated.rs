@@ -115,7 +115,7 @@ fn recovered_votes(c: &Cases<'_>) -> Result<(), Broken> {
         }
         c.expect(
             &format!("the slots with the votes {has_voted:?}"),
-            replica.with_votes(0.into(), voted.into()).applied,
+            replica.state_after_votes(0.into(), voted.into()).applied,
             end,
         )?;
     }
