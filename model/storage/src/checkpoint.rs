@@ -39,7 +39,7 @@ pub(crate) struct EarlySnapshots<S: StateMachine> {
 
 impl<S: StateMachine> EarlySnapshots<S> {
     /// `value`, with the offered state as its snapshot if it can have that.
-    pub(crate) fn taken_in(&mut self, value: Stored<S>) -> Stored<S> {
+    pub(crate) fn with_offered_snapshot(&mut self, value: Stored<S>) -> Stored<S> {
         match self.offered.take_if(|offered| offered.applied <= value.decided) {
             Some(snapshot) if S::check_snapshot(&snapshot, &value.snapshot).is_err() => value,
             Some(snapshot) if snapshot.applied > value.snapshot.applied => {

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// How a store writes the snapshots of its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pace {
+pub(crate) enum SnapshotPace {
     /// Each one at once, because it makes room for values, or because no commit waits for it.
     AtOnce,
     /// Those with many changes in parts.
@@ -68,15 +68,15 @@ impl<S: StateMachine> Compaction<S> {
     /// `stored`.
     ///
     /// Usually this is `value` itself. But the result keeps the stored snapshot in two cases.
-    /// Either that snapshot is newer than the one in `value`, or it is older and [`Self::advanced`]
+    /// Either that snapshot is newer than the one in `value`, or it is older and [`Self::with_advanced_snapshot`]
     /// will bring it up to date in steps. The result also omits log entries that the store has
     /// already dropped.
-    pub(crate) fn continued(
+    pub(crate) fn state_to_store(
         &mut self,
         disk: &dyn Disk<S>,
         stored: &Stored<S>,
         value: &Stored<S>,
-        pace: Pace,
+        pace: SnapshotPace,
     ) -> Stored<S> {
         let Some(saved) = self.saved.clone() else { return value.clone() };
         // To advance its snapshot, the store needs a log without gaps. The store's decided entries
@@ -90,9 +90,9 @@ impl<S: StateMachine> Compaction<S> {
         let keeps_own = new < own
             || new > own
                 && match pace {
-                    Pace::AtOnce => false,
-                    Pace::InParts => self.is_gradual(disk, stored, value),
-                    Pace::Compacting(_) => true,
+                    SnapshotPace::AtOnce => false,
+                    SnapshotPace::InParts => self.is_gradual(disk, stored, value),
+                    SnapshotPace::Compacting(_) => true,
                 };
         if !keeps_own && value.first() >= stored.first() {
             return value.clone();
@@ -124,17 +124,17 @@ impl<S: StateMachine> Compaction<S> {
 
     /// Returns a copy of the durable state `value` with more of the log applied to its snapshot.
     /// `pace` decides how much; the result is `None` if it calls for nothing more. The caller must
-    /// have passed `value` through [`Self::continued`].
-    pub(crate) fn advanced(&self, value: &Stored<S>, pace: Pace) -> Option<Stored<S>> {
+    /// have passed `value` through [`Self::state_to_store`].
+    pub(crate) fn with_advanced_snapshot(&self, value: &Stored<S>, pace: SnapshotPace) -> Option<Stored<S>> {
         match (pace, &self.gradual) {
-            (Pace::Compacting(bytes), _) => self.compacted(value, bytes),
-            (Pace::InParts, Some(Gradual { to, step })) if value.snapshot.applied < *to => {
+            (SnapshotPace::Compacting(bytes), _) => self.compacted(value, bytes),
+            (SnapshotPace::InParts, Some(Gradual { to, step })) if value.snapshot.applied < *to => {
                 let next = self.apply(value, *to, *step);
                 // The replica has checked only the state of its own snapshot.
                 let is_storable = S::check_snapshot(&next.snapshot, &value.snapshot).is_ok();
                 Some(Arc::new(if is_storable { next } else { self.apply(value, *to, u64::MAX) }))
             }
-            (Pace::InParts | Pace::AtOnce, _) => None,
+            (SnapshotPace::InParts | SnapshotPace::AtOnce, _) => None,
         }
     }
 

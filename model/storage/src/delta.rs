@@ -27,7 +27,7 @@ pub struct Delta<S: StateMachine> {
 impl<S: StateMachine> Delta<S> {
     /// The change from `before` to `after`; none if their snapshots differ.
     pub fn of(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
-        (!changes_snapshots(before, after)).then(|| Delta::beside_snapshots(before, after))
+        (!changes_snapshots(before, after)).then(|| Delta::without_snapshots(before, after))
     }
 
     /// The same for a store that keeps its snapshot and its log until a checkpoint. None if the log
@@ -37,12 +37,12 @@ impl<S: StateMachine> Delta<S> {
         if first > before.decided || changes_arriving(before, after) {
             return None;
         }
-        let mut delta = Delta::beside_snapshots(before, after);
+        let mut delta = Delta::without_snapshots(before, after);
         delta.log.retain(|(slot, _)| *slot >= first);
         Some(delta)
     }
 
-    fn beside_snapshots(before: &Durable<S>, after: &Durable<S>) -> Delta<S> {
+    fn without_snapshots(before: &Durable<S>, after: &Durable<S>) -> Delta<S> {
         let Durable { promised, promised_at, decided, incarnation, .. } = *after;
         let log = changes(&before.log, &after.log);
         let votes = changes(&before.accepted, &after.accepted);

@@ -179,7 +179,7 @@ pub trait Disk<S: StateMachine> {
     /// Holds back the space that a full journal of `bytes` takes in the database, if there is any.
     fn reserve(&mut self, bytes: usize) -> bool;
     /// If a snapshot may not fit beside the log: the bytes of log that a transaction compacts.
-    fn tight_step(&self) -> Option<u64>;
+    fn low_space_step(&self) -> Option<u64>;
     /// If the snapshot of `value` is too far from that of `stored` for one transaction: the bytes
     /// of log that a transaction applies.
     fn gradual_step(&self, stored: &Durable<S>, value: &Durable<S>) -> Option<u64>;

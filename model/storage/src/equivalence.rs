@@ -7,7 +7,7 @@ use paxos_consensus::replica::durable::Durable;
 
 /// Whether a replica starts from `found` with the same promises, votes and applied state as from
 /// `saved`. The two may have snapshots of different slots, and logs of different lengths.
-pub fn starts_alike<S: StateMachine>(found: &Durable<S>, saved: &Durable<S>, file: &Configurations) -> bool {
+pub fn is_equivalent_at_start<S: StateMachine>(found: &Durable<S>, saved: &Durable<S>, file: &Configurations) -> bool {
     let first = found.first().max(saved.first());
     let last = found.snapshot.applied.max(saved.snapshot.applied);
     let rest = |value: &Durable<S>| Durable { log: Default::default(), snapshot: Default::default(), ..value.clone() };

@@ -11,7 +11,7 @@
 //! - The sectors after the last record hold nothing newer than the start.
 
 use crate::recovery::{Content, Scan};
-use crate::sector::{BLANK, Header, Sectors};
+use crate::sector::{ERASED, Header, Sectors};
 use crate::{Disk, Event, Fault};
 use paxos_consensus::machine::StateMachine;
 use std::ops::Range;
@@ -89,7 +89,7 @@ impl Journal {
         let erased: Vec<usize> = (end..start.sectors).filter(|at| scan.contents[*at] != Content::Older).collect();
         let whole = scan.records;
         for at in erased.into_iter().map(|offset| start.index(offset)) {
-            file[at * sectors.bytes..][..sectors.bytes].copy_from_slice(&blanks(sectors, at..at + 1));
+            file[at * sectors.bytes..][..sectors.bytes].copy_from_slice(&erased_sectors(sectors, at..at + 1));
         }
         let is_closed = match disk.write(0, &file[..start.sectors * sectors.bytes]) {
             Err(Fault::Full(_)) if is_synced || end == 0 => true,
@@ -145,7 +145,7 @@ impl Journal {
     /// Writes and syncs blank `sectors` beyond the ring, for a later base.
     pub(crate) fn extend<S: StateMachine>(&self, disk: &mut dyn Disk<S>, sectors: Range<usize>) -> Result<(), Fault> {
         let at = sectors.start * self.sectors.bytes;
-        let synced = disk.write(at, &blanks(self.sectors, sectors)).and_then(|()| disk.sync());
+        let synced = disk.write(at, &erased_sectors(self.sectors, sectors)).and_then(|()| disk.sync());
         synced.or_else(|fault| disk.truncate(at).and(Err(fault)))
     }
 
@@ -175,8 +175,8 @@ impl Journal {
     }
 }
 
-fn blanks(sectors: Sectors, indexes: Range<usize>) -> Vec<u8> {
+fn erased_sectors(sectors: Sectors, indexes: Range<usize>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(indexes.len() * sectors.bytes);
-    indexes.for_each(|at| sectors.write(at, BLANK, &[], &mut bytes));
+    indexes.for_each(|at| sectors.write(at, ERASED, &[], &mut bytes));
     bytes
 }

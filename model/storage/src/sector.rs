@@ -22,7 +22,7 @@ pub(crate) struct Header {
     pub(crate) sectors: u32,
 }
 
-pub(crate) const BLANK: Header = Header { base: 0, record: 0, index: 0, sectors: 1 };
+pub(crate) const ERASED: Header = Header { base: 0, record: 0, index: 0, sectors: 1 };
 
 /// Writes and reads the sectors of one journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

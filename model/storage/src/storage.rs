@@ -18,7 +18,7 @@
 //! good.
 
 use crate::checkpoint::{EarlySnapshots, with_short_tail};
-use crate::compaction::{Compaction, Pace};
+use crate::compaction::{Compaction, SnapshotPace};
 use crate::delta::{Delta, changes_snapshots};
 use crate::journal::{Journal, damaged};
 use crate::recovery::replay;
@@ -55,7 +55,7 @@ pub struct Storage<S: StateMachine> {
 }
 
 /// A commit as the journal stores it.
-struct Record {
+struct JournalRecord {
     bytes: Vec<u8>,
     brings_entries: bool,
 }
@@ -111,7 +111,7 @@ impl<S: StateMachine> Storage<S> {
         } else {
             self.write(disk, value)
         };
-        written.map_err(|fault| self.heed(fault))?;
+        written.map_err(|fault| self.record_fault(fault))?;
         if let Some(compaction) = &mut self.compaction {
             compaction.set_saved(Some(value.clone()));
         }
@@ -153,8 +153,8 @@ impl<S: StateMachine> Storage<S> {
     }
 
     /// What a commit of `value` tries last if it finds no space, and the class of that commit.
-    pub fn leanest(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> (SpaceClass, Stored<S>) {
-        let next = self.continued(disk, value);
+    pub fn smallest_commit(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> (SpaceClass, Stored<S>) {
+        let next = self.state_to_store(disk, value);
         (disk.class(&self.committed.clone().unwrap_or_default(), &next), self.without_decided(&next).unwrap_or(next))
     }
 
@@ -180,13 +180,13 @@ impl<S: StateMachine> Storage<S> {
                 disk.note(Event::Checkpointed);
             }
             Err(Fault::Full(_)) => self.is_checkpoint_owed = true,
-            Err(fault) => return Err(self.heed(fault)),
+            Err(fault) => return Err(self.record_fault(fault)),
         }
         Ok(true)
     }
 
     /// Remembers what `fault` means for later commits, and returns it as the caller sees it.
-    fn heed(&mut self, fault: Fault) -> Fault {
+    fn record_fault(&mut self, fault: Fault) -> Fault {
         match fault {
             Fault::Full(_) => {}
             Fault::Unsettled(why) => {
@@ -227,9 +227,9 @@ impl<S: StateMachine> Storage<S> {
         if !disk.is_writing() {
             self.end_checkpoint(disk)?;
         }
-        let mut next = self.continued(disk, value);
+        let mut next = self.state_to_store(disk, value);
         if self.compaction.is_some() && self.takes_checkpoints(disk) {
-            next = self.early.taken_in(next);
+            next = self.early.with_offered_snapshot(next);
         } else {
             self.early.offered = None;
         }
@@ -247,10 +247,11 @@ impl<S: StateMachine> Storage<S> {
             disk.note(Event::LongCommit);
         }
         let class = disk.class(&before, &next);
-        let advanced = self.compaction.as_ref().and_then(|compaction| compaction.advanced(&next, self.pace(disk)));
-        let mut written = self.write_to_database(disk, class, advanced.as_ref().unwrap_or(&next));
+        let with_advanced_snapshot =
+            self.compaction.as_ref().and_then(|compaction| compaction.with_advanced_snapshot(&next, self.pace(disk)));
+        let mut written = self.write_to_database(disk, class, with_advanced_snapshot.as_ref().unwrap_or(&next));
         if is_full(&written) && self.compact(disk)? {
-            next = self.continued(disk, value);
+            next = self.state_to_store(disk, value);
             written = self.write_to_database(disk, class, &next);
         }
         // Decided entries may delete more than they add.
@@ -279,12 +280,12 @@ impl<S: StateMachine> Storage<S> {
         if self.is_half_full(self.journal.bytes_for(&record.bytes)) && self.grow(disk)? {
             return Ok(false);
         }
-        Ok(self.append_if_it_may_wait(disk, &record)?
-            || self.end_checkpoint(disk)? && self.append_if_it_may_wait(disk, &record)?)
+        Ok(self.append_if_database_has_space(disk, &record)?
+            || self.end_checkpoint(disk)? && self.append_if_database_has_space(disk, &record)?)
     }
 
     /// The change from the committed value to `value`. `None` if no record can express it.
-    fn record_of(&self, disk: &mut dyn Disk<S>, value: &Durable<S>) -> Option<Record> {
+    fn record_of(&self, disk: &mut dyn Disk<S>, value: &Durable<S>) -> Option<JournalRecord> {
         let committed = self.committed.as_ref()?;
         let may_lag = self.compaction.is_some() && disk.format() >= Format::Ring;
         let delta = if may_lag && (self.takes_checkpoints(disk) || !changes_snapshots(committed, value)) {
@@ -292,20 +293,20 @@ impl<S: StateMachine> Storage<S> {
         } else {
             Delta::of(committed, value)?
         };
-        Some(Record { bytes: disk.encode(&delta)?, brings_entries: delta.entries().next().is_some() })
+        Some(JournalRecord { bytes: disk.encode(&delta)?, brings_entries: delta.entries().next().is_some() })
     }
 
     /// Appends `record`, unless the database might have no space for the journal's content later.
-    fn append_if_it_may_wait(&mut self, disk: &mut dyn Disk<S>, record: &Record) -> Result<bool, Fault> {
+    fn append_if_database_has_space(&mut self, disk: &mut dyn Disk<S>, record: &JournalRecord) -> Result<bool, Fault> {
         let (records, bytes) = self.held();
         let bytes = bytes + self.journal.bytes_for(&record.bytes);
         let may_wait = disk.space((records + 1, bytes)) != Space::NearlyFull
-            && (bytes <= self.limits.linear || self.may_hold(disk, self.journal.capacity()));
+            && (bytes <= self.limits.linear || self.may_fill_journal(disk, self.journal.capacity()));
         Ok(may_wait && self.append(disk, record)?)
     }
 
     /// Returns false if there is no space for `record`.
-    fn append(&mut self, disk: &mut dyn Disk<S>, record: &Record) -> Result<bool, Fault> {
+    fn append(&mut self, disk: &mut dyn Disk<S>, record: &JournalRecord) -> Result<bool, Fault> {
         let spare = if record.brings_entries { self.limits.for_marks } else { 0 };
         match self.journal.append(disk, &record.bytes, spare) {
             Ok(true) => {
@@ -326,7 +327,7 @@ impl<S: StateMachine> Storage<S> {
     fn grow(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
         let bytes = (self.limits.growth * self.journal.capacity()).min(self.limits.ring_max).min(disk.journal_max());
         let sectors = bytes / self.limits.sector;
-        if sectors <= self.next_sectors || !self.may_hold(disk, bytes) {
+        if sectors <= self.next_sectors || !self.may_fill_journal(disk, bytes) {
             return Ok(false);
         }
         disk.note(Event::LongCommit);
@@ -343,7 +344,7 @@ impl<S: StateMachine> Storage<S> {
     }
 
     /// Whether a journal that has grown to `bytes` may be filled.
-    fn may_hold(&self, disk: &mut dyn Disk<S>, bytes: usize) -> bool {
+    fn may_fill_journal(&self, disk: &mut dyn Disk<S>, bytes: usize) -> bool {
         self.takes_checkpoints(disk) && disk.reserve(bytes)
     }
 
@@ -380,10 +381,10 @@ impl<S: StateMachine> Storage<S> {
     }
 
     /// What to store for `value`, which the replica saves.
-    fn continued(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> Stored<S> {
+    fn state_to_store(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> Stored<S> {
         let pace = self.pace(disk);
         match (&mut self.compaction, &self.committed) {
-            (Some(compaction), Some(stored)) => compaction.continued(disk, stored, value, pace),
+            (Some(compaction), Some(stored)) => compaction.state_to_store(disk, stored, value, pace),
             _ => value.clone(),
         }
     }
@@ -393,11 +394,13 @@ impl<S: StateMachine> Storage<S> {
         self.compaction.as_ref()?.compacted(value, u64::MAX)
     }
 
-    fn pace(&self, disk: &dyn Disk<S>) -> Pace {
-        match disk.tight_step() {
-            Some(bytes) => Pace::Compacting(bytes),
-            None if disk.space(self.held()) == Space::NearlyFull || self.takes_checkpoints(disk) => Pace::AtOnce,
-            None => Pace::InParts,
+    fn pace(&self, disk: &dyn Disk<S>) -> SnapshotPace {
+        match disk.low_space_step() {
+            Some(bytes) => SnapshotPace::Compacting(bytes),
+            None if disk.space(self.held()) == Space::NearlyFull || self.takes_checkpoints(disk) => {
+                SnapshotPace::AtOnce
+            }
+            None => SnapshotPace::InParts,
         }
     }
 

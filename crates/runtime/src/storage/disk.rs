@@ -129,7 +129,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         if !is_usable {
             return has_room;
         }
-        let (class, lean) = self.storage.leanest(&self.files, value);
+        let (class, lean) = self.storage.smallest_commit(&self.files, value);
         // Saving the rest of a snapshot would take the space that its new keys need.
         value.arriving.is_none() && self.files.lmdb.has_room_for(class, &lean)
     }

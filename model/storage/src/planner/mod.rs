@@ -68,7 +68,7 @@ fn succeed(facts: &Facts) -> Result<Plan, Refusal> {
     let disk = match &facts.new {
         NewStore::Absent | NewStore::Unfinished => return Err(Refusal::NewIsUnfinished),
         NewStore::Built { from, command, .. } => {
-            if has_gone_on(facts, from, *command) {
+            if may_lack_writes(facts, from, *command) {
                 LaterPoint::AttemptOutdated.hit();
                 return Err(Refusal::NewIsOutdated);
             }
@@ -83,7 +83,7 @@ fn succeed(facts: &Facts) -> Result<Plan, Refusal> {
 }
 
 /// Whether the store that `command` starts, which was made `from` the survivor, may lack writes.
-fn has_gone_on(facts: &Facts, from: &Source, command: u32) -> bool {
+fn may_lack_writes(facts: &Facts, from: &Source, command: u32) -> bool {
     let Some(survivor) = &facts.survivor else { return facts.set_aside.iter().any(|old| old.disk == from.disk) };
     let now = &survivor.source;
     if now.disk != from.disk {

@@ -17,7 +17,7 @@ use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::room::{Credit, Room};
-use paxos_model::storage::equivalence::starts_alike;
+use paxos_model::storage::equivalence::is_equivalent_at_start;
 use paxos_model::storage::{Event, Limits};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -212,7 +212,7 @@ impl Store<Mvcc> for Disk {
     fn load(&mut self) -> Result<Option<Stored>, OpenError> {
         let found = self.under_mut().load()?;
         let is_alike = match (&found, &self.committed) {
-            (Some(found), Some(saved)) => starts_alike(found, saved, &self.file),
+            (Some(found), Some(saved)) => is_equivalent_at_start(found, saved, &self.file),
             (found, saved) => found == saved,
         };
         assert!(is_alike, "what was committed is stored: {:?}, and not {found:?}", self.committed);

@@ -198,7 +198,7 @@ impl<M: Hosted> Disk<M> for Files<M> {
         self.lmdb.budget.reserve_for_journal(bytes)
     }
 
-    fn tight_step(&self) -> Option<u64> {
+    fn low_space_step(&self) -> Option<u64> {
         self.lmdb.budget.is_tight().then(|| self.lmdb.budget.step())
     }
 

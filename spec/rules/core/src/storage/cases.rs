@@ -12,7 +12,7 @@ use crate::scopes::standalone::{Alone, Found};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
-use paxos_model::storage::equivalence::starts_alike;
+use paxos_model::storage::equivalence::is_equivalent_at_start;
 use paxos_model::storage::recovery::{Scan, check_value, replay};
 use paxos_model::storage::sector::Sectors;
 use paxos_model::storage::{Disk, Fault, Format, Limits, Storage};
@@ -368,7 +368,7 @@ fn caught_up() -> Result<Check, Fault> {
         let log = (0..end).map(|slot| (slot, paxos_model::replica::message::Entry::Noop)).collect();
         let accepted = (decided..end).map(|slot| (slot, paxos_model::replica::ballot::Ballot::default())).collect();
         let value = Durable { decided, log, accepted, ..Durable::default() }.into();
-        let (_, lean) = storage.leanest(&run, &value);
+        let (_, lean) = storage.smallest_commit(&run, &value);
         told.push((lean.log.len(), storage.commit(&mut run, &value).is_ok() && storage.committed() == Some(&lean)));
     }
     let is_right = told == [(1, true), (1, true), (3, false)];
@@ -421,7 +421,9 @@ fn compared_values() -> Check {
     for (number, (change, is_alike)) in changes.iter().enumerate() {
         let mut found = Durable::clone(&Snapshot(1).after(&saved));
         change(&mut found);
-        if [starts_alike(&found, &saved, &file), starts_alike(&saved, &found, &file)] != [*is_alike; 2] {
+        if [is_equivalent_at_start(&found, &saved, &file), is_equivalent_at_start(&saved, &found, &file)]
+            != [*is_alike; 2]
+        {
             return Err(format!("changed value {number} is judged wrongly"));
         }
     }

@@ -353,7 +353,7 @@ impl Disk<Kv> for Run<'_> {
         self.files.room != Room::NoReserve
     }
 
-    fn tight_step(&self) -> Option<u64> {
+    fn low_space_step(&self) -> Option<u64> {
         (self.files.room == Room::Tight).then_some(1)
     }
 
