@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 /// The time between two compactions by the number of revisions, in milliseconds.
 const REVISIONS_PAUSE_MS: u64 = 300_000;
 /// A revision is kept for at most this part of the retention longer than it must be.
-const STEPS: u64 = 10;
+const SAMPLES_PER_RETENTION: u64 = 10;
 
 /// How much of the history is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -46,7 +46,7 @@ impl AutoCompaction {
     /// you read the clock.
     pub fn due(&mut self, now_ms: u64, store: &Mvcc) -> Option<Maintenance> {
         let (pause, age, behind) = match self.kept {
-            Kept::Time(ms) => (ms / STEPS, ms, 0),
+            Kept::Time(ms) => (ms / SAMPLES_PER_RETENTION, ms, 0),
             Kept::Revisions(count) => (REVISIONS_PAUSE_MS, 0, count),
         };
         if now_ms - self.samples.back().map_or(0, |(at, _)| *at) < pause {

@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 /// A key or a value. Clones share their memory.
 #[derive(Clone)]
-pub struct Bytes(Held);
+pub struct Bytes(BytesRepr);
 
 /// Both forms take the two words of an `Arc`.
 #[derive(Clone)]
-enum Held {
+enum BytesRepr {
     /// The length, and the bytes. They need no allocation, and no count that all threads write.
     Inline(u8, Inline),
     Shared(Arc<[u8]>),
@@ -39,7 +39,7 @@ impl Bytes {
 
 impl Default for Bytes {
     fn default() -> Bytes {
-        Bytes(Held::Inline(0, Inline::default()))
+        Bytes(BytesRepr::Inline(0, Inline::default()))
     }
 }
 
@@ -49,8 +49,8 @@ impl Deref for Bytes {
     #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Held::Inline(length, bytes) => &bytes[..usize::from(*length)],
-            Held::Shared(bytes) => bytes,
+            BytesRepr::Inline(length, bytes) => &bytes[..usize::from(*length)],
+            BytesRepr::Shared(bytes) => bytes,
         }
     }
 }
@@ -82,7 +82,7 @@ impl Ord for Bytes {
     fn cmp(&self, other: &Bytes) -> Ordering {
         match (&self.0, &other.0) {
             // The bytes beyond the length are zeros. One comparison of numbers spares a call.
-            (Held::Inline(length, bytes), Held::Inline(other_length, others)) => {
+            (BytesRepr::Inline(length, bytes), BytesRepr::Inline(other_length, others)) => {
                 as_number(*length, bytes).cmp(&as_number(*other_length, others))
             }
             _ => (**self).cmp(&**other),
@@ -99,9 +99,9 @@ impl Hash for Bytes {
 impl From<&[u8]> for Bytes {
     fn from(bytes: &[u8]) -> Bytes {
         let mut inline = Inline::default();
-        let Some(start) = inline.get_mut(..bytes.len()) else { return Bytes(Held::Shared(bytes.into())) };
+        let Some(start) = inline.get_mut(..bytes.len()) else { return Bytes(BytesRepr::Shared(bytes.into())) };
         start.copy_from_slice(bytes);
-        Bytes(Held::Inline(bytes.len() as u8, inline))
+        Bytes(BytesRepr::Inline(bytes.len() as u8, inline))
     }
 }
 
@@ -120,7 +120,7 @@ impl From<&str> for Bytes {
 /// Copies nothing.
 impl From<Arc<str>> for Bytes {
     fn from(text: Arc<str>) -> Bytes {
-        Bytes(Held::Shared(text.into()))
+        Bytes(BytesRepr::Shared(text.into()))
     }
 }
 

@@ -18,7 +18,7 @@ use std::ops::Bound::{Included, Unbounded};
 
 /// From feature level 3 on, a write may visit each key of the store this often. So one deletion is
 /// never too large, and thousands in one request cannot stop the replica.
-const VISITS_EACH: usize = 4;
+const VISITS_PER_KEY: usize = 4;
 
 /// What a draft does with the records that it finds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,14 +54,14 @@ pub(super) struct Draft<'a> {
 }
 
 /// A transaction with the branches that its compares select.
-struct Chosen<'t> {
+struct ChosenBranch<'t> {
     succeeded: bool,
     operations: &'t [Operation],
     /// One for each nested transaction among the operations.
-    nested: Vec<Chosen<'t>>,
+    nested: Vec<ChosenBranch<'t>>,
 }
 
-impl Chosen<'_> {
+impl ChosenBranch<'_> {
     /// Calls `check` for each operation that will be done, in order.
     fn each(&self, check: &impl Fn(&Operation) -> Result<(), Error>) -> Result<(), Error> {
         let mut nested = self.nested.iter();
@@ -92,10 +92,10 @@ pub(super) fn next_ver(present: &Record) -> u64 {
 
 impl<'a> Draft<'a> {
     /// For a request in the log.
-    pub(super) fn to_write(store: &'a Mvcc) -> Draft<'a> {
+    pub(super) fn for_write(store: &'a Mvcc) -> Draft<'a> {
         let (records, written, added) = Default::default();
         let (purpose, more_keys) = match store.ceiling() {
-            Some(_) => (Purpose::WriteAnySize, VISITS_EACH * store.keyspace.keys()),
+            Some(_) => (Purpose::WriteAnySize, VISITS_PER_KEY * store.keyspace.keys()),
             None => (Purpose::Write, 0),
         };
         let keys_left = (KEYS_MAX + more_keys).into();
@@ -104,19 +104,19 @@ impl<'a> Draft<'a> {
     }
 
     /// For a read, which runs on a clone of the store and so delays nobody.
-    pub(super) fn to_read(store: &'a Mvcc) -> Draft<'a> {
-        Draft { purpose: Purpose::Read, ..Draft::to_read_few(store, usize::MAX) }
+    pub(super) fn for_read(store: &'a Mvcc) -> Draft<'a> {
+        Draft { purpose: Purpose::Read, ..Draft::for_bounded_read(store, usize::MAX) }
     }
 
     /// For a read that must end soon.
-    pub(super) fn to_read_few(store: &'a Mvcc, visits: usize) -> Draft<'a> {
+    pub(super) fn for_bounded_read(store: &'a Mvcc, visits: usize) -> Draft<'a> {
         let keys_left = visits.into();
         let bytes = (0, ANSWER_BYTES_MAX);
-        Draft { purpose: Purpose::Write, keys_left, bytes, ..Draft::to_write(store) }
+        Draft { purpose: Purpose::Write, keys_left, bytes, ..Draft::for_write(store) }
     }
 
-    pub(super) fn to_outline(store: &'a Mvcc) -> Draft<'a> {
-        Draft { purpose: Purpose::Outline, ..Draft::to_read(store) }
+    pub(super) fn for_outline(store: &'a Mvcc) -> Draft<'a> {
+        Draft { purpose: Purpose::Outline, ..Draft::for_read(store) }
     }
 
     /// The reply to the write that has made `response`.
@@ -163,7 +163,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Counts `records` towards the size of the reply.
-    fn show<'r>(&mut self, records: impl IntoIterator<Item = &'r Record>) -> Result<(), Error> {
+    fn count_reply_bytes<'r>(&mut self, records: impl IntoIterator<Item = &'r Record>) -> Result<(), Error> {
         let (bytes, most) = &mut self.bytes;
         *bytes += records.into_iter().map(Record::size).sum::<usize>();
         let is_refused = bytes > most && self.purpose != Purpose::WriteAnySize;
@@ -191,7 +191,7 @@ impl<'a> Draft<'a> {
         let count = (self.purpose == Purpose::Read && range.stops_early())
             .then(|| self.store.keyspace.count(&range.keys, self.until(revision)));
         let response = range.select(self.revision(), self.scan(&range.keys, revision), count)?;
-        self.show(&response.records)?;
+        self.count_reply_bytes(&response.records)?;
         Ok(response)
     }
 
@@ -206,7 +206,7 @@ impl<'a> Draft<'a> {
         Ok(!is_empty || compare.holds(&Record::default()))
     }
 
-    fn choose<'t>(&self, txn: &'t Txn) -> Result<Chosen<'t>, Error> {
+    fn choose<'t>(&self, txn: &'t Txn) -> Result<ChosenBranch<'t>, Error> {
         let mut succeeded = true;
         for compare in &txn.compares {
             succeeded = succeeded && self.holds(compare)?;
@@ -216,7 +216,7 @@ impl<'a> Draft<'a> {
             Operation::Txn(nested) => Some(self.choose(nested)),
             Operation::Range(_) | Operation::Put(_) | Operation::Delete(_) => None,
         });
-        Ok(Chosen { succeeded, operations, nested: nested.collect::<Result<_, _>>()? })
+        Ok(ChosenBranch { succeeded, operations, nested: nested.collect::<Result<_, _>>()? })
     }
 
     /// Evaluates a valid transaction. Of several mistakes, it reports the one that etcd does.
@@ -237,7 +237,7 @@ impl<'a> Draft<'a> {
         self.perform(&chosen)
     }
 
-    fn perform(&mut self, chosen: &Chosen<'_>) -> Result<TxnResponse, Error> {
+    fn perform(&mut self, chosen: &ChosenBranch<'_>) -> Result<TxnResponse, Error> {
         let mut responses = Vec::with_capacity(chosen.operations.len());
         let mut nested = chosen.nested.iter();
         for operation in chosen.operations {
@@ -266,12 +266,12 @@ impl<'a> Draft<'a> {
         let value = if put.ignore_value { &present.value } else { &put.value };
         let lease = if put.ignore_lease { present.lease } else { put.lease };
         if lease != present.lease && lease != 0 {
-            self.store.check_room(lease, self.added.get(&lease).copied().unwrap_or(0))?;
+            self.store.check_lease_capacity(lease, self.added.get(&lease).copied().unwrap_or(0))?;
         }
         let revision = self.store.revision() + 1;
         self.push(&present, written(&present, value.clone(), lease, revision, next_ver(&present)));
         let previous = Some(present).filter(|present| put.previous && present.exists());
-        self.show(&previous)?;
+        self.count_reply_bytes(&previous)?;
         Ok(OperationResponse::Put { revision, previous: previous.map(Box::new) })
     }
 
@@ -284,7 +284,7 @@ impl<'a> Draft<'a> {
         if !delete.previous {
             previous = Vec::new();
         }
-        self.show(&previous)?;
+        self.count_reply_bytes(&previous)?;
         Ok(OperationResponse::Delete { revision: self.revision(), deleted, previous })
     }
 }

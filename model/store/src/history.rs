@@ -134,9 +134,9 @@ impl History {
         self.pages.insert(next[0].position(), Arc::new(next));
     }
 
-    pub(super) fn remove_if(&mut self, position: Position, is_meant: impl FnOnce(&Version) -> bool) -> Option<Shared> {
+    pub(super) fn remove_if(&mut self, position: Position, predicate: impl FnOnce(&Version) -> bool) -> Option<Shared> {
         let (key, page) = self.page(position)?;
-        let index = search(page, position).ok().filter(|index| is_meant(&page[*index]))?;
+        let index = search(page, position).ok().filter(|index| predicate(&page[*index]))?;
         let page = Arc::make_mut(self.pages.get_mut(&key)?);
         let removed = page.remove(index);
         let left = page.len();

@@ -216,13 +216,13 @@ pub(super) fn size(place: &ItemKey, item: &Item) -> usize {
 }
 
 /// How the rows of one table become items.
-type Form<K, V> = (fn(K) -> ItemKey, fn(V) -> TableItem);
+type RowToItem<K, V> = (fn(K) -> ItemKey, fn(V) -> TableItem);
 
 /// The rows of `table` whose places are above `after`. If `after` is in this table, `key` is its
 /// key.
 fn rows<'a, K: Ord + Clone, V: Clone>(
     table: &'a OrdMap<K, V>,
-    (place, item): Form<K, V>,
+    (place, item): RowToItem<K, V>,
     after: Option<&ItemKey>,
     key: Option<&K>,
 ) -> impl Iterator<Item = (ItemKey, Item)> + use<'a, K, V> {
@@ -234,7 +234,7 @@ fn rows<'a, K: Ord + Clone, V: Clone>(
 fn changed<'a, K: Ord + Clone, V: Clone + PartialEq>(
     before: &'a OrdMap<K, V>,
     after: &'a OrdMap<K, V>,
-    (place, item): Form<K, V>,
+    (place, item): RowToItem<K, V>,
 ) -> impl Iterator<Item = (ItemKey, Option<Item>)> + 'a {
     before.diff(after).map(move |change| match change {
         DiffItem::Add(key, row) | DiffItem::Update { new: (key, row), .. } => {
@@ -248,10 +248,10 @@ fn item_of(version: &Shared) -> Item {
     Item::Table(TableItem::Record(version.record.clone().into()))
 }
 
-const DELETED: Form<Bytes, u64> = (ItemKey::Deleted, TableItem::Deleted);
-const LEASES: Form<LeaseId, Lease> = (ItemKey::Lease, TableItem::Lease);
-const REMEMBERED: Form<u64, Arc<Remembered>> = (ItemKey::Remembered, TableItem::Remembered);
-const OWNERS: Form<LeaseId, Ownership> = (ItemKey::Ownership, TableItem::Ownership);
+const DELETED: RowToItem<Bytes, u64> = (ItemKey::Deleted, TableItem::Deleted);
+const LEASES: RowToItem<LeaseId, Lease> = (ItemKey::Lease, TableItem::Lease);
+const REMEMBERED: RowToItem<u64, Arc<Remembered>> = (ItemKey::Remembered, TableItem::Remembered);
+const OWNERS: RowToItem<LeaseId, Ownership> = (ItemKey::Ownership, TableItem::Ownership);
 
 impl Mvcc {
     /// The items that exist once, from feature level 2 on.
@@ -260,7 +260,7 @@ impl Mvcc {
         let head = || TableItem::Head(Arc::new(HeadItem(self.head, self.keyspace.marks)));
         let users = || match *self.users.roles == Roles::default() {
             true => self.users.clone(),
-            false => Arc::new(Users::clone(&self.users).holding(Arc::default())),
+            false => Arc::new(Users::clone(&self.users).attach_roles(Arc::default())),
         };
         [
             (ItemKey::Head, exists.then(|| Item::Table(head()))),
@@ -333,9 +333,9 @@ impl Mvcc {
         match (place, item) {
             (ItemKey::Head, TableItem::Head(head)) => (self.head, self.keyspace.marks) = (head.0, head.1),
             (ItemKey::Users, TableItem::Users(users)) => {
-                self.set_users(Arc::unwrap_or_clone(users).holding(self.users.roles.clone()));
+                self.set_users(Arc::unwrap_or_clone(users).attach_roles(self.users.roles.clone()));
             }
-            (ItemKey::Roles, TableItem::Roles(roles)) => self.set_users(Users::clone(&self.users).holding(roles)),
+            (ItemKey::Roles, TableItem::Roles(roles)) => self.set_users(Users::clone(&self.users).attach_roles(roles)),
             (ItemKey::Record(position), TableItem::Record(record)) if record.mod_revision == position.revision => {
                 drop(self.keyspace.insert(position, Arc::unwrap_or_clone(record)))
             }

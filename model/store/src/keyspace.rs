@@ -95,22 +95,22 @@ pub(super) fn weight(record: &Record) -> u64 {
 
 /// Seeks bytes among keys that are text.
 #[derive(PartialEq, Eq)]
-struct Sought<'a>(&'a [u8]);
+struct BytesKey<'a>(&'a [u8]);
 
-impl equivalent::Equivalent<Arc<str>> for Sought<'_> {
+impl equivalent::Equivalent<Arc<str>> for BytesKey<'_> {
     fn equivalent(&self, key: &Arc<str>) -> bool {
         self.0 == key.as_bytes()
     }
 }
 
-impl equivalent::Comparable<Arc<str>> for Sought<'_> {
+impl equivalent::Comparable<Arc<str>> for BytesKey<'_> {
     fn compare(&self, key: &Arc<str>) -> Ordering {
         self.0.cmp(key.as_bytes())
     }
 }
 
 /// An entry of the base as a record.
-fn of_base((key, entry): (&Arc<str>, &Versioned)) -> Record {
+fn record_of_base((key, entry): (&Arc<str>, &Versioned)) -> Record {
     let key = key.clone().into();
     let ver = entry.ver;
     if entry.val.is_empty() {
@@ -135,7 +135,7 @@ pub(super) fn overlay(
 
 impl Keyspace {
     fn in_base(&self, key: &[u8]) -> Option<Record> {
-        self.base.entries().get_key_value(&Sought(key)).map(of_base)
+        self.base.entries().get_key_value(&BytesKey(key)).map(record_of_base)
     }
 
     /// The present record of `key`. That of an absent key has nothing but the key and its `ver`.
@@ -162,7 +162,7 @@ impl Keyspace {
     }
 
     /// The records of `key` from `first` on, the oldest first. `None` if they are many.
-    pub(super) fn few_since(&self, key: &Bytes, first: Position) -> Option<Vec<&Shared>> {
+    pub(super) fn records_of_key_since(&self, key: &Bytes, first: Position) -> Option<Vec<&Shared>> {
         let latest = self.latest.get(key).map(|latest| &latest.version).into_iter();
         let all = latest.flat_map(|latest| std::iter::once(latest).chain(self.before(latest.position())));
         let mut found = Vec::from_iter(all.take_while(|it| it.position() >= first).take(FEW_RECORDS + 1));
@@ -210,21 +210,21 @@ impl Keyspace {
         let many = one.is_none().then(|| {
             let written = self.latest.range::<_, Bytes>((Included(&range.key), Unbounded));
             let written = written.take_while(|(key, _)| range.contains(key)).map(move |(_, latest)| at(latest));
-            overlay(self.base_of(range), written)
+            overlay(self.base_records(range), written)
         });
         one.flatten().into_iter().chain(many.into_iter().flatten())
     }
 
-    fn base_of<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
-        let base = self.base.entries().range((Included(Sought(&range.key)), Bound::<Sought<'_>>::Unbounded));
-        base.take_while(|(key, _)| range.contains(key.as_bytes())).map(of_base)
+    fn base_records<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
+        let base = self.base.entries().range((Included(BytesKey(&range.key)), Bound::<BytesKey<'_>>::Unbounded));
+        base.take_while(|(key, _)| range.contains(key.as_bytes())).map(record_of_base)
     }
 
     /// How many keys of `range` existed after the record at `until`. Each page of a listing counts
     /// all that follow it, so this avoids looking at keys and records.
     pub(super) fn count(&self, range: &KeyRange, until: Position) -> usize {
         let is_written = || self.latest.get_next(&range.key).is_some_and(|(key, _)| range.contains(key));
-        if range.is_one() || !is_written() || self.base_of(range).next().is_some() {
+        if range.is_one() || !is_written() || self.base_records(range).next().is_some() {
             return self.scan_until(range, until, || ()).filter(Record::exists).count();
         }
         let end = if *range.end == [0] { Unbounded } else { Excluded(&range.end) };
@@ -269,7 +269,7 @@ impl Keyspace {
     }
 
     /// Spares the newest write, if the `bytes` that it has added are most of the history's limit.
-    pub(super) fn spare(&mut self, bytes: u64) {
+    pub(super) fn exempt_large_write(&mut self, bytes: u64) {
         if bytes > self.marks.history_bytes_max / 2 {
             self.spared = Some(Spared { revision: self.marks.revision, bytes });
         }
@@ -453,8 +453,8 @@ impl Keyspace {
     }
 
     /// Removes a record that is not the present value of its key.
-    fn free_if(&mut self, position: Position, is_meant: impl FnOnce(&Version) -> bool) -> Option<Shared> {
-        let freed = self.history.remove_if(position, is_meant)?;
+    fn free_if(&mut self, position: Position, predicate: impl FnOnce(&Version) -> bool) -> Option<Shared> {
+        let freed = self.history.remove_if(position, predicate)?;
         self.marks.history_bytes = self.marks.history_bytes.saturating_sub(weight(&freed.record));
         Some(freed)
     }

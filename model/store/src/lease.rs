@@ -56,7 +56,7 @@ impl Mvcc {
     }
 
     /// Refuses another key for a lease, whose number of keys is about to change by `added` already.
-    pub(super) fn check_room(&self, id: LeaseId, added: isize) -> Result<(), Error> {
+    pub(super) fn check_lease_capacity(&self, id: LeaseId, added: isize) -> Result<(), Error> {
         self.lease(id).ok_or(Error::LeaseNotFound)?;
         if self.ceiling().is_some() || self.keyspace.leased(id).len().saturating_add_signed(added) < KEYS_MAX {
             Ok(())
@@ -73,7 +73,7 @@ impl Mvcc {
         if self.leases.contains_key(&id) {
             return Err(Error::LeaseExists);
         }
-        if !self.make_room_for_lease() {
+        if !self.make_space_for_lease() {
             return Err(Error::TooManyLeases);
         }
         let mut serial = self.next_serial();

@@ -69,7 +69,7 @@ pub(super) struct Exchange {
 
 impl Mvcc {
     /// Keeps a node's report for the timers of all nodes.
-    pub(super) fn keep_report(&mut self, ages: &[Age]) {
+    pub(super) fn store_age_report(&mut self, ages: &[Age]) {
         let mut ages = ages.to_vec();
         ages.sort();
         self.age_report = Some(Arc::new(AgeReport { serial: self.next_serial(), ages }));

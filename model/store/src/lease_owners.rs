@@ -96,7 +96,7 @@ fn attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
 
 impl Mvcc {
     /// Notes that `caller` was granted this lease.
-    pub(super) fn own(&mut self, id: LeaseId, caller: &Caller, origin: Origin) {
+    pub(super) fn set_owner(&mut self, id: LeaseId, caller: &Caller, origin: Origin) {
         if self.head.level >= LEVEL_3 {
             let owner = self.users.user_of(caller).map(|user| user.serial);
             self.owners.set(id, Ownership { owner, is_lent: false, origin });
@@ -104,7 +104,7 @@ impl Mvcc {
     }
 
     /// The user that `caller` is and the owner of the lease, if the rules for other users apply.
-    fn stranger_to(&self, id: LeaseId, caller: &Caller) -> Option<(&User, &User)> {
+    fn non_owner_and_owner(&self, id: LeaseId, caller: &Caller) -> Option<(&User, &User)> {
         let serial = self.owners.get(id).owner.filter(|_| self.users.are_enforced())?;
         let is_stranger = |user: &&User| user.serial != serial && !self.users.allow(user, &Required::Admin);
         let stranger = self.users.user_of(caller).filter(is_stranger)?;
@@ -113,17 +113,17 @@ impl Mvcc {
     }
 
     /// Refuses a request that would take a lease from its owner. Otherwise returns the keys that it
-    /// may add to the leases of other users, for [`Mvcc::lend`].
+    /// may add to the leases of other users, for [`Mvcc::mark_lent`].
     pub(super) fn check_owners(&self, caller: &Caller, request: &Request) -> Result<Vec<(LeaseId, Bytes)>, Error> {
         if let Request::Revoke(id) = *request
-            && let Some((stranger, _)) = self.stranger_to(id, caller)
+            && let Some((stranger, _)) = self.non_owner_and_owner(id, caller)
             && (self.owners.get(id).is_lent || self.keyspace.leased(id).is_empty())
         {
             return Err(Error::LeaseOfAnotherUser(stranger.name.clone(), id));
         }
         let mut borrowed = Vec::new();
         for (id, key) in attachments(request) {
-            let Some((stranger, owner)) = self.stranger_to(id, caller) else { continue };
+            let Some((stranger, owner)) = self.non_owner_and_owner(id, caller) else { continue };
             if !Required::Write(KeyRange::one(key.clone())).is_granted_by(&owner.permissions) {
                 return Err(Error::LeaseOfAnotherUser(stranger.name.clone(), id));
             }
@@ -133,7 +133,7 @@ impl Mvcc {
     }
 
     /// Marks those of the `borrowed` leases that have got their key.
-    pub(super) fn lend(&mut self, borrowed: Vec<(LeaseId, Bytes)>) {
+    pub(super) fn mark_lent(&mut self, borrowed: Vec<(LeaseId, Bytes)>) {
         for (id, _) in borrowed.into_iter().filter(|(id, key)| self.keyspace.get(key).lease == *id) {
             self.owners.set(id, Ownership { is_lent: true, ..self.owners.get(id) });
         }
@@ -162,7 +162,7 @@ impl Mvcc {
     }
 
     /// Whether there is room for another lease, if need be in place of an abandoned one.
-    pub(super) fn make_room_for_lease(&mut self) -> bool {
+    pub(super) fn make_space_for_lease(&mut self) -> bool {
         self.leases.len() < LEASES_MAX || self.end_abandoned()
     }
 }

@@ -314,7 +314,7 @@ impl Mvcc {
         let before = self.history_bytes();
         self.keyspace.commit(records);
         if self.head.level >= LEVEL_3 {
-            self.keyspace.spare(self.history_bytes() - before);
+            self.keyspace.exempt_large_write(self.history_bytes() - before);
         }
         self.note_abandoned(implicit);
         self.keyspace.sweep(2 * count);
@@ -336,7 +336,7 @@ impl Mvcc {
 
     /// Answers a read, if `caller` is allowed it in this state.
     pub fn read(&self, caller: &Caller, read: &Read) -> Returned {
-        self.answer(caller, read, Draft::to_read(self))
+        self.answer(caller, read, Draft::for_read(self))
     }
 
     fn answer(&self, caller: &Caller, read: &Read, mut draft: Draft<'_>) -> Returned {
@@ -361,7 +361,7 @@ impl Mvcc {
         let Call { caller, attempt, idempotency_key, request } = call;
         let is_needed = self.users.are_enforced() || *attempt != 0;
         let required = if is_needed { self.required_of(caller, request) } else { Vec::new() };
-        let allowed = self.check_level().and_then(|()| self.check_founder(caller, request));
+        let allowed = self.check_level().and_then(|()| self.check_seed_caller(caller, request));
         let allowed = allowed.and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_restored_for(request));
         let earlier =
@@ -392,7 +392,7 @@ impl Mvcc {
         let result = match request {
             Request::Write(write) => self.write(caller, write),
             Request::Txn(txn) => {
-                let mut draft = Draft::to_write(self);
+                let mut draft = Draft::for_write(self);
                 let response = draft.txn(txn).map(|response| draft.reply(response))?;
                 self.commit(draft.records);
                 Ok(response)
@@ -400,7 +400,7 @@ impl Mvcc {
             Request::Compact(revision) => self.compact(*revision).map(|()| Response::Done),
             Request::Grant { id, ttl } => {
                 let (id, ttl) = self.grant(*id, *ttl)?;
-                self.own(id, caller, Origin::Explicit);
+                self.set_owner(id, caller, Origin::Explicit);
                 Ok(Response::Granted { id, ttl })
             }
             Request::Renew(ids) => Ok(Response::Renewed(ids.iter().map(|id| self.renew(*id)).collect())),
@@ -442,7 +442,7 @@ impl Mvcc {
                 self.restore(part)
             }
         };
-        self.lend(borrowed);
+        self.mark_lent(borrowed);
         result
     }
 
@@ -483,7 +483,7 @@ impl Mvcc {
             }
             Maintenance::Declare(node, declaration) => self.declare(*node, *declaration),
             Maintenance::Label(labels) => self.set_labels(labels),
-            Maintenance::Ages(ages) => self.keep_report(ages),
+            Maintenance::Ages(ages) => self.store_age_report(ages),
         }
         Ok(Response::Done)
     }

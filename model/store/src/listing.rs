@@ -87,7 +87,7 @@ impl Stored {
         let mut record = found.next()?;
         loop {
             visit();
-            if record.exists() && self.range.lets_through(&record) {
+            if record.exists() && self.range.passes_filters(&record) {
                 page.push(if self.range.keys_only { Record { value: Default::default(), ..record } } else { record });
             }
             let Some(next) = found.next().filter(|_| page.len() < most) else { return Some((page, true)) };
@@ -149,7 +149,7 @@ impl Expansion<'_> {
             (false, false) => count,
             (false, true) => {
                 let found = keyspace.scan_until(&range.keys, until, || ());
-                found.filter(|it| it.exists() && range.lets_through(it)).take(limit.saturating_add(1)).count()
+                found.filter(|it| it.exists() && range.passes_filters(it)).take(limit.saturating_add(1)).count()
             }
         };
         (response.count, response.more) = (count as i64, found > limit);
@@ -199,15 +199,15 @@ impl Mvcc {
 
     /// [`Mvcc::read`], or `None` if that takes more than `visits` keys and old records.
     #[doc(hidden)]
-    pub fn read_few(&self, caller: &Caller, read: &Read, visits: usize) -> Option<Returned> {
-        Some(self.answer(caller, read, Draft::to_read_few(self, visits)))
+    pub fn read_bounded(&self, caller: &Caller, read: &Read, visits: usize) -> Option<Returned> {
+        Some(self.answer(caller, read, Draft::for_bounded_read(self, visits)))
             .filter(|it| it.result != Err(Error::TooManyKeys))
     }
 
     /// [`Mvcc::read`] with listings in place of records, and for an answer of any size.
     #[doc(hidden)]
     pub fn read_lazily(&self, caller: &Caller, read: &Read) -> (Returned, Vec<Listing>) {
-        let mut returned = self.answer(caller, read, Draft::to_outline(self));
+        let mut returned = self.answer(caller, read, Draft::for_outline(self));
         let mut expansion = self.expansion();
         let expanded = match (read, &mut returned.result) {
             (Read::Range(range), Ok(Response::Range(response))) => expansion.range(range, response),

@@ -96,7 +96,7 @@ impl Range {
         usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
     }
 
-    pub(super) fn lets_through(&self, record: &Record) -> bool {
+    pub(super) fn passes_filters(&self, record: &Record) -> bool {
         let is_between = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
         is_between(record.mod_revision, self.min_mod_revision, self.max_mod_revision)
             && is_between(record.create_revision, self.min_create_revision, self.max_create_revision)
@@ -139,7 +139,7 @@ impl Range {
             let record = record?;
             count += 1;
             let wants_more = !self.count_only && records.len() < wanted;
-            if wants_more && self.lets_through(&record) {
+            if wants_more && self.passes_filters(&record) {
                 records.push(record);
                 // The first few of a million keys need no memory for all.
                 if records.len() / 2 > limit {

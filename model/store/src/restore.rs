@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// More revisions than a cluster makes between its last backup or entry and its loss.
-const GAP: Revision = 1 << 30;
+const REVISION_GAP: Revision = 1 << 30;
 /// A clock that says less, in microseconds since 1970, is not set. This is in 2005.
 const CLOCK_MIN: i64 = 1 << 50;
 /// The short clock begins with 2025. This is that time, in microseconds since 1970.
@@ -121,7 +121,7 @@ impl Restore {
             is_whole && is_entry(key, *ver)
         };
         let (fits, is_valid) = match self {
-            Restore::Begin { revision, .. } => (true, *revision <= JUMP_MAX - GAP),
+            Restore::Begin { revision, .. } => (true, *revision <= JUMP_MAX - REVISION_GAP),
             Restore::Floor(_) => (true, true),
             Restore::Leases(leases) => {
                 (leases.len() <= LEASE_BATCH_MAX, leases.iter().all(|(id, ttl)| *id != 0 && *ttl <= TTL_MAX))
@@ -153,7 +153,7 @@ impl Restore {
 
 /// Whether a key of a backup must be written over `present`: `Some(false)` if the store has it, and
 /// `None` if the store has another value with the same or a higher `ver`.
-fn is_lacking(present: &Record, value: Option<&Bytes>, ver: u64) -> Option<bool> {
+fn needs_restore(present: &Record, value: Option<&Bytes>, ver: u64) -> Option<bool> {
     // The store may have collected the key's tombstone, and then shows the floor.
     let is_there =
         value.map_or(!present.exists(), |value| present.exists() && (value, ver) == (&present.value, present.ver));
@@ -165,12 +165,12 @@ fn is_lacking(present: &Record, value: Option<&Bytes>, ver: u64) -> Option<bool>
 /// No cluster makes a revision each microsecond. So one that begins at the `clock` stays below it,
 /// and every later one begins higher, whichever data it comes from. A jump beyond the clock would
 /// lose that, so it is made only if the clock is wrong.
-fn beyond(known: Revision, clock: i64) -> Revision {
+fn first_safe_revision(known: Revision, clock: i64) -> Revision {
     if clock > known.max(CLOCK_MIN) { clock } else { with_gap(known, clock) }
 }
 
 fn with_gap(known: Revision, clock: i64) -> Revision {
-    known.saturating_add(GAP).max(clock)
+    known.saturating_add(REVISION_GAP).max(clock)
 }
 
 /// How a node chooses the first revision after a restore or a recovery. It chooses before it
@@ -189,7 +189,7 @@ impl RevisionJump {
 
     /// The highest revision of a backup, and the highest floor.
     pub fn known_max() -> Revision {
-        JUMP_MAX - GAP
+        JUMP_MAX - REVISION_GAP
     }
 
     /// The short clock at the time `clock`, in microseconds since 1970.
@@ -204,8 +204,8 @@ impl RevisionJump {
         let short = Self::short_clock(clock);
         // Data may be ahead of the clock, as after `--bump-revision`. An offset of whole gaps keeps
         // the target rising with the time, except when that offset shrinks.
-        let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / GAP + 2 };
-        let target = short + gaps * GAP;
+        let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / REVISION_GAP + 2 };
+        let target = short + gaps * REVISION_GAP;
         StorePoint::ShortJumpAhead.hit_if(self.is_short && gaps > 0);
         StorePoint::ShortJumpTooHigh.hit_if(self.is_short && target >= Self::SHORT_END);
         // With the revision 0, every feature level jumps exactly to the target.
@@ -219,8 +219,8 @@ impl Mvcc {
     /// the time in microseconds since 1970: with it, the same backup can be restored again later.
     /// Does nothing below feature level 2.
     pub fn leave_revisions_behind(&mut self, known: Revision, clock: i64) {
-        // Level 2 is released with a jump that ignores a clock less than `GAP` ahead.
-        let to = if self.head.level >= LEVEL_3 { beyond(known, clock) } else { with_gap(known, clock) };
+        // Level 2 is released with a jump that ignores a clock less than `REVISION_GAP` ahead.
+        let to = if self.head.level >= LEVEL_3 { first_safe_revision(known, clock) } else { with_gap(known, clock) };
         self.jump(to);
     }
 
@@ -260,7 +260,7 @@ impl Mvcc {
         let Executor { settings, machine, .. } = &mut recovered.snapshot;
         settings.iter_mut().for_each(|settings| Arc::make_mut(settings).begin_again(cluster_id, added));
         let (known, target) = jump.operands(machine.revision(), clock);
-        machine.jump(beyond(known, target));
+        machine.jump(first_safe_revision(known, target));
         // The serial numbers start at the clock, unless that is wrong or short.
         if machine.last_serial() != clock.unsigned_abs() {
             StorePoint::RecoverySeeded.hit();
@@ -341,7 +341,7 @@ impl Mvcc {
                 return Err(Error::InvalidBackup);
             }
             let present = self.get(&record.key);
-            match is_lacking(&present, record.exists().then_some(&record.value), record.ver) {
+            match needs_restore(&present, record.exists().then_some(&record.value), record.ver) {
                 Some(true) => lacking.push(record),
                 Some(false) => continue,
                 // Its lease has ended since an earlier attempt, and this attempt has granted it again.
@@ -350,7 +350,7 @@ impl Mvcc {
             }
             if record.lease != 0 && record.lease != present.lease {
                 let added = added.entry(record.lease).or_default();
-                self.check_room(record.lease, *added)?;
+                self.check_lease_capacity(record.lease, *added)?;
                 *added += 1;
             }
         }
@@ -373,7 +373,7 @@ impl Mvcc {
             let value = Bytes::from(val.clone());
             let stored = self.get(&key);
             let present = lacking.get(&key).unwrap_or(&stored);
-            let record = match is_lacking(present, Some(&value).filter(|value| !value.is_empty()), *ver) {
+            let record = match needs_restore(present, Some(&value).filter(|value| !value.is_empty()), *ver) {
                 Some(true) if value.is_empty() => deletion(key.clone(), revision, *ver),
                 Some(true) => written(&stored, value, 0, revision, *ver),
                 Some(false) => continue,

@@ -71,12 +71,12 @@ impl Mvcc {
     /// Fails unless a founder that has applied this state may propose a request of `caller`. Before
     /// the restore has begun, one write would make the empty store count as seeded.
     #[doc(hidden)]
-    pub fn check_begun(&self, caller: &Caller) -> Result<(), Error> {
+    pub fn check_seeding_begun(&self, caller: &Caller) -> Result<(), Error> {
         let has_begun = self.head.is_restoring || self.is_seeded();
         if has_begun || *caller == Caller::Founder { Ok(()) } else { Err(Error::RestoreUnfinished) }
     }
 
-    pub(super) fn check_founder(&self, caller: &Caller, request: &Request) -> Result<(), Error> {
+    pub(super) fn check_seed_caller(&self, caller: &Caller, request: &Request) -> Result<(), Error> {
         let begins = matches!(request, Request::Restore(Restore::Begin { .. })) && !self.is_seeded();
         if *caller != Caller::Founder || begins || self.head.is_restoring { Ok(()) } else { Err(Error::Seeded) }
     }

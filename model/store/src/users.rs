@@ -180,7 +180,7 @@ impl Users {
         &self.roles
     }
 
-    pub(super) fn holding(self, roles: Arc<Roles>) -> Users {
+    pub(super) fn attach_roles(self, roles: Arc<Roles>) -> Users {
         Users { roles, ..self }
     }
 
@@ -358,7 +358,7 @@ impl Users {
         if record.is_empty() {
             return Users { version, ..Users::default() };
         }
-        let released = |_| serde_json::from_str(record).map(|users: ReleasedUsers| users.table(version));
+        let released = |_| serde_json::from_str(record).map(|users: LegacyUsers| users.table(version));
         let users = serde_json::from_str(record).or_else(released).ok().or_else(|| Users::with_roles(record));
         users.unwrap_or(Users { version, enforced: true, ..Users::default() })
     }
@@ -366,15 +366,15 @@ impl Users {
 
 /// The users below feature level 2, where they are the value of the empty key.
 #[derive(Deserialize)]
-struct ReleasedUsers {
-    users: BTreeMap<Arc<str>, ReleasedUser>,
+struct LegacyUsers {
+    users: BTreeMap<Arc<str>, LegacyUser>,
     secret: Arc<str>,
     #[serde(default)]
     first_tokens: BTreeMap<u64, Arc<str>>,
 }
 
 #[derive(Deserialize)]
-struct ReleasedUser {
+struct LegacyUser {
     rights: Vec<Permission>,
     #[serde(default)]
     token: Option<Arc<str>>,
@@ -383,21 +383,21 @@ struct ReleasedUser {
 /// They are JSON in `first_tokens`, under a number that no node has.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct ReleasedSerials {
+struct LegacySerials {
     last: u64,
     by_name: BTreeMap<Arc<str>, u64>,
     former: Vec<(Arc<str>, Option<Arc<str>>)>,
 }
 
-impl ReleasedUsers {
+impl LegacyUsers {
     fn table(mut self, version: u64) -> Users {
         let serials = self.first_tokens.remove(&u64::MAX).and_then(|text| serde_json::from_str(&text).ok());
-        let ReleasedSerials { last: mut last_serial, by_name, former } = serials.unwrap_or_default();
+        let LegacySerials { last: mut last_serial, by_name, former } = serials.unwrap_or_default();
         let mut user = |name: Arc<str>, permissions, token: Option<Arc<str>>, owner| {
             last_serial = last_serial.saturating_add(1);
             User { account: Account { name, permissions, tokens: Vec::from_iter(token) }, serial: last_serial, owner }
         };
-        let users = self.users.into_iter().map(|(name, ReleasedUser { rights, token })| {
+        let users = self.users.into_iter().map(|(name, LegacyUser { rights, token })| {
             let owner = by_name.get(&name).map_or_else(|| name.clone(), |serial| format!("{name}/{serial}").into());
             user(name, rights, token, owner)
         });

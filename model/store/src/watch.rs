@@ -82,7 +82,7 @@ impl Mvcc {
         // Thousands of watches of one key resume at once when a node is lost.
         let first = Position::first_of(cursor.next);
         let keys = &cursor.keys;
-        let own = keys.is_one().then(|| self.keyspace.few_since(&keys.key, first)).flatten();
+        let own = keys.is_one().then(|| self.keyspace.records_of_key_since(&keys.key, first)).flatten();
         let all = own.is_none().then(|| self.keyspace.history.since(first));
         for version in own.into_iter().flatten().chain(all.into_iter().flatten()) {
             let position = &version.position();

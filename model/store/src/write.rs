@@ -99,8 +99,10 @@ impl Mvcc {
             let lease = match write.lease {
                 WithLease::None => 0,
                 WithLease::Existing(lease) if lease == 0 || lease == present.lease => lease,
-                WithLease::Existing(lease) => self.check_room(lease, 0).map(|()| lease)?,
-                WithLease::New(ttl) => self.grant(0, ttl).inspect(|(id, _)| self.own(*id, caller, Origin::Implicit))?.0,
+                WithLease::Existing(lease) => self.check_lease_capacity(lease, 0).map(|()| lease)?,
+                WithLease::New(ttl) => {
+                    self.grant(0, ttl).inspect(|(id, _)| self.set_owner(*id, caller, Origin::Implicit))?.0
+                }
             };
             written(&present, write.value.clone(), lease, revision, ver)
         };

@@ -35,7 +35,7 @@ async fn applied(node: &Node) -> Option<State> {
     node.applied_state(node.deadline_after(RETRY_TIME), 0).await.ok()
 }
 
-/// Resolves when the node takes clients. Earlier ones would be refused: see [`Mvcc::check_begun`].
+/// Resolves when the node takes clients. Earlier ones would be refused: see [`Mvcc::check_seeding_begun`].
 pub(crate) async fn until_begun(node: &Node) {
     let mut status = node.status().clone();
     let mut begun = None;

@@ -168,7 +168,7 @@ impl Store {
         let slot = state.applied;
         let caller = self.auth.caller_in(context, &state);
         if matches!(read, Read::Range(_) | Read::Txn(_))
-            && let Some(returned) = state.machine.read_few(&caller, &read, FEW_VISITS)
+            && let Some(returned) = state.machine.read_bounded(&caller, &read, FEW_VISITS)
         {
             return Ok((result_of_read(Arc::new(returned))?, Stored::default()));
         }

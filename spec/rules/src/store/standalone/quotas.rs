@@ -271,7 +271,8 @@ fn pages() -> Check {
         let lengths = Vec::from_iter(std::iter::from_fn(|| listing.next_page(900)).map(|page| page.len()));
         same!((lengths, listing.sort_bytes(), listing.left()), (vec![900, 900, 200], 0, 0), "the pages of 2,000 keys");
     }
-    let few = |visits| store.read_few(&Caller::Anonymous, &Read::Range(Range { limit: 1, ..all() }), visits).is_some();
+    let few =
+        |visits| store.read_bounded(&Caller::Anonymous, &Read::Range(Range { limit: 1, ..all() }), visits).is_some();
     same!([1999, 2000].map(few), [false, true], "whether 2,000 keys are few");
     store.apply(&call(Request::Revoke(1)));
     let cursor = store.watch(KeyRange::all(), store.revision());

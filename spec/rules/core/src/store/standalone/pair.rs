@@ -334,7 +334,7 @@ impl Pair {
             _ => {}
         }
         same!(lazy, found, "in pages, the read {}", brief(read));
-        let few = self.machine.read_few(caller, read, 2);
+        let few = self.machine.read_bounded(caller, read, 2);
         same!(*few.as_ref().unwrap_or(&found), found, "as one of few keys, the read {}", brief(read));
         if found != wanted {
             let found = self.normal(caller, &found);

@@ -132,10 +132,10 @@ fn founders() -> Check {
         let mut next = [0, 0];
         for turn in (0..8).map(|bit| (turns >> bit & 1) as usize) {
             let has_ended = next.contains(&4);
-            let is_open = machine.check_begun(&Caller::Anonymous).is_ok();
+            let is_open = machine.check_seeding_begun(&Caller::Anonymous).is_ok();
             ensure!(is_open || !has_ended, "clients are kept from the restored store");
             ensure!(is_open || next == [0, 0], "a founder holds back what the store itself can judge");
-            ensure!(machine.check_begun(&Caller::Founder).is_ok(), "a founder is kept from the store");
+            ensure!(machine.check_seeding_begun(&Caller::Founder).is_ok(), "a founder is kept from the store");
             if is_open {
                 machine.apply(&txn([put("k", "v")]));
             }
