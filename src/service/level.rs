@@ -163,8 +163,9 @@ impl Gate {
         let key = key.map(|key| key.of_request(context, &Request::Grant { id: 0, ttl })).transpose()?;
         let mut context = context.clone();
         loop {
-            let (returned, is_kept) = self.propose(&context, Request::Grant { id: draw(), ttl }, key).await?;
-            if is_kept || returned.result != Err(mvcc::Error::LeaseExists) {
+            let (returned, is_from_other_attempt) =
+                self.propose(&context, Request::Grant { id: draw(), ttl }, key).await?;
+            if is_from_other_attempt || returned.result != Err(mvcc::Error::LeaseExists) {
                 return succeeded(returned);
             }
             // A session would repeat the refusal.
@@ -206,7 +207,7 @@ impl Gate {
             reply = self.node.apply(context, command.clone()).await.map_err(Error::or_unknown)?;
         }
         let kept = match reply {
-            Reply::Returned(returned) if !returned.is_kept(attempt) => return Ok((returned, false)),
+            Reply::Returned(returned) if !returned.is_from_other_attempt(attempt) => return Ok((returned, false)),
             Reply::Returned(kept) => kept,
             kept => kept_before_raise(kept)?,
         };

@@ -13,7 +13,7 @@ const SAMPLES_PER_RETENTION: u64 = 10;
 
 /// How much of the history is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Kept {
+pub enum HistoryRetention {
     /// The revisions of so many milliseconds.
     Time(u64),
     /// So many revisions before the present one.
@@ -23,13 +23,13 @@ pub enum Kept {
 /// The samples of one node: which revision it had when, in milliseconds since its start.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AutoCompaction {
-    kept: Kept,
+    kept: HistoryRetention,
     samples: VecDeque<(u64, Revision)>,
 }
 
 impl AutoCompaction {
     /// For a node that has just started.
-    pub fn new(kept: Kept) -> AutoCompaction {
+    pub fn new(kept: HistoryRetention) -> AutoCompaction {
         AutoCompaction { kept, samples: VecDeque::new() }
     }
 
@@ -37,8 +37,10 @@ impl AutoCompaction {
     pub fn oldest_wanted(&self, now_ms: u64, store: &Mvcc) -> Revision {
         StorePoint::OldestWanted.hit();
         match self.kept {
-            Kept::Time(ms) => self.samples.iter().rfind(|(at, _)| now_ms - at >= ms).map_or(0, |sample| sample.1),
-            Kept::Revisions(count) => store.revision().saturating_sub_unsigned(count),
+            HistoryRetention::Time(ms) => {
+                self.samples.iter().rfind(|(at, _)| now_ms - at >= ms).map_or(0, |sample| sample.1)
+            }
+            HistoryRetention::Revisions(count) => store.revision().saturating_sub_unsigned(count),
         }
     }
 
@@ -46,8 +48,8 @@ impl AutoCompaction {
     /// you read the clock.
     pub fn due(&mut self, now_ms: u64, store: &Mvcc) -> Option<Maintenance> {
         let (pause, age, behind) = match self.kept {
-            Kept::Time(ms) => (ms / SAMPLES_PER_RETENTION, ms, 0),
-            Kept::Revisions(count) => (REVISIONS_PAUSE_MS, 0, count),
+            HistoryRetention::Time(ms) => (ms / SAMPLES_PER_RETENTION, ms, 0),
+            HistoryRetention::Revisions(count) => (REVISIONS_PAUSE_MS, 0, count),
         };
         if now_ms - self.samples.back().map_or(0, |(at, _)| *at) < pause {
             return None;

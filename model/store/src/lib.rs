@@ -66,7 +66,7 @@ mod write;
 #[doc(hidden)]
 pub use alarms::{Alarm, AlarmKind};
 #[doc(hidden)]
-pub use auto_compaction::{AutoCompaction, Kept};
+pub use auto_compaction::{AutoCompaction, HistoryRetention};
 #[doc(hidden)]
 pub use barriers::Barriers;
 pub use bytes::Bytes;

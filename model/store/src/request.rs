@@ -365,7 +365,7 @@ impl Returned {
     /// Whether a session has kept this reply from another call than the one with this
     /// [`Call::attempt`]. Then [`super::Mvcc::may_show`] decides whether it is shown.
     #[doc(hidden)]
-    pub fn is_kept(&self, attempt: u64) -> bool {
+    pub fn is_from_other_attempt(&self, attempt: u64) -> bool {
         self.attempt != attempt
     }
 

@@ -46,7 +46,7 @@ pub struct Batch {
     /// If the watch is up to date with this state: its revision. With `events`, all up to that
     /// revision is shown. `None` if more events may follow, or if the state is behind the cursor.
     pub progress: Option<Revision>,
-    /// Where the last revision goes on, if `events` has only its beginning: see [`Mvcc::go_on`].
+    /// Where the last revision goes on, if `events` has only its beginning: see [`Mvcc::next_events_page`].
     #[doc(hidden)]
     pub rest: Option<Position>,
 }
@@ -107,7 +107,7 @@ impl Mvcc {
     /// Replaces the events of a `batch` of this state by those of the next `visits` records of its
     /// [`Batch::rest`]. They may be none.
     #[doc(hidden)]
-    pub fn go_on(&self, batch: &mut Batch, visits: usize) {
+    pub fn next_events_page(&self, batch: &mut Batch, visits: usize) {
         batch.events.clear();
         let Some(first) = batch.rest else { return };
         let mut records = self.keyspace.history.since(first).take_while(|it| it.position().revision == first.revision);

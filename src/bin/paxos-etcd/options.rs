@@ -7,7 +7,7 @@ use super::{feature_gates, security};
 use paxos::daemon::directory::EtcdDirectory;
 use paxos::daemon::serve::Seat;
 use paxos::model::mvcc::{
-    Kept, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, PasswordHash, RequestLimits, RevisionJump,
+    HistoryRetention, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, PasswordHash, RequestLimits, RevisionJump,
 };
 use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
 use paxos_runtime::memory::Gauge;
@@ -30,18 +30,20 @@ fn limit(flags: &Flags, name: &str, most: usize) -> Result<Option<usize>, String
     Ok(Some(wanted.min(most as u64) as usize).filter(|limit| *limit > 0 && flags.given(name).is_some()))
 }
 
-fn kept(flags: &Flags) -> Result<Option<Kept>, String> {
+fn kept(flags: &Flags) -> Result<Option<HistoryRetention>, String> {
     const FLAG: &str = "auto-compaction-retention";
     let kept = if flags.one_of("auto-compaction-mode", &["periodic", "revision"])? == "revision" {
         // As in etcd, a time counts by its nanoseconds.
         let of_time = |why| go_duration(flags.text(FLAG)).map(|time| time.as_nanos() as u64).ok_or(why);
-        Kept::Revisions(flags.number(FLAG).or_else(of_time)?)
+        HistoryRetention::Revisions(flags.number(FLAG).or_else(of_time)?)
     } else {
         let text = flags.text(FLAG);
         let time = go_duration(text).or_else(|| go_duration(&format!("{text}h")));
-        Kept::Time(time.ok_or_else(|| flags.wrong(FLAG, "a number of hours, or a time such as 30m"))?.as_millis() as u64)
+        HistoryRetention::Time(
+            time.ok_or_else(|| flags.wrong(FLAG, "a number of hours, or a time such as 30m"))?.as_millis() as u64,
+        )
     };
-    Ok(Some(kept).filter(|kept| !matches!(kept, Kept::Time(0) | Kept::Revisions(0))))
+    Ok(Some(kept).filter(|kept| !matches!(kept, HistoryRetention::Time(0) | HistoryRetention::Revisions(0))))
 }
 
 /// Sets the options that are the same for all nodes. Returns the quota, if one was given.

@@ -6,7 +6,7 @@
 
 use crate::service::node::{Node, OWN_TIMEOUT, State};
 use paxos_model::mvcc::limits::HISTORY_BYTES;
-use paxos_model::mvcc::{BY_AGE, Kept, Mvcc, Revision};
+use paxos_model::mvcc::{BY_AGE, HistoryRetention, Mvcc, Revision};
 use paxos_runtime::memory::Pressure;
 use paxos_runtime::options::WATCH_PROGRESS;
 use std::sync::Arc;
@@ -39,9 +39,9 @@ fn estimate(node: &Node, state: &State, aging: Revision) -> Revision {
     let limit = share.min(store.history_bytes_max()).min(usage.limit.saturating_sub(store.present_bytes()) / 2);
     let by_size = if bytes > limit / 2 { store.revision_that_frees(bytes - limit / 2, present) } else { 0 };
     let by_age = match kept {
-        Some(Kept::Revisions(count)) => present.saturating_sub_unsigned(count / 2),
+        Some(HistoryRetention::Revisions(count)) => present.saturating_sub_unsigned(count / 2),
         None if !is_by_default || bytes <= HISTORY_BYTES / 2 => 0,
-        Some(Kept::Time(_)) | None => aging,
+        Some(HistoryRetention::Time(_)) | None => aging,
     };
     // Another member may have been short of memory or space.
     let unforeseen = if store.compacted() > store.compacted_by_client() { store.compacted() - 1 } else { 0 };
@@ -53,8 +53,11 @@ pub(super) async fn announce(node: Arc<Node>, expiring: watch::Sender<Revision>)
     if node.deployment.progress_interval <= WATCH_PROGRESS {
         return;
     }
-    let age =
-        if let Some(Kept::Time(ms)) = node.deployment.serving.kept { Duration::from_millis(ms) } else { DEFAULT_AGE };
+    let age = if let Some(HistoryRetention::Time(ms)) = node.deployment.serving.kept {
+        Duration::from_millis(ms)
+    } else {
+        DEFAULT_AGE
+    };
     let mut aging = 0;
     let mut sample = (Instant::now(), 0);
     loop {

@@ -41,7 +41,7 @@ impl Paged for Events {
     fn next_page(&mut self) -> Option<Vec<Event>> {
         if self.batch.events.is_empty() {
             self.batch.rest?;
-            self.state.as_ref()?.machine.go_on(&mut self.batch, PAGE_VISITS);
+            self.state.as_ref()?.machine.next_events_page(&mut self.batch, PAGE_VISITS);
         }
         Some(std::mem::take(&mut self.batch.events))
     }

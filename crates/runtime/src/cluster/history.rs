@@ -15,7 +15,7 @@ use super::maintenance::{Limits, Samples, submit, until_level};
 use crate::memory::{Headroom, Pressure};
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle;
-use paxos_model::mvcc::{AutoCompaction, BY_AGE, Kept, LEVEL, Maintenance, Mvcc, Retention, Revision};
+use paxos_model::mvcc::{AutoCompaction, BY_AGE, HistoryRetention, LEVEL, Maintenance, Mvcc, Retention, Revision};
 use paxos_model::replica::{executor::Executor, message::Act};
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +80,7 @@ pub struct Policy {
 
 impl Policy {
     /// `kept` is the operator's retention.
-    pub fn new(number: Option<u64>, kept: Option<Kept>, store_bytes_max: u64) -> Policy {
+    pub fn new(number: Option<u64>, kept: Option<HistoryRetention>, store_bytes_max: u64) -> Policy {
         let ages = if kept.is_some() { Retention::by_size_only() } else { Retention::default() };
         Policy { number, store_bytes_max, asked_for: kept.map(AutoCompaction::new), ages, ..Policy::default() }
     }

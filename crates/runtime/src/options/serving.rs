@@ -2,7 +2,7 @@
 
 use super::{Options, TlsMode, TlsOptions};
 use crate::memory::connections::ConnectionLimit;
-use paxos_model::mvcc::{Kept, Label, LoginLifetime, PasswordHash, RequestLimits, RevisionJump};
+use paxos_model::mvcc::{HistoryRetention, Label, LoginLifetime, PasswordHash, RequestLimits, RevisionJump};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -47,7 +47,7 @@ pub struct Serving {
     /// The founders whose configured addresses date from before this node has moved.
     pub outdated_peers: Vec<u64>,
     /// How much of the history is kept, if not by the store's own rule.
-    pub kept: Option<Kept>,
+    pub kept: Option<HistoryRetention>,
     /// The size from which it is to refuse values, if the operator has named one.
     pub quota_bytes: Option<u64>,
     /// How many nodes divide the memory for connections. `None` if `connections_max` holds whatever

@@ -47,7 +47,7 @@ fn events() -> Check {
     let mut batch = Poll { state, caller: Caller::Anonymous, cursor }.run(0).map_err(|error| error.to_string())?;
     let mut lengths = vec![batch.events.len()];
     while batch.rest.is_some() && lengths.len() < PAGES_MAX {
-        store.go_on(&mut batch, 2);
+        store.next_events_page(&mut batch, 2);
         lengths.push(batch.events.len());
     }
     same!(lengths, [PAGE_EVENTS, 2, 1], "the numbers of events in each page");

@@ -5,8 +5,8 @@ use super::search::Search;
 use super::{Case, Check, Found, raised, snapshot};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    Alarm, AlarmKind, AutoCompaction, Command, Declaration, Error, Footprint, Kept, Label, LabelKind, Maintenance,
-    Mvcc, Reply, Request, RequestLimits, Retention, Txn,
+    Alarm, AlarmKind, AutoCompaction, Command, Declaration, Error, Footprint, HistoryRetention, Label, LabelKind,
+    Maintenance, Mvcc, Reply, Request, RequestLimits, Retention, Txn,
 };
 use paxos_rules_core::same;
 
@@ -76,13 +76,13 @@ fn auto_compaction() -> Check {
     // There is a write before each time. A row has the times, and the oldest revision after each.
     for (kept, rows) in [
         (
-            Kept::Time(1000),
+            HistoryRetention::Time(1000),
             &[(99, -1), (100, -1), (199, -1), (200, -1), (1099, -1), (1199, 3), (1299, 5), (9000, 8)][..],
         ),
-        (Kept::Time(1000), &[(100, -1), (1100, 2)]),
-        (Kept::Revisions(2), &[(0, -1), (1, -1), (299_999, -1), (300_000, 3), (599_999, 3), (600_000, 5)]),
-        (Kept::Revisions(1), &[(300_000, -1), (600_000, 2)]),
-        (Kept::Revisions(u64::MAX), &[(300_000, -1)]),
+        (HistoryRetention::Time(1000), &[(100, -1), (1100, 2)]),
+        (HistoryRetention::Revisions(2), &[(0, -1), (1, -1), (299_999, -1), (300_000, 3), (599_999, 3), (600_000, 5)]),
+        (HistoryRetention::Revisions(1), &[(300_000, -1), (600_000, 2)]),
+        (HistoryRetention::Revisions(u64::MAX), &[(300_000, -1)]),
     ] {
         let mut store = raised();
         let mut compaction = AutoCompaction::new(kept);
@@ -93,7 +93,7 @@ fn auto_compaction() -> Check {
         }
     }
     let mut store = raised();
-    let mut compaction = AutoCompaction::new(Kept::Time(10));
+    let mut compaction = AutoCompaction::new(HistoryRetention::Time(10));
     store.apply(&txn([put("a", "x")]));
     let due = [1, 11, 21].map(|ms| compaction.due(ms, &store).map(|due| store.apply(&due.into())).is_some());
     same!(due, [false, true, false], "the trims of an idle store");
@@ -105,12 +105,16 @@ fn auto_compaction() -> Check {
     });
     same!(trims, [[true; 2], [false; 2]], "whether revisions go by age and by size, without and with a retention");
     let wanted = [20, 21].map(|ms| {
-        let mut compaction = AutoCompaction::new(Kept::Time(10));
+        let mut compaction = AutoCompaction::new(HistoryRetention::Time(10));
         compaction.due(11, &store);
         compaction.oldest_wanted(ms, &store)
     });
     same!(wanted, [0, 12], "the oldest revision of a retention by time");
-    same!(AutoCompaction::new(Kept::Revisions(2)).oldest_wanted(0, &store), 10, "that of a retention by revisions");
+    same!(
+        AutoCompaction::new(HistoryRetention::Revisions(2)).oldest_wanted(0, &store),
+        10,
+        "that of a retention by revisions"
+    );
     Ok(())
 }
 

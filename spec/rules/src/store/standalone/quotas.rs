@@ -284,7 +284,7 @@ fn pages() -> Check {
     let mut batch = poll.run(0).map_err(|error| error.to_string())?;
     let mut lengths = vec![batch.events.len()];
     while batch.rest.is_some() {
-        store.go_on(&mut batch, 900);
+        store.next_events_page(&mut batch, 900);
         lengths.push(batch.events.len());
     }
     same!((lengths, PAGE_EVENTS), (vec![1024, 900, 76], 1024), "the pages of 2,000 events");

@@ -252,7 +252,7 @@ impl World {
             (Awaited::Act, Outcome::Done(Done::Opened(session))) => self.clients.session = Some(session),
             (Awaited::Reply(sequence), Outcome::Done(Done::Applied(Reply::Returned(kept))))
                 if matches!(self.clients.command(sequence).0, Command::Call(_) | Command::Write { .. })
-                    && kept.is_kept(number) =>
+                    && kept.is_from_other_attempt(number) =>
             {
                 let awaited = Awaited::Confirmation(sequence, kept);
                 self.send_pending(Pending { awaited, ..pending }, Request::Read(range()));

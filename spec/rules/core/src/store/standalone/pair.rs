@@ -171,8 +171,12 @@ impl Pair {
             if let (Err(Error::LeaseOfAnotherUser(name, _)), 0) = (&found.result, call.attempt) {
                 same!(Mvcc::reply_size(&reply), 48 + name.len(), "the size of the refusal");
             }
-            let is_kept = [0, 1, 1 << 40].map(|bit| found.is_kept(call.attempt ^ bit));
-            same!(is_kept, [false, true, true], "whether this attempt and two others take the reply for a kept one");
+            let is_from_other_attempt = [0, 1, 1 << 40].map(|bit| found.is_from_other_attempt(call.attempt ^ bit));
+            same!(
+                is_from_other_attempt,
+                [false, true, true],
+                "whether this attempt and two others take the reply for a kept one"
+            );
             if let (Request::Txn(txn), Ok(Response::Txn(response)), false) =
                 (&call.request, &found.result, found.repeated)
             {
@@ -362,7 +366,7 @@ impl Pair {
         let mut events = batch.events.clone();
         ensure!(events.len() <= 1, "a page of one event has {}", events.len());
         while batch.rest.is_some() {
-            self.machine.go_on(&mut batch, 1);
+            self.machine.next_events_page(&mut batch, 1);
             events.append(&mut batch.events);
         }
         let next = batch.cursor.next;
