@@ -38,10 +38,10 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<State<Kv>>,
     pub(crate) disks: Vec<Option<Arc<Durable<Kv>>>>,
     pub(crate) timers: Vec<BTreeSet<Timer>>,
-    pub(crate) pool: Vec<Envelope>,
+    pub(crate) in_flight: Vec<Envelope>,
     pub(crate) replies: Vec<(u64, OutcomeOf<Kv>)>,
     /// Nodes that are cut off from the network: they receive nothing, and what they send is lost.
-    pub(crate) cut: BTreeSet<usize>,
+    pub(crate) isolated: BTreeSet<usize>,
 }
 
 impl Cluster {
@@ -57,9 +57,9 @@ impl Cluster {
             nodes: Vec::new(),
             disks: Vec::new(),
             timers: Vec::new(),
-            pool: Vec::new(),
+            in_flight: Vec::new(),
             replies: Vec::new(),
-            cut: BTreeSet::new(),
+            isolated: BTreeSet::new(),
         };
         this.start_up_to(count);
         this
@@ -115,7 +115,7 @@ impl Cluster {
         for envelope in &outputs.sent {
             match &envelope.msg {
                 Message::Reply { number, outcome } => self.replies.push((*number, outcome.clone())),
-                _ => self.pool.push(envelope.clone()),
+                _ => self.in_flight.push(envelope.clone()),
             }
         }
         outputs
@@ -140,8 +140,8 @@ impl Cluster {
 
     /// Takes messages out of the network, to deliver them later or to lose them.
     pub(crate) fn take(&mut self, which: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
-        let (taken, kept) = std::mem::take(&mut self.pool).into_iter().partition(which);
-        self.pool = kept;
+        let (taken, kept) = std::mem::take(&mut self.in_flight).into_iter().partition(which);
+        self.in_flight = kept;
         taken
     }
 
@@ -173,10 +173,10 @@ impl Cluster {
         let mut delivered = Vec::new();
         loop {
             assert!(delivered.len() < 10_000, "the cluster does not settle");
-            if !self.pool.is_empty() {
-                let envelope = self.pool.remove(0);
+            if !self.in_flight.is_empty() {
+                let envelope = self.in_flight.remove(0);
                 let lost = envelope.src != envelope.dst
-                    && (self.cut.contains(&envelope.src) || self.cut.contains(&envelope.dst));
+                    && (self.isolated.contains(&envelope.src) || self.isolated.contains(&envelope.dst));
                 if !lost && !is_lost(&envelope) {
                     self.deliver(envelope.src, envelope.dst, envelope.msg.clone());
                     delivered.push(envelope);

@@ -1,7 +1,7 @@
 //! Elections, what a leader proposes, and how the other replicas catch up.
 
 use crate::cluster::Cluster;
-use crate::phrases::{applied, ballot, deliver_where, options, write};
+use crate::helpers::{applied, ballot, deliver_where, options, write};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::{Entry, Message, Vote};
 use paxos_model::replica::{Options, Timer};
@@ -13,12 +13,12 @@ fn a_pre_vote_does_not_depose_a_working_leader() {
     let mut cluster = Cluster::new(3, Options::default());
     cluster.elect(0);
     let before: Vec<Ballot> = cluster.nodes.iter().map(|node| node.durable.promised).collect();
-    cluster.cut.insert(2);
+    cluster.isolated.insert(2);
     for _ in 0..3 {
         cluster.timeout(2, Timer::Election);
         cluster.settle();
     }
-    cluster.cut.clear();
+    cluster.isolated.clear();
     cluster.timeout(2, Timer::Resend);
     cluster.settle();
     assert!(cluster.leads(0) && !cluster.leads(2));
@@ -33,7 +33,7 @@ fn a_leader_that_lost_its_quorum_steps_down() {
     cluster.settle();
     cluster.timeout(0, Timer::Election);
     assert!(cluster.leads(0), "it has heard a quorum");
-    cluster.cut.insert(0);
+    cluster.isolated.insert(0);
     cluster.timeout(0, Timer::Resend);
     cluster.settle();
     cluster.timeout(0, Timer::Election);
@@ -41,7 +41,7 @@ fn a_leader_that_lost_its_quorum_steps_down() {
 }
 
 #[test]
-fn a_write_costs_one_save_a_replica() {
+fn a_write_costs_one_save_per_replica() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
     cluster.request(0, 1, write("k", "1"));
@@ -49,17 +49,17 @@ fn a_write_costs_one_save_a_replica() {
     assert_eq!(cluster.request(0, 2, write("k", "2")).saves, 0, "only the first request after a start causes a save");
     let flush = cluster.timeout(0, Timer::Flush);
     assert_eq!(flush.saves, 0, "proposing saves nothing");
-    for envelope in cluster.take(|e| matches!(e.msg, Message::Accept { .. })) {
+    for envelope in cluster.take(|envelope| matches!(envelope.msg, Message::Accept { .. })) {
         assert_eq!(cluster.deliver(envelope.src, envelope.dst, envelope.msg).saves, 1, "a vote is saved");
     }
-    for envelope in cluster.take(|e| matches!(e.msg, Message::Accepted { .. })) {
+    for envelope in cluster.take(|envelope| matches!(envelope.msg, Message::Accepted { .. })) {
         assert_eq!(cluster.deliver(envelope.src, envelope.dst, envelope.msg).saves, 0, "deciding saves nothing");
     }
     assert!(applied(cluster.reply(2)));
 }
 
 #[test]
-fn requests_that_gather_are_proposed_as_one_entry() {
+fn requests_that_arrive_together_are_proposed_as_one_entry() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
     cluster.request(0, 1, write("k", "1"));
@@ -78,7 +78,7 @@ fn requests_that_gather_are_proposed_as_one_entry() {
 fn a_lagging_replica_catches_up_in_chunks() {
     let mut cluster = Cluster::new(3, Options { fetch_max: 2, ..options() });
     cluster.elect(0);
-    cluster.cut.insert(2);
+    cluster.isolated.insert(2);
     for number in 1..=5 {
         cluster.request(0, number, write("k", &number.to_string()));
         cluster.settle();
@@ -86,10 +86,13 @@ fn a_lagging_replica_catches_up_in_chunks() {
     }
     let decided = cluster.nodes[0].durable.decided;
     assert_eq!(cluster.nodes[2].durable.decided, 0);
-    cluster.cut.clear();
+    cluster.isolated.clear();
     cluster.timeout(0, Timer::Resend);
-    let chunks =
-        cluster.settle().into_iter().filter(|e| e.dst == 2 && matches!(e.msg, Message::Decided { .. })).count();
+    let chunks = cluster
+        .settle()
+        .into_iter()
+        .filter(|envelope| envelope.dst == 2 && matches!(envelope.msg, Message::Decided { .. }))
+        .count();
     assert_eq!(chunks as u64, decided.div_ceil(2));
     assert_eq!(cluster.nodes[2].executor, cluster.nodes[0].executor);
 }
@@ -97,16 +100,16 @@ fn a_lagging_replica_catches_up_in_chunks() {
 /// The slots for which node 0 has accepts in the network, each with the voters that are asked.
 fn proposed(cluster: &Cluster) -> BTreeMap<Slot, BTreeSet<usize>> {
     let mut proposed = BTreeMap::<_, BTreeSet<_>>::new();
-    for e in &cluster.pool {
-        if let Message::Accept { slot, .. } = e.msg {
-            proposed.entry(slot).or_default().insert(e.dst);
+    for envelope in &cluster.in_flight {
+        if let Message::Accept { slot, .. } = envelope.msg {
+            proposed.entry(slot).or_default().insert(envelope.dst);
         }
     }
     proposed
 }
 
 /// A cluster of `count` nodes in which node 0 leads and has opened its session.
-fn at_work(count: usize, options: Options) -> Cluster {
+fn with_open_session(count: usize, options: Options) -> Cluster {
     let mut cluster = Cluster::new(count, options);
     cluster.elect(0);
     cluster.request(0, 1, write("k", "1"));
@@ -117,7 +120,7 @@ fn at_work(count: usize, options: Options) -> Cluster {
 
 #[test]
 fn a_batch_that_is_full_of_bytes_does_not_wait() {
-    let mut cluster = at_work(3, Options { bytes_max: 500, ..options() });
+    let mut cluster = with_open_session(3, Options { bytes_max: 500, ..options() });
     for number in 2..=9 {
         cluster.request(0, number, write("k", &"v".repeat(200)));
     }
@@ -128,8 +131,8 @@ fn a_batch_that_is_full_of_bytes_does_not_wait() {
 }
 
 #[test]
-fn operations_that_wait_for_the_window_are_proposed_as_soon_as_it_has_room() {
-    let mut cluster = at_work(3, Options { window: 1, batch_max: 1, ..options() });
+fn queued_operations_are_proposed_as_soon_as_the_window_has_a_free_slot() {
+    let mut cluster = with_open_session(3, Options { window: 1, batch_max: 1, ..options() });
     for number in 2..=5 {
         cluster.request(0, number, write("k", "v"));
     }
@@ -156,12 +159,12 @@ fn a_leader_that_took_over_more_than_its_window_proposes_nothing_new() {
 
 #[test]
 fn a_voter_that_has_voted_is_not_asked_again() {
-    let mut cluster = at_work(5, options());
+    let mut cluster = with_open_session(5, options());
     cluster.request(0, 2, write("k", "v"));
     cluster.timeout(0, Timer::Flush);
-    deliver_where(&mut cluster, |e| e.dst < 2 && matches!(e.msg, Message::Accept { .. }));
-    deliver_where(&mut cluster, |e| matches!(e.msg, Message::Accepted { .. }));
-    cluster.pool.clear();
+    deliver_where(&mut cluster, |envelope| envelope.dst < 2 && matches!(envelope.msg, Message::Accept { .. }));
+    deliver_where(&mut cluster, |envelope| matches!(envelope.msg, Message::Accepted { .. }));
+    cluster.in_flight.clear();
     cluster.timeout(0, Timer::Resend);
     assert!(proposed(&cluster).values().all(|asked| asked.iter().eq(&[2, 3, 4])), "{:?}", proposed(&cluster));
     assert_eq!(proposed(&cluster).len(), 1);
@@ -180,22 +183,26 @@ fn a_deposed_leader_does_not_announce_its_own_proposal_as_decided() {
     //    decided entries. The `Fetch` to C is delayed.
     cluster.request(l, 1, write("k", "p"));
     cluster.timeout(l, Timer::Resend);
-    let late = cluster.take(|e| e.dst == c && matches!(e.msg, Message::Fetch { .. }));
+    let late = cluster.take(|envelope| envelope.dst == c && matches!(envelope.msg, Message::Fetch { .. }));
     assert_eq!(late.len(), 1);
-    cluster.pool.clear();
+    cluster.in_flight.clear();
     // 2. L prepares ballot 1.0. F and C promise it, and L leads.
     cluster.timeout(l, Timer::Election);
-    deliver_where(&mut cluster, |e| [f, c].contains(&e.dst) && matches!(e.msg, Message::Prepare { .. }));
-    deliver_where(&mut cluster, |e| matches!(e.msg, Message::Promise { .. }));
+    deliver_where(&mut cluster, |envelope| {
+        [f, c].contains(&envelope.dst) && matches!(envelope.msg, Message::Prepare { .. })
+    });
+    deliver_where(&mut cluster, |envelope| matches!(envelope.msg, Message::Promise { .. }));
     assert!(cluster.leads(l));
-    cluster.pool.clear();
+    cluster.in_flight.clear();
     cluster.timeout(l, Timer::Flush);
     // L and F vote for the entry of L. All other messages are lost.
-    deliver_where(&mut cluster, |e| [l, f].contains(&e.dst) && matches!(e.msg, Message::Accept { .. }));
-    cluster.pool.clear();
+    deliver_where(&mut cluster, |envelope| {
+        [l, f].contains(&envelope.dst) && matches!(envelope.msg, Message::Accept { .. })
+    });
+    cluster.in_flight.clear();
     // 3. M prepares a higher ballot. C and node 4 promise it and have no votes to report. So M does
     //    not learn of the entry of L, and decides an entry of its own.
-    cluster.cut.extend([l, f]);
+    cluster.isolated.extend([l, f]);
     cluster.request(m, 2, write("k", "v"));
     cluster.elect(m);
     cluster.timeout(m, Timer::Resend);
@@ -203,17 +210,17 @@ fn a_deposed_leader_does_not_announce_its_own_proposal_as_decided() {
     assert_eq!(cluster.nodes[c].durable.promised.node, Id::from(m));
     assert!(cluster.nodes[c].durable.decided >= 1);
     // 4. The delayed fetch reaches C, and the answer of C reaches L.
-    cluster.pool.clear();
-    cluster.cut.clear();
-    for e in late {
-        cluster.deliver(e.src, e.dst, e.msg);
+    cluster.in_flight.clear();
+    cluster.isolated.clear();
+    for envelope in late {
+        cluster.deliver(envelope.src, envelope.dst, envelope.msg);
     }
-    deliver_where(&mut cluster, |e| e.dst == l && matches!(e.msg, Message::Decided { .. }));
+    deliver_where(&mut cluster, |envelope| envelope.dst == l && matches!(envelope.msg, Message::Decided { .. }));
     assert!(cluster.nodes[l].durable.decided >= 1);
     // 5. A heartbeat of L reaches F.
-    cluster.pool.clear();
+    cluster.in_flight.clear();
     cluster.timeout(l, Timer::Resend);
-    deliver_where(&mut cluster, |e| e.dst == f && matches!(e.msg, Message::Heartbeat { .. }));
+    deliver_where(&mut cluster, |envelope| envelope.dst == f && matches!(envelope.msg, Message::Heartbeat { .. }));
     assert!(
         cluster.entry(f, 0).is_none_or(|decided| Some(decided) == cluster.entry(c, 0)),
         "F and C disagree on slot 0"

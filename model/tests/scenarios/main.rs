@@ -2,12 +2,12 @@
 //!
 //! The script decides which messages are delivered, repeated or lost, and when a timer fires.
 
+mod bootstrap;
 mod cluster;
-mod founding;
+mod helpers;
 mod leading;
 mod members;
 mod network;
-mod phrases;
 mod reads;
 mod recovery;
 mod requests;

@@ -1,7 +1,7 @@
 //! Membership changes: nodes that missed them, nodes that join, and the promises that they void.
 
 use crate::cluster::Cluster;
-use crate::phrases::{applied, opened, put, write, write_in};
+use crate::helpers::{applied, opened, put, write, write_in};
 use paxos_model::kv::Command as KvCommand;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::{Act, Done, Message, Operation, Outcome, Request};
@@ -10,13 +10,13 @@ use paxos_model::replica::{Options, Replica, Timer};
 use stateright::actor::Id;
 
 /// A short horizon, so that a change is complete after a few slots.
-pub(crate) fn short() -> Options {
+pub(crate) fn small_limits() -> Options {
     Options { window: 2, horizon: 2, ..Options::default() }
 }
 
 impl Cluster {
     /// `count` nodes at level 0, of which node 0 leads. Those beyond `file` are no members yet.
-    pub(crate) fn led(file: Configuration, count: usize, options: Options) -> Cluster {
+    pub(crate) fn with_leader(file: Configuration, count: usize, options: Options) -> Cluster {
         let mut cluster = Cluster::of(file, options);
         cluster.start_up_to(count);
         cluster.elect(0);
@@ -24,23 +24,23 @@ impl Cluster {
     }
 
     /// The same with three voters, at level 1.
-    pub(crate) fn raised(count: usize) -> Cluster {
-        let mut cluster = Cluster::led(Configuration::of_voters(3), count, short());
-        cluster.raise();
+    pub(crate) fn at_level_1(count: usize) -> Cluster {
+        let mut cluster = Cluster::with_leader(Configuration::of_voters(3), count, small_limits());
+        cluster.raise_level();
         cluster
     }
 
     /// Gives `node` a request to perform `act`, and returns the number of the request.
-    pub(crate) fn ask(&mut self, node: usize, act: Act<KvCommand>) -> u64 {
+    pub(crate) fn submit(&mut self, node: usize, act: Act<KvCommand>) -> u64 {
         let number = 1000 + self.replies.len() as u64;
         self.request(node, number, Request::Write { session: None, act });
         number
     }
 
     /// Lets a timer fire at each node that is not cut off.
-    fn fire_everywhere(&mut self, timer: Timer) {
+    fn timeout_everywhere(&mut self, timer: Timer) {
         for node in 0..self.nodes.len() {
-            if !self.cut.contains(&node) {
+            if !self.isolated.contains(&node) {
                 self.timeout(node, timer.clone());
                 self.settle();
             }
@@ -49,14 +49,14 @@ impl Cluster {
 
     /// Performs `act` at `node`, while no other node has a request. Elections are held if need be.
     pub(crate) fn perform(&mut self, node: usize, act: Act<KvCommand>) -> u64 {
-        let number = self.ask(node, act);
+        let number = self.submit(node, act);
         for tick in 1..40 {
             self.settle();
             if let Some(outcome) = self.reply(number) {
                 assert!(!matches!(outcome, Outcome::Done(Done::Set { allowed: false, .. })), "it is refused");
                 return number;
             }
-            self.fire_everywhere(if tick % 4 == 0 { Timer::Election } else { Timer::Resend });
+            self.timeout_everywhere(if tick % 4 == 0 { Timer::Election } else { Timer::Resend });
         }
         panic!("node {node} does not answer");
     }
@@ -67,14 +67,14 @@ impl Cluster {
         applied(self.reply(number))
     }
 
-    fn raise(&mut self) {
+    fn raise_level(&mut self) {
         let Replica { configurations, options, .. } = &self.replica;
         let settings = Settings { horizon: options.horizon, ..Settings::of_file(configurations.at(0), options) };
         self.perform(0, Act::RaiseLevel(settings.into()));
     }
 
     /// The act that names these members, based on the settings of `node`.
-    pub(crate) fn naming(&self, node: usize, voters: &[usize], learners: &[usize]) -> Act<KvCommand> {
+    pub(crate) fn membership_change(&self, node: usize, voters: &[usize], learners: &[usize]) -> Act<KvCommand> {
         let voters = voters.iter().map(|voter| (Id::from(*voter), Role::Voter));
         let members = voters.chain(learners.iter().map(|learner| (Id::from(*learner), Role::Learner))).collect();
         let based_on = self.nodes[node].executor.settings.as_ref().expect("level 1").since;
@@ -82,27 +82,27 @@ impl Cluster {
     }
 
     /// Changes the members at `node`.
-    pub(crate) fn name(&mut self, node: usize, voters: &[usize], learners: &[usize]) {
-        self.perform(node, self.naming(node, voters, learners));
+    pub(crate) fn change_members(&mut self, node: usize, voters: &[usize], learners: &[usize]) {
+        self.perform(node, self.membership_change(node, voters, learners));
     }
 }
 
 /// Node 3 takes the place of node 0 while node 2 is cut off. Then only these two are left, and
 /// node 2 has restarted.
 fn leave_a_voter_at_level_0(cluster: &mut Cluster) {
-    cluster.cut.insert(2);
-    cluster.name(0, &[0, 1, 2], &[3]);
-    cluster.name(0, &[1, 2, 3], &[]);
+    cluster.isolated.insert(2);
+    cluster.change_members(0, &[0, 1, 2], &[3]);
+    cluster.change_members(0, &[1, 2, 3], &[]);
     assert!(cluster.nodes[0].has_left(0.into()));
     cluster.restart(2);
     assert_eq!(cluster.nodes[2].executor.level(), 0, "decisions are saved lazily");
-    cluster.cut = [0, 1].into();
+    cluster.isolated = [0, 1].into();
 }
 
 #[test]
 fn a_voter_at_level_0_catches_up_from_a_member_that_its_file_lacks() {
     for asked in [2, 3] {
-        let mut cluster = Cluster::raised(4);
+        let mut cluster = Cluster::at_level_1(4);
         leave_a_voter_at_level_0(&mut cluster);
         assert!(cluster.writes_at(asked));
     }
@@ -111,7 +111,7 @@ fn a_voter_at_level_0_catches_up_from_a_member_that_its_file_lacks() {
 /// Nodes of release 0.2.0 send the whole log to a node that joins.
 #[test]
 fn a_voter_at_level_0_catches_up_from_a_member_that_joined_without_a_snapshot() {
-    let mut cluster = Cluster::raised(4);
+    let mut cluster = Cluster::at_level_1(4);
     let entries = cluster.nodes[0].durable.log.values().cloned().collect();
     cluster.deliver(0, 3, Message::Decided { from: 0, entries });
     leave_a_voter_at_level_0(&mut cluster);
@@ -120,17 +120,17 @@ fn a_voter_at_level_0_catches_up_from_a_member_that_joined_without_a_snapshot() 
 }
 
 #[test]
-fn a_higher_promise_is_told_to_a_candidate_that_is_known_as_a_learner() {
-    let mut cluster = Cluster::raised(6);
-    cluster.name(0, &[0, 1, 2], &[3, 4, 5]);
+fn a_higher_promise_is_reported_to_a_candidate_that_is_known_as_a_learner() {
+    let mut cluster = Cluster::at_level_1(6);
+    cluster.change_members(0, &[0, 1, 2], &[3, 4, 5]);
     // Node 5 reports that it has caught up, and is then cut off.
-    cluster.ask(0, cluster.naming(0, &[3, 4, 5], &[]));
+    cluster.submit(0, cluster.membership_change(0, &[3, 4, 5], &[]));
     cluster.settle();
-    cluster.cut.insert(5);
+    cluster.isolated.insert(5);
     cluster.settle_after_resend();
     assert!(cluster.nodes[0].has_left(0.into()));
     // Node 4 begins a ballot that only node 5 hears of, and fails.
-    cluster.cut = [0, 1, 2].into();
+    cluster.isolated = [0, 1, 2].into();
     cluster.restart(3);
     cluster.timeout(5, Timer::Election);
     cluster.timeout(4, Timer::Election);
@@ -140,31 +140,32 @@ fn a_higher_promise_is_told_to_a_candidate_that_is_known_as_a_learner() {
         _ => false,
     });
     assert_eq!(cluster.nodes[5].durable.promised.node, 4.into());
-    cluster.cut.insert(4);
+    cluster.isolated.insert(4);
     assert!(cluster.writes_at(3));
 }
 
 #[test]
 fn a_node_that_joins_does_not_apply_level_0_with_its_own_limits() {
-    let mut cluster = Cluster::led(Configuration { sessions_max: 2, ..Configuration::of_voters(3) }, 4, short());
+    let mut cluster =
+        Cluster::with_leader(Configuration { sessions_max: 2, ..Configuration::of_voters(3) }, 4, small_limits());
     let first = cluster.perform(0, Act::OpenSession);
     let ended = opened(cluster.reply(first));
     cluster.perform(0, Act::OpenSession);
     cluster.request(0, 1, write_in(ended, 1, "k", "never"));
     cluster.settle();
-    cluster.raise();
-    cluster.name(0, &[0, 1, 2], &[3]);
+    cluster.raise_level();
+    cluster.change_members(0, &[0, 1, 2], &[3]);
     assert_eq!(cluster.value(0, "k"), "");
     assert_eq!(cluster.nodes[3].executor, cluster.nodes[0].executor);
 }
 
 #[test]
 fn a_learner_that_is_far_behind_is_not_promoted() {
-    let mut cluster = Cluster::raised(4);
-    cluster.cut.insert(3);
-    cluster.name(0, &[0, 1, 2], &[3]);
-    cluster.cut.clear();
-    let number = cluster.ask(0, cluster.naming(0, &[0, 1, 2, 3], &[]));
+    let mut cluster = Cluster::at_level_1(4);
+    cluster.isolated.insert(3);
+    cluster.change_members(0, &[0, 1, 2], &[3]);
+    cluster.isolated.clear();
+    let number = cluster.submit(0, cluster.membership_change(0, &[0, 1, 2, 3], &[]));
     for _ in 0..3 {
         cluster.settle_losing(|sent| matches!(sent.msg, Message::Fetch { .. }));
         cluster.timeout(0, Timer::Resend);
@@ -175,11 +176,11 @@ fn a_learner_that_is_far_behind_is_not_promoted() {
 /// Node 0 is the only voter of `slot`, so each of its votes there is a chosen value.
 #[test]
 fn a_removal_needs_new_promises() {
-    let options = Options { pipeline: 2, batch_max: 1, pre_vote: false, ..short() };
-    let mut cluster = Cluster::led(Configuration::of_voters(3), 3, options);
-    cluster.raise();
+    let options = Options { pipeline: 2, batch_max: 1, pre_vote: false, ..small_limits() };
+    let mut cluster = Cluster::with_leader(Configuration::of_voters(3), 3, options);
+    cluster.raise_level();
     let slot = cluster.nodes[0].durable.decided + 3;
-    cluster.ask(0, cluster.naming(0, &[0], &[]));
+    cluster.submit(0, cluster.membership_change(0, &[0], &[]));
     cluster.settle_losing(|sent| sent.dst == 2 || matches!(sent.msg, Message::Heartbeat { .. }));
     let chosen = cluster.nodes[0].durable.log[&slot].clone();
     cluster.timeout(1, Timer::Election);
@@ -194,31 +195,31 @@ fn a_removal_needs_new_promises() {
 #[test]
 fn a_candidate_does_not_lead_on_the_promise_of_a_lost_disk() {
     for snapshot_every in [0, 1] {
-        let options = Options { pre_vote: false, snapshot_every, tail: 0, ..short() };
-        let mut cluster = Cluster::led(Configuration::of_voters(5), 5, options);
-        cluster.raise();
-        cluster.cut = [0, 3, 4].into();
+        let options = Options { pre_vote: false, snapshot_every, tail: 0, ..small_limits() };
+        let mut cluster = Cluster::with_leader(Configuration::of_voters(5), 5, options);
+        cluster.raise_level();
+        cluster.isolated = [0, 3, 4].into();
         for _ in 0..3 {
             cluster.timeout(1, Timer::Election);
             cluster.settle();
         }
         cluster.disks[2] = None;
         cluster.restart(2);
-        cluster.cut = [1, 2].into();
-        cluster.name(0, &[0, 1, 3, 4], &[2]);
-        cluster.cut = [1].into();
-        cluster.name(0, &[0, 1, 2, 3, 4], &[]);
-        cluster.cut = [1, 3].into();
+        cluster.isolated = [1, 2].into();
+        cluster.change_members(0, &[0, 1, 3, 4], &[2]);
+        cluster.isolated = [1].into();
+        cluster.change_members(0, &[0, 1, 2, 3, 4], &[]);
+        cluster.isolated = [1, 3].into();
         cluster.request(0, 1, write("answered", "v"));
         cluster.settle();
         assert!(applied(cluster.reply(1)));
         // Node 3 gives the third promise, and lacks the write.
-        cluster.cut = [0, 2, 4].into();
+        cluster.isolated = [0, 2, 4].into();
         cluster.timeout(1, Timer::Resend);
         cluster.settle();
         assert_eq!(cluster.nodes[1].durable.decided, cluster.nodes[3].durable.decided);
         assert!(!cluster.leads(1));
-        cluster.cut = [0, 4].into();
+        cluster.isolated = [0, 4].into();
         assert!(cluster.writes_at(1));
         assert_eq!(cluster.value(1, "answered"), "v");
     }

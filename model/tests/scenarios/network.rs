@@ -2,7 +2,7 @@
 //! form of every message, and that a learner (a non-voting member) has no say in elections.
 
 use crate::cluster::{Cluster, Msg};
-use crate::phrases::{accept, applied, ballot, fetch, messages, options, put, write};
+use crate::helpers::{accept, applied, ballot, fetch, messages, options, put, write};
 use paxos_model::kv::{Answer, Command as KvCommand, Query, Reply, Written};
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::configuration::{Configuration, Role};
@@ -61,7 +61,7 @@ fn only_fetches(cluster: &mut Cluster, src: usize, message: Msg) -> bool {
 }
 
 #[test]
-fn a_stranger_cannot_bring_entries_or_a_snapshot_of_level_0() {
+fn a_non_member_cannot_send_entries_or_a_snapshot_of_level_0() {
     assert!(ignores(9, Message::Decided { from: 0, entries: vec![Entry::Noop] }));
     assert!(ignores(9, Message::Part { slot: 5, after: None, pieces: vec![], last: true }));
     assert!(ignores(9, Message::Part { slot: NUMBER_MAX, after: None, pieces: vec![], last: false }));
@@ -143,7 +143,7 @@ fn a_learner_is_heard_and_does_not_count() {
         assert!(only_fetches(&mut cluster, 2, message));
     }
     cluster.timeout(2, Timer::Election);
-    assert!(cluster.pool.is_empty(), "a learner does not want to lead");
+    assert!(cluster.in_flight.is_empty(), "a learner does not want to lead");
     cluster.timeout(0, Timer::Election);
     cluster.deliver(2, 0, Message::Promise { ballot: ballot(1, 0), first: 0, votes: vec![] });
     assert!(!cluster.leads(0), "a learner's promise does not count");
@@ -157,7 +157,10 @@ fn a_learner_is_heard_and_does_not_count() {
     // It also passes on the requests of a node that cannot reach the leader.
     cluster.request(1, 2, write("k", "w"));
     let asked = cluster.timeout(1, Timer::Resend).sent;
-    assert!(asked.iter().any(|e| e.dst == 2 && matches!(e.msg, Message::Forward { .. })), "{asked:?}");
+    assert!(
+        asked.iter().any(|envelope| envelope.dst == 2 && matches!(envelope.msg, Message::Forward { .. })),
+        "{asked:?}"
+    );
 }
 
 #[test]

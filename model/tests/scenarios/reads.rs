@@ -1,7 +1,7 @@
 //! When a linearizable read is answered.
 
 use crate::cluster::Cluster;
-use crate::phrases::{applied, options, read, write};
+use crate::helpers::{applied, options, read, write};
 use paxos_model::kv::Answer;
 use paxos_model::replica::Timer;
 use paxos_model::replica::message::{Message, Outcome};
@@ -11,12 +11,12 @@ fn a_read_waits_for_a_quorum_round_sent_after_it_arrived() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
     cluster.timeout(0, Timer::Resend);
-    let heartbeats = cluster.take(|e| matches!(e.msg, Message::Heartbeat { .. }));
+    let heartbeats = cluster.take(|envelope| matches!(envelope.msg, Message::Heartbeat { .. }));
     cluster.request(0, 1, read("k"));
     for heartbeat in heartbeats {
         cluster.deliver(heartbeat.src, heartbeat.dst, heartbeat.msg);
     }
-    let early = cluster.take(|e| matches!(e.msg, Message::HeartbeatAck { .. }));
+    let early = cluster.take(|envelope| matches!(envelope.msg, Message::HeartbeatAck { .. }));
     cluster.timeout(0, Timer::Flush);
     assert_eq!(early.len(), 2);
     for ack in early {
@@ -35,9 +35,12 @@ fn the_reads_of_a_round_are_asked_for_again_in_one_message() {
         cluster.request(1, number, read("k"));
     }
     cluster.timeout(1, Timer::Flush);
-    assert_eq!(cluster.take(|e| matches!(e.msg, Message::ReadIndex { .. })).len(), 1);
+    assert_eq!(cluster.take(|envelope| matches!(envelope.msg, Message::ReadIndex { .. })).len(), 1);
     let asked = cluster.timeout(1, Timer::Resend).sent;
-    assert_eq!(asked.iter().filter(|e| e.dst == 0 && matches!(e.msg, Message::ReadIndex { .. })).count(), 1);
+    assert_eq!(
+        asked.iter().filter(|envelope| envelope.dst == 0 && matches!(envelope.msg, Message::ReadIndex { .. })).count(),
+        1
+    );
     cluster.settle();
     assert!((1..=5).all(|number| matches!(cluster.reply(number), Some(Outcome::Answer { .. }))));
 }
@@ -46,7 +49,7 @@ fn the_reads_of_a_round_are_asked_for_again_in_one_message() {
 fn a_deposed_leader_serves_no_old_value() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
-    cluster.cut.insert(0);
+    cluster.isolated.insert(0);
     cluster.elect(1);
     cluster.request(1, 1, write("k", "new"));
     cluster.settle();
@@ -55,8 +58,8 @@ fn a_deposed_leader_serves_no_old_value() {
     cluster.request(0, 2, read("k"));
     cluster.settle();
     cluster.timeout(0, Timer::Resend);
-    cluster.cut.clear();
-    for heartbeat in cluster.take(|e| e.src == 0) {
+    cluster.isolated.clear();
+    for heartbeat in cluster.take(|envelope| envelope.src == 0) {
         cluster.deliver(0, heartbeat.dst, heartbeat.msg);
     }
     assert_eq!(cluster.reply(2), None, "it would show an old value");
@@ -80,10 +83,10 @@ fn a_confirmed_read_outlives_its_leader() {
     cluster.settle();
     cluster.request(0, 2, write("a", "2"));
     cluster.timeout(0, Timer::Flush);
-    cluster.take(|e| matches!(e.msg, Message::Accept { .. }));
+    cluster.take(|envelope| matches!(envelope.msg, Message::Accept { .. }));
     cluster.request(1, 3, read("a"));
     cluster.settle();
-    cluster.cut.insert(0);
+    cluster.isolated.insert(0);
     cluster.elect(2);
     for _ in 0..20 {
         for node in [1, 2] {

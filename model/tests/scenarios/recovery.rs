@@ -2,8 +2,8 @@
 //! cluster it contradicts.
 
 use crate::cluster::Cluster;
-use crate::members::short;
-use crate::phrases::applied;
+use crate::helpers::applied;
+use crate::members::small_limits;
 use paxos_model::kv::{Command, Put, Reply, Written};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
@@ -14,24 +14,24 @@ use paxos_model::replica::{Options, Timer};
 fn recover(cluster: &mut Cluster, survivor: usize) {
     let stored = Durable::clone(cluster.disks[survivor].as_ref().expect("it has saved"));
     cluster.disks[survivor] = Some(cluster.replica.recover(survivor.into(), stored).into());
-    cluster.pool.clear();
-    cluster.cut = (0..3).filter(|node| *node != survivor).collect();
+    cluster.in_flight.clear();
+    cluster.isolated = (0..3).filter(|node| *node != survivor).collect();
     cluster.restart(survivor);
 }
 
 #[test]
 fn a_node_that_joins_after_a_recovery_from_slot_0_gets_the_settings() {
-    let mut cluster = Cluster::led(Configuration::of_voters(3), 4, short());
+    let mut cluster = Cluster::with_leader(Configuration::of_voters(3), 4, small_limits());
     recover(&mut cluster, 1);
-    cluster.name(1, &[1], &[3]);
+    cluster.change_members(1, &[1], &[3]);
     assert_eq!(cluster.nodes[3].executor, cluster.nodes[1].executor);
 }
 
 #[test]
 fn a_recovery_amid_a_change_leaves_one_member() {
-    let mut cluster = Cluster::raised(3);
+    let mut cluster = Cluster::at_level_1(3);
     let slot = cluster.nodes[0].durable.decided;
-    cluster.ask(0, cluster.naming(0, &[0, 1], &[]));
+    cluster.submit(0, cluster.membership_change(0, &[0, 1], &[]));
     cluster.settle_losing(|sent| matches!(sent.msg, Message::Accept { slot: at, .. } if at > slot));
     recover(&mut cluster, 0);
     assert!(cluster.writes_at(0));
@@ -39,8 +39,8 @@ fn a_recovery_amid_a_change_leaves_one_member() {
 
 /// Three nodes with a session each. Node 0 leads, and puts each write into a slot of its own.
 fn with_sessions(sessions_max: usize) -> Cluster {
-    let options = Options { pipeline: 2, batch_max: 1, pre_vote: false, ..short() };
-    let mut cluster = Cluster::led(Configuration { sessions_max, ..Configuration::of_voters(3) }, 3, options);
+    let options = Options { pipeline: 2, batch_max: 1, pre_vote: false, ..small_limits() };
+    let mut cluster = Cluster::with_leader(Configuration { sessions_max, ..Configuration::of_voters(3) }, 3, options);
     assert!((0..3).all(|node| cluster.writes_at(node)));
     cluster
 }
@@ -74,7 +74,7 @@ fn a_write_that_conflicted_is_applied_if_the_survivor_lacks_the_write_before_it(
 fn overrule_a_vote(cluster: &mut Cluster) {
     take_lock(cluster, 2, 1, "loser");
     cluster.settle_losing(|sent| sent.dst != 0);
-    cluster.cut.insert(0);
+    cluster.isolated.insert(0);
     cluster.elect(1);
 }
 

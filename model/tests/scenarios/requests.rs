@@ -2,7 +2,7 @@
 //! the leader, be refused, or end with an unknown outcome.
 
 use crate::cluster::Cluster;
-use crate::phrases::{applied, opened, operation, options, write, write_in};
+use crate::helpers::{applied, opened, operation, options, write, write_in};
 use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request, Uncertainty};
 use paxos_model::replica::{Options, Timer};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ fn a_forward_is_relayed_once() {
 }
 
 #[test]
-fn a_write_that_was_not_handed_on_by_its_deadline_is_refused_and_never_applied() {
+fn a_write_that_was_not_forwarded_by_its_deadline_is_refused_and_never_applied() {
     let mut cluster = Cluster::new(3, options());
     cluster.request(1, 1, write("k", "v"));
     cluster.settle();
@@ -35,7 +35,7 @@ fn a_write_that_was_not_handed_on_by_its_deadline_is_refused_and_never_applied()
 }
 
 #[test]
-fn a_write_that_was_handed_on_before_its_deadline_has_an_unknown_outcome() {
+fn a_write_that_was_forwarded_before_its_deadline_has_an_unknown_outcome() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
     cluster.request(1, 1, write("k", "v"));
@@ -43,11 +43,11 @@ fn a_write_that_was_handed_on_before_its_deadline_has_an_unknown_outcome() {
     assert!(applied(cluster.reply(1)));
     cluster.request(1, 2, write("k", "w"));
     cluster.timeout(1, Timer::Flush);
-    let on_its_way = cluster.take(|e| matches!(e.msg, Message::Forward { .. }));
+    let on_its_way = cluster.take(|envelope| matches!(envelope.msg, Message::Forward { .. }));
     assert_eq!(on_its_way.len(), 1);
     cluster.timeout(1, cluster.deadline(1));
     assert_eq!(cluster.reply(2), Some(&Outcome::Unknown(Uncertainty::Deadline)));
-    cluster.pool.extend(on_its_way);
+    cluster.in_flight.extend(on_its_way);
     cluster.settle();
     assert_eq!(cluster.value(0, "k"), "w", "a write with an unknown outcome may still be applied");
 }

@@ -1,7 +1,7 @@
 //! Sessions: no operation is applied twice, and a client and a node never share a session.
 
 use crate::cluster::{Cluster, Envelope};
-use crate::phrases::{applied, opened, options, put, write, write_in};
+use crate::helpers::{applied, opened, options, put, write, write_in};
 use paxos_model::replica::Timer;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{
@@ -93,7 +93,7 @@ fn an_older_sessions_expiry_does_not_end_the_new_one() {
     // The second write is handed on, but its message is delayed.
     cluster.request(1, 2, write("a", "2"));
     cluster.timeout(1, Timer::Flush);
-    let late = cluster.take(|e| matches!(e.msg, Message::Forward { .. }));
+    let late = cluster.take(|envelope| matches!(envelope.msg, Message::Forward { .. }));
     assert_eq!(late.len(), 1);
     // Node 0 opens its session and then one for a client. The session of node 1 ends to make room.
     cluster.request(0, 3, Request::Write { session: None, act: Act::OpenSession });
@@ -108,7 +108,7 @@ fn an_older_sessions_expiry_does_not_end_the_new_one() {
     cluster.settle_after_resend();
     assert!(applied(cluster.reply(5)), "{:?}", cluster.reply(5));
     // The delayed message of the second write arrives.
-    cluster.pool.extend(late);
+    cluster.in_flight.extend(late);
     cluster.settle_after_resend();
     assert_eq!(cluster.reply(2), Some(&Outcome::Refused(Refusal::SessionExpired)));
     // A further write must still be applied.
@@ -132,7 +132,7 @@ fn a_duplicate_opening_does_not_stop_the_node() {
     cluster.request(1, 1, write("a", "1"));
     cluster.timeout(1, Timer::Flush);
     let opening: Vec<Envelope> =
-        cluster.pool.iter().filter(|e| matches!(e.msg, Message::Forward { .. })).cloned().collect();
+        cluster.in_flight.iter().filter(|envelope| matches!(envelope.msg, Message::Forward { .. })).cloned().collect();
     assert_eq!(opening.len(), 1);
     cluster.settle_after_resend();
     assert!(applied(cluster.reply(1)));
@@ -140,7 +140,7 @@ fn a_duplicate_opening_does_not_stop_the_node() {
     cluster.request(0, 2, Request::Write { session: None, act: Act::OpenSession });
     cluster.settle();
     assert!(!cluster.nodes[0].executor.sessions.contains_key(&session), "it ended to make room");
-    cluster.pool.extend(opening);
+    cluster.in_flight.extend(opening);
     cluster.settle_after_resend();
     cluster.request(1, 3, write("a", "2"));
     cluster.settle_after_resend();
@@ -170,9 +170,9 @@ fn a_client_cannot_use_a_nodes_session() {
     // Node 1 is cut off for now, so it does not see this write.
     cluster.request(0, 2, write_in(session, 2, "x", "x"));
     cluster.timeout(0, Timer::Flush);
-    cluster.cut.insert(1);
+    cluster.isolated.insert(1);
     cluster.settle();
-    cluster.cut.clear();
+    cluster.isolated.clear();
     cluster.request(1, 3, write("y", "y"));
     cluster.settle();
     for _ in 0..3 {

@@ -1,10 +1,10 @@
 //! Snapshots: how they shorten the log, and how a replica that was away receives one.
 
 use crate::cluster::Cluster;
-use crate::phrases::{applied, options, write};
+use crate::helpers::{applied, options, write};
 use paxos_model::replica::{Options, Timer};
 
-fn short() -> Options {
+fn small_limits() -> Options {
     Options { snapshot_every: 8, tail: 4, bytes_max: 600, patience: 2, ..options() }
 }
 
@@ -19,7 +19,7 @@ fn write_many(cluster: &mut Cluster, from: u64, count: u64) {
 
 #[test]
 fn the_log_holds_no_more_than_an_interval_and_a_tail() {
-    let mut cluster = Cluster::new(3, short());
+    let mut cluster = Cluster::new(3, small_limits());
     cluster.timeout(0, Timer::Election);
     cluster.settle();
     write_many(&mut cluster, 1, 100);
@@ -34,12 +34,12 @@ fn the_log_holds_no_more_than_an_interval_and_a_tail() {
 
 #[test]
 fn a_replica_that_was_away_receives_a_snapshot_while_writes_go_on() {
-    let mut cluster = Cluster::new(3, short());
-    cluster.cut.insert(2);
+    let mut cluster = Cluster::new(3, small_limits());
+    cluster.isolated.insert(2);
     cluster.timeout(0, Timer::Election);
     cluster.settle();
     write_many(&mut cluster, 1, 100);
-    cluster.cut.clear();
+    cluster.isolated.clear();
     for number in 101..140 {
         cluster.timeout(0, Timer::Resend);
         write_many(&mut cluster, number, 1);

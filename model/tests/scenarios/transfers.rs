@@ -2,7 +2,7 @@
 //! when it sends a chunk again.
 
 use crate::cluster::{Cluster, Envelope, Msg, Outputs};
-use crate::phrases::{applied, deliver_where, fetch, opened, options, write, write_in};
+use crate::helpers::{applied, deliver_where, fetch, opened, options, write, write_in};
 use paxos_model::kv::{Kv, Reply, Written};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
@@ -11,15 +11,15 @@ use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf};
 use paxos_model::replica::{Options, Timer};
 use stateright::actor::Id;
 
-fn short() -> Options {
+fn small_limits() -> Options {
     Options { snapshot_every: 8, tail: 4, bytes_max: 600, patience: 3, ..options() }
 }
 
 /// A cluster of `count` nodes in which node 0 leads and has decided `writes` slots. The nodes in
 /// `away` are cut off and have heard nothing.
-fn led(count: usize, away: &[usize], options: Options, writes: u64) -> Cluster {
+fn with_leader(count: usize, away: &[usize], options: Options, writes: u64) -> Cluster {
     let mut cluster = Cluster::new(count, options);
-    cluster.cut.extend(away);
+    cluster.isolated.extend(away);
     cluster.elect(0);
     decide(&mut cluster, writes);
     cluster
@@ -36,9 +36,9 @@ fn decide(cluster: &mut Cluster, slots: Slot) {
 }
 
 /// Delivers a fetch of `member` to node 0 and returns the answer. All other messages are lost.
-fn ask(cluster: &mut Cluster, member: usize, message: Msg) -> Option<Msg> {
+fn deliver_fetch(cluster: &mut Cluster, member: usize, message: Msg) -> Option<Msg> {
     let Outputs { sent, .. } = cluster.deliver(member, 0, message);
-    cluster.pool.clear();
+    cluster.in_flight.clear();
     sent.into_iter().map(|Envelope { msg, .. }| msg).next()
 }
 
@@ -55,47 +55,47 @@ fn first(cluster: &Cluster) -> Slot {
 
 #[test]
 fn the_log_is_kept_for_the_member_that_needs_most_of_it() {
-    let mut cluster = led(5, &[3, 4], short(), 40);
-    assert!(matches!(ask(&mut cluster, 3, fetch(0)), Some(Message::Part { slot: 40, .. })));
+    let mut cluster = with_leader(5, &[3, 4], small_limits(), 40);
+    assert!(matches!(deliver_fetch(&mut cluster, 3, fetch(0)), Some(Message::Part { slot: 40, .. })));
     decide(&mut cluster, 48);
-    assert!(matches!(ask(&mut cluster, 4, fetch(0)), Some(Message::Part { slot: 48, .. })));
+    assert!(matches!(deliver_fetch(&mut cluster, 4, fetch(0)), Some(Message::Part { slot: 48, .. })));
     decide(&mut cluster, 56);
     assert_eq!(first(&cluster), 40, "node 3 will ask for it");
-    assert_eq!(ask(&mut cluster, 4, fetch(56)), None);
+    assert_eq!(deliver_fetch(&mut cluster, 4, fetch(56)), None);
     decide(&mut cluster, 64);
     assert_eq!(first(&cluster), 40, "node 4 has caught up, but node 3 has not");
-    ask(&mut cluster, 3, fetch(64));
+    deliver_fetch(&mut cluster, 3, fetch(64));
     decide(&mut cluster, 72);
     assert_eq!(first(&cluster), 68);
 }
 
 #[test]
 fn the_tail_is_kept_although_a_member_needs_less() {
-    let mut cluster = led(5, &[3, 4], Options { tail: 20, ..short() }, 40);
-    assert!(matches!(ask(&mut cluster, 3, fetch(0)), Some(Message::Part { slot: 40, .. })));
+    let mut cluster = with_leader(5, &[3, 4], Options { tail: 20, ..small_limits() }, 40);
+    assert!(matches!(deliver_fetch(&mut cluster, 3, fetch(0)), Some(Message::Part { slot: 40, .. })));
     decide(&mut cluster, 48);
     assert_eq!(first(&cluster), 28);
 }
 
 #[test]
-fn a_member_that_makes_progress_is_helped_however_long_it_takes() {
-    let mut cluster = led(3, &[2], Options { bytes_max: 200, ..short() }, 80);
+fn a_transfer_that_makes_progress_never_times_out() {
+    let mut cluster = with_leader(3, &[2], Options { bytes_max: 200, ..small_limits() }, 80);
     let member = Id::from(2);
-    let mut part = ask(&mut cluster, 2, fetch(0)).expect("a chunk");
+    let mut part = deliver_fetch(&mut cluster, 2, fetch(0)).expect("a chunk");
     let mut parts = 1;
     while !matches!(part, Message::Part { last: true, .. }) {
         cluster.timeout(0, Timer::Resend);
-        cluster.pool.clear();
+        cluster.in_flight.clear();
         assert!(cluster.nodes[0].serving.contains_key(&member), "it has received chunk {parts}");
-        part = ask(&mut cluster, 2, next_fetch(&part)).expect("the next chunk");
+        part = deliver_fetch(&mut cluster, 2, next_fetch(&part)).expect("the next chunk");
         parts += 1;
     }
     assert!(parts > 3, "{parts}");
     decide(&mut cluster, 100);
     for from in 80..90 {
-        assert!(matches!(ask(&mut cluster, 2, fetch(from)), Some(Message::Decided { .. })), "{from}");
+        assert!(matches!(deliver_fetch(&mut cluster, 2, fetch(from)), Some(Message::Decided { .. })), "{from}");
         cluster.timeout(0, Timer::Resend);
-        cluster.pool.clear();
+        cluster.in_flight.clear();
         assert!(cluster.nodes[0].serving.contains_key(&member), "it has reached slot {from}");
     }
     for _ in 0..3 {
@@ -108,8 +108,8 @@ fn a_member_that_makes_progress_is_helped_however_long_it_takes() {
 fn a_member_may_fall_behind_further_as_it_receives_more_of_a_snapshot() {
     const KEPT: usize = 100_000;
     for (behind, stays) in [(KEPT + 40_000, true), (KEPT + 60_000, false)] {
-        let mut cluster = led(3, &[2], Options { kept_bytes: KEPT, ..short() }, 80);
-        ask(&mut cluster, 2, fetch(0));
+        let mut cluster = with_leader(3, &[2], Options { kept_bytes: KEPT, ..small_limits() }, 80);
+        deliver_fetch(&mut cluster, 2, fetch(0));
         // Pretends that node 2 has received 50,000 bytes of the snapshot, and that the log has
         // grown by `behind` bytes since the snapshot.
         let served = cluster.nodes[0].serving.get_mut(&Id::from(2)).expect("a transfer to node 2 is under way");
@@ -121,13 +121,13 @@ fn a_member_may_fall_behind_further_as_it_receives_more_of_a_snapshot() {
 
 #[test]
 fn a_chunk_is_sent_again_after_pauses_that_double() {
-    let mut cluster = led(3, &[2], Options { patience: 60, ..short() }, 40);
-    ask(&mut cluster, 2, fetch(0));
+    let mut cluster = with_leader(3, &[2], Options { patience: 60, ..small_limits() }, 40);
+    deliver_fetch(&mut cluster, 2, fetch(0));
     let mut again = Vec::new();
     for time in 1..=60 {
         cluster.timeout(0, Timer::Resend);
-        cluster.pool.clear();
-        if ask(&mut cluster, 2, fetch(0)).is_some() {
+        cluster.in_flight.clear();
+        if deliver_fetch(&mut cluster, 2, fetch(0)).is_some() {
             again.push(time);
         }
     }
@@ -150,7 +150,7 @@ fn contents(part: &Msg) -> (usize, usize) {
 
 #[test]
 fn chunks_are_limited_in_bytes() {
-    let mut cluster = led(3, &[2], short(), 1);
+    let mut cluster = with_leader(3, &[2], small_limits(), 1);
     for session in 0..10 {
         let number = 1 + cluster.replies.len() as u64;
         cluster.request(0, number, Request::Write { session: None, act: Act::OpenSession });
@@ -161,7 +161,7 @@ fn chunks_are_limited_in_bytes() {
         assert!(applied(cluster.reply(number + 1)));
     }
     decide(&mut cluster, 40);
-    cluster.cut.clear();
+    cluster.isolated.clear();
     cluster.timeout(0, Timer::Resend);
     let delivered = cluster.settle();
     let parts: Vec<_> =
@@ -178,12 +178,12 @@ fn chunks_are_limited_in_bytes() {
 /// sender has sent no chunk for `source_patience` resend ticks.
 #[test]
 fn a_snapshot_that_arrives_slowly_is_not_replaced_by_a_later_one() {
-    let mut cluster = led(3, &[2], Options { source_patience: 3, bytes_max: 200, ..short() }, 80);
-    let mut part = ask(&mut cluster, 2, fetch(0)).expect("a chunk");
+    let mut cluster = with_leader(3, &[2], Options { source_patience: 3, bytes_max: 200, ..small_limits() }, 80);
+    let mut part = deliver_fetch(&mut cluster, 2, fetch(0)).expect("a chunk");
     for _ in 0..4 {
         cluster.deliver(0, 2, part.clone());
         cluster.timeout(2, Timer::Resend);
-        part = ask(&mut cluster, 2, next_fetch(&part)).expect("the next chunk");
+        part = deliver_fetch(&mut cluster, 2, next_fetch(&part)).expect("the next chunk");
     }
     let arriving =
         |cluster: &Cluster| cluster.nodes[2].durable.arriving.as_ref().map(|arriving| arriving.executor.applied);
@@ -199,21 +199,24 @@ fn a_snapshot_that_arrives_slowly_is_not_replaced_by_a_later_one() {
 /// write, once it has applied the log that follows the snapshot.
 #[test]
 fn a_client_is_answered_although_an_installed_snapshot_lacks_its_session() {
-    let mut cluster = led(3, &[2], short(), 41);
+    let mut cluster = with_leader(3, &[2], small_limits(), 41);
     cluster.request(0, 1000, Request::Write { session: None, act: Act::OpenSession });
     cluster.settle();
     let session = opened(cluster.reply(1000));
-    cluster.cut.clear();
+    cluster.isolated.clear();
     cluster.timeout(0, Timer::Resend);
-    assert_eq!(deliver_where(&mut cluster, |e| e.dst == 2 && matches!(e.msg, Message::Heartbeat { .. })), 1);
+    assert_eq!(
+        deliver_where(&mut cluster, |envelope| envelope.dst == 2 && matches!(envelope.msg, Message::Heartbeat { .. })),
+        1
+    );
     cluster.request(2, 1001, write_in(session, 1, "k", "v"));
     cluster.timeout(2, Timer::Flush);
-    let handed_on = cluster.take(|e| matches!(e.msg, Message::Forward { .. }));
+    let handed_on = cluster.take(|envelope| matches!(envelope.msg, Message::Forward { .. }));
     assert_eq!(handed_on.len(), 1);
     cluster.settle();
     assert!(cluster.nodes[2].durable.first() >= 36, "it was sent a snapshot");
     assert_eq!(cluster.reply(1001), None);
-    cluster.pool.extend(handed_on);
+    cluster.in_flight.extend(handed_on);
     cluster.settle_after_resend();
     assert!(applied(cluster.reply(1001)), "{:?}", cluster.reply(1001));
 }

@@ -1,7 +1,7 @@
 //! What an acceptor answers and keeps, and what a new leader must take up.
 
 use crate::cluster::Cluster;
-use crate::phrases::{accept, ballot, entry, messages, options};
+use crate::helpers::{accept, ballot, entry, messages, options};
 use paxos_model::replica::message::{Entry, Message, Vote};
 
 #[test]
@@ -9,8 +9,8 @@ fn phase_1_recovers_the_highest_vote() {
     let mut cluster = Cluster::new(3, options());
     cluster.deliver(1, 0, accept(ballot(1, 1), 0, "low"));
     cluster.deliver(2, 2, accept(ballot(2, 2), 0, "high"));
-    cluster.pool.clear();
-    cluster.cut.insert(1);
+    cluster.in_flight.clear();
+    cluster.isolated.insert(1);
     cluster.elect(0);
     for node in [0, 2] {
         assert_eq!(cluster.entry(node, 0), Some(&entry("high")), "node {node}");
@@ -21,8 +21,8 @@ fn phase_1_recovers_the_highest_vote() {
 fn a_hole_is_filled_with_a_no_op() {
     let mut cluster = Cluster::new(3, options());
     cluster.deliver(1, 1, accept(ballot(1, 1), 1, "later"));
-    cluster.pool.clear();
-    cluster.cut.insert(2);
+    cluster.in_flight.clear();
+    cluster.isolated.insert(2);
     cluster.elect(0);
     for node in [0, 1] {
         assert_eq!(cluster.entry(node, 0), Some(&Entry::Noop), "node {node}");

@@ -1,15 +1,15 @@
 //! The feature level at which a new cluster starts.
 
 use crate::cluster::Cluster;
-use crate::phrases::options;
+use crate::helpers::options;
 use paxos_model::replica::Timer;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Entry;
 
-/// Three nodes, of which `founders` have stores for a new cluster.
-fn with_founders(founders: &[usize]) -> Cluster {
+/// Three nodes, of which `initial_members` have stores for a new cluster.
+fn with_initial_members(initial_members: &[usize]) -> Cluster {
     let mut cluster = Cluster::new(3, options());
-    for node in founders {
+    for node in initial_members {
         cluster.disks[*node] = Some(Durable::of_founder(400 + 4 * *node as u64).into());
         cluster.restart(*node);
     }
@@ -17,8 +17,8 @@ fn with_founders(founders: &[usize]) -> Cluster {
 }
 
 #[test]
-fn founders_that_all_answer_found_the_cluster_at_once() {
-    let mut cluster = with_founders(&[0, 1, 2]);
+fn initial_members_that_all_answer_bootstrap_the_cluster_at_once() {
+    let mut cluster = with_initial_members(&[0, 1, 2]);
     cluster.elect(1);
     for node in &cluster.nodes {
         let settings = node.executor.settings.as_ref().expect("the level is raised");
@@ -27,9 +27,9 @@ fn founders_that_all_answer_found_the_cluster_at_once() {
 }
 
 #[test]
-fn a_majority_of_founders_waits_one_resend_tick_for_the_others() {
-    let mut cluster = with_founders(&[0, 1]);
-    cluster.cut.insert(2);
+fn a_majority_of_initial_members_waits_one_resend_tick_for_the_others() {
+    let mut cluster = with_initial_members(&[0, 1]);
+    cluster.isolated.insert(2);
     cluster.timeout(0, Timer::Election);
     cluster.settle();
     assert!(!cluster.leads(0));
@@ -38,9 +38,9 @@ fn a_majority_of_founders_waits_one_resend_tick_for_the_others() {
 }
 
 #[test]
-fn an_older_store_that_answers_settles_the_cluster_at_level_0() {
+fn a_disk_without_the_bootstrap_marker_keeps_the_cluster_at_level_0() {
     for leader in [0, 2] {
-        let mut cluster = with_founders(&[0, 1]);
+        let mut cluster = with_initial_members(&[0, 1]);
         cluster.elect(leader);
         assert_eq!([0, 1, 2].map(|node| cluster.entry(node, 0)), [Some(&Entry::Noop); 3]);
     }

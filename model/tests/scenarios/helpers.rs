@@ -72,8 +72,8 @@ pub(crate) fn opened(outcome: Option<&OutcomeOf<Kv>>) -> SessionId {
 pub(crate) fn deliver_where(cluster: &mut Cluster, which: impl Fn(&Envelope) -> bool) -> usize {
     let taken = cluster.take(which);
     let count = taken.len();
-    for e in taken {
-        cluster.deliver(e.src, e.dst, e.msg);
+    for envelope in taken {
+        cluster.deliver(envelope.src, envelope.dst, envelope.msg);
     }
     count
 }

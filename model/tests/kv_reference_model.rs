@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 /// The twin: every key that was written and not collected since, with its value and version.
 #[derive(Clone, Default)]
-struct Twin {
+struct ReferenceModel {
     entries: BTreeMap<String, (String, u64)>,
     floor: u64,
 }
 
-impl Twin {
+impl ReferenceModel {
     fn get(&self, key: &str) -> Entry {
         let (val, ver) = self.entries.get(key).cloned().unwrap_or((String::new(), self.floor));
         Entry { key: key.into(), val: val.into(), ver }
@@ -102,21 +102,21 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_store_does_what_its_twin_does(
+    fn the_store_agrees_with_the_reference_model(
         commands in proptest::collection::vec(command(), 0..40),
         queries in proptest::collection::vec((key(), key(), 0..10u64), 1..6),
     ) {
         let mut kv = Kv::default();
-        let mut twin = Twin::default();
+        let mut reference = ReferenceModel::default();
         for command in &commands {
             let floor = kv.floor();
-            prop_assert_eq!(kv.apply(command), twin.apply(command), "{:?}", command);
-            prop_assert_eq!(kv.floor(), twin.floor);
+            prop_assert_eq!(kv.apply(command), reference.apply(command), "{:?}", command);
+            prop_assert_eq!(kv.floor(), reference.floor);
             prop_assert!(kv.floor() >= floor && kv.floor() <= FLOOR_MAX);
             for (key, start, limit) in &queries {
-                prop_assert_eq!(kv.query(&Query::Get(key.as_str().into())), Answer::Entry(twin.get(key)));
+                prop_assert_eq!(kv.query(&Query::Get(key.as_str().into())), Answer::Entry(reference.get(key)));
                 let query = Query::Keys { prefix: key.as_str().into(), start: start.as_str().into(), limit: *limit };
-                let keys = twin.keys(key, start, *limit).into_iter().map(Into::into).collect();
+                let keys = reference.keys(key, start, *limit).into_iter().map(Into::into).collect();
                 prop_assert_eq!(kv.query(&query), Answer::Keys(keys), "{:?}", query);
             }
         }
