@@ -162,7 +162,7 @@ impl Service {
 
     /// How a caller waits, given whether the deadline is its own.
     pub(crate) fn waiter(&self, has_own_deadline: bool) -> Waiter {
-        if has_own_deadline { Waiter::Punctual } else { self.default_timeout.waiter() }
+        if has_own_deadline { Waiter::FixedDeadline } else { self.default_timeout.waiter() }
     }
 
     pub(crate) fn memory(&self) -> Gauge {

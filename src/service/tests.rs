@@ -59,7 +59,7 @@ fn service_among(voters: usize, link: Link) -> (Service, watch::Sender<bool>) {
 }
 
 fn context(caller: &Caller) -> Context<'_> {
-    Context { caller, deadline: Instant::now() + Duration::from_secs(60), waiter: Waiter::Punctual, session: None }
+    Context { caller, deadline: Instant::now() + Duration::from_secs(60), waiter: Waiter::FixedDeadline, session: None }
 }
 
 async fn raise(service: &Service, level: u32) {

@@ -152,7 +152,7 @@ impl Call {
         let now = Instant::now();
         let within_own = |end: Instant| self.deadline.map_or(end, |own| own.min(end));
         let waiter = match context.waiter {
-            Waiter::Patient => Waiter::Persistent(SlidingDeadline {
+            Waiter::ExtendableDeadline => Waiter::Sliding(SlidingDeadline {
                 timeout: context.deadline - now,
                 limit: within_own(context.deadline.max(now + CALL_TIME_MAX)).into_std(),
                 waited: Duration::from_millis(self.work.waited_ms.load(Relaxed)),

@@ -314,7 +314,7 @@ impl Cluster {
         desired: &Desired,
         (before, now): (&Settings, &Settings),
     ) -> Option<Id> {
-        let (&Desired::Gone(node), Waiter::Persistent(_)) = (desired, context.waiter) else { return None };
+        let (&Desired::Gone(node), Waiter::Sliding(_)) = (desired, context.waiter) else { return None };
         (before.latest().members.contains_key(&node) && !now.latest().members.contains_key(&node)).then_some(())?;
         sleep_until(context.limit().checked_sub(PROBE_TIME + self.node.timeouts().round)?).await;
         let peers = self.node.vitals().read().peers.into_iter().filter(|peer| peer.link.is_some());

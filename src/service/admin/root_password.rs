@@ -87,7 +87,7 @@ async fn enable(users: &UserAdmin, password: &PasswordHash) -> Result<(), Error>
     let context = || Context {
         caller: &caller,
         deadline: node.deadline_after(OWN_TIMEOUT),
-        waiter: Waiter::Punctual,
+        waiter: Waiter::FixedDeadline,
         session: None,
     };
     let state = node.confirmed_state(&context(), Consistency::Linearizable).await?;

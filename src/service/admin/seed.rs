@@ -123,7 +123,7 @@ async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<Fil
     let context = || Context {
         caller: &caller,
         deadline: node.deadline_after(PART_TIME),
-        waiter: Waiter::Punctual,
+        waiter: Waiter::FixedDeadline,
         session: None,
     };
     let (length, file) = file.and_then(|file| Ok((file.metadata()?.len(), file))).map_err(|error| error.to_string())?;

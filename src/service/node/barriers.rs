@@ -98,8 +98,9 @@ impl Node {
             return result.ok_or(Refusal::Deadline)?.unwrap_or_else(|_| Err(Error::overloaded()));
         }
         let result = self.state_until(context.deadline, consistency).await;
-        let is_late =
-            result.is_err() && context.waiter == Waiter::Patient && Instant::now() + GRACE >= context.deadline;
+        let is_late = result.is_err()
+            && context.waiter == Waiter::ExtendableDeadline
+            && Instant::now() + GRACE >= context.deadline;
         match is_late.then(|| self.timeouts().extension()).flatten() {
             Some(time) => Box::pin(self.state_until(context.deadline + time, consistency)).await,
             None => result,

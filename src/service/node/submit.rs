@@ -160,7 +160,7 @@ impl Node {
 
     async fn wait_for_turn(&self, context: &mut Context<'_>, bytes: usize) -> Result<Turn<'_>, Error> {
         let turn = self.turns.for_write(self.timeouts(), bytes);
-        let Waiter::Persistent(mut sliding) = context.waiter else {
+        let Waiter::Sliding(mut sliding) = context.waiter else {
             return timeout_at(queue_deadline(context.deadline), turn)
                 .await
                 .ok()
@@ -171,13 +171,13 @@ impl Node {
         let since = Instant::now();
         let turn = self.while_advancing(context, pin!(turn)).await.flatten();
         sliding.waited += since.elapsed();
-        context.waiter = Waiter::Persistent(sliding);
+        context.waiter = Waiter::Sliding(sliding);
         turn.ok_or_else(Error::overloaded)
     }
 
     /// The deadline of `context`, as far as it has moved by now.
     fn deadline_of(&self, context: &Context<'_>) -> Instant {
-        let Waiter::Persistent(sliding) = context.waiter else { return context.deadline };
+        let Waiter::Sliding(sliding) = context.waiter else { return context.deadline };
         let moved = self.vitals().write_queues.advanced_at().map(|at| sliding.after_advance(at).into());
         moved.unwrap_or(context.deadline).max(context.deadline)
     }
@@ -215,7 +215,7 @@ impl Node {
         session: Option<(OperationId, u64)>,
         act: Act<Command>,
     ) -> Result<Done<Reply>, Error> {
-        self.act_for(Waiter::Punctual, deadline, session, act).await
+        self.act_for(Waiter::FixedDeadline, deadline, session, act).await
     }
 
     pub(crate) async fn act_for(
@@ -262,7 +262,7 @@ impl Node {
             Consistency::Local => Request::LocalRead(query),
         };
         let _turn = self.turns.for_read(self.timeouts(), deadline).await?;
-        match self.submit(Waiter::Punctual, deadline, read).await? {
+        match self.submit(Waiter::FixedDeadline, deadline, read).await? {
             Outcome::Answer { answer, applied } => Ok((answer, applied)),
             other => Err(Error::unexpected(&other)),
         }

@@ -32,7 +32,7 @@ impl Context<'_> {
     /// The latest that the deadline can become. Work at this node alone may take until then.
     pub(crate) fn limit(&self) -> Instant {
         match self.waiter {
-            Waiter::Persistent(sliding) => self.deadline.max(sliding.limit.into()),
+            Waiter::Sliding(sliding) => self.deadline.max(sliding.limit.into()),
             _ => self.deadline,
         }
     }

@@ -78,7 +78,7 @@ impl DefaultTimeout {
 
     /// How a caller with this time waits.
     pub fn waiter(self) -> Waiter {
-        if matches!(self, DefaultTimeout::Fixed(_)) { Waiter::Punctual } else { Waiter::Patient }
+        if matches!(self, DefaultTimeout::Fixed(_)) { Waiter::FixedDeadline } else { Waiter::ExtendableDeadline }
     }
 
     /// For a read or a write of `bytes` bytes.
@@ -113,12 +113,12 @@ impl Waiter {
         timeouts: impl FnOnce() -> Timeouts,
     ) -> Option<F::Output> {
         let end = match self {
-            Waiter::Persistent(sliding) => end.max(Instant::from_std(sliding.limit) + LOOP_DELAY),
+            Waiter::Sliding(sliding) => end.max(Instant::from_std(sliding.limit) + LOOP_DELAY),
             _ => end,
         };
         match timeout_at(end, &mut answer).await {
             Ok(answer) => return Some(answer),
-            Err(_) if self != Waiter::Patient => return None,
+            Err(_) if self != Waiter::ExtendableDeadline => return None,
             Err(_) => {}
         }
         Box::pin(timeout(timeouts().extension()?, answer)).await.ok()

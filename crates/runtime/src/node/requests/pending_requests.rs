@@ -179,11 +179,11 @@ impl<M: Hosted> Table<M> {
     fn extend(&mut self, number: u64, now: Instant, once: Option<Duration>) -> Option<Duration> {
         let waiting = self.waiting.get_mut(&number).filter(|it| !it.is_abandoned())?;
         let (deadline, waiter) = match waiting.waiter {
-            Waiter::Detached | Waiter::Punctual => return None,
-            Waiter::Patient => (now + once?, Waiter::Punctual),
-            Waiter::Persistent(sliding) => match self.advanced_at.map(|at| sliding.after_advance(at)) {
+            Waiter::Detached | Waiter::FixedDeadline => return None,
+            Waiter::ExtendableDeadline => (now + once?, Waiter::FixedDeadline),
+            Waiter::Sliding(sliding) => match self.advanced_at.map(|at| sliding.after_advance(at)) {
                 Some(deadline) if deadline > now => (deadline, waiting.waiter),
-                _ => (sliding.limit.min(now + once?), Waiter::Punctual),
+                _ => (sliding.limit.min(now + once?), Waiter::FixedDeadline),
             },
         };
         let left = deadline.checked_duration_since(now).filter(|left| !left.is_zero())?;
@@ -196,7 +196,7 @@ impl<M: Hosted> Table<M> {
     /// Whether a write that has been queued `since` then would take capacity, and still fail.
     fn is_too_late(&self, write: &Pending<M>, since: Instant, now: Instant) -> bool {
         let is_half_over = |end: Instant| since + (end - since) / 2 <= now;
-        let Waiter::Persistent(sliding) = write.waiter else { return is_half_over(write.deadline) };
+        let Waiter::Sliding(sliding) = write.waiter else { return is_half_over(write.deadline) };
         // The age of the oldest admitted write shows how long this one would take.
         let oldest = || self.waiting.values().find(|it| it.queued_at.is_some()).and_then(|it| it.admitted_at);
         is_half_over(sliding.limit) && oldest().is_some_and(|at| now + (now - at) * 3 / 2 >= sliding.limit)
@@ -262,7 +262,7 @@ impl<M: Hosted> PendingRequests<M> {
         now: Instant,
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
         let timeout = Duration::from_millis(timeout_ms.into());
-        let waited = if let Waiter::Persistent(sliding) = waiter { sliding.waited } else { Duration::ZERO };
+        let waited = if let Waiter::Sliding(sliding) = waiter { sliding.waited } else { Duration::ZERO };
         let queued_at = (!is_urgent::<M>(request)).then(|| now.checked_sub(waited).unwrap_or(now));
         self.insert(waiter, now + timeout, queued_at, sizes::of_request::<M>(request))
     }

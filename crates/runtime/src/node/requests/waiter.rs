@@ -10,12 +10,12 @@ pub enum Waiter {
     /// It may drop the receiver, and still want the request done.
     Detached,
     /// It drops the receiver only if it gives up.
-    Punctual,
+    FixedDeadline,
     /// The same, and its deadline is a default, which may get one
     /// [extension](crate::node::Timeouts::extension).
-    Patient,
+    ExtendableDeadline,
     /// The same, and its deadline also moves on while the node's requests advance.
-    Persistent(SlidingDeadline),
+    Sliding(SlidingDeadline),
 }
 
 /// A deadline that counts from the last time at which the node's requests *advanced*: a write of

@@ -5,18 +5,19 @@ use super::*;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn persistent(limit: Instant) -> Waiter {
-    Waiter::Persistent(crate::node::SlidingDeadline { timeout: 5 * SECOND, limit, waited: Duration::ZERO })
+    Waiter::Sliding(crate::node::SlidingDeadline { timeout: 5 * SECOND, limit, waited: Duration::ZERO })
 }
 
 #[test]
 fn each_request_is_answered_once_and_the_counts_return_to_zero() {
     let clients = PendingRequests::<Kv>::default();
     let now = Instant::now();
-    let (first, mut first_answer) = clients.insert(Waiter::Punctual, now + SECOND, Some(now + SECOND), 10).unwrap();
+    let (first, mut first_answer) =
+        clients.insert(Waiter::FixedDeadline, now + SECOND, Some(now + SECOND), 10).unwrap();
     let (second, mut second_answer) =
-        clients.insert(Waiter::Punctual, now + 2 * SECOND, Some(now + 2 * SECOND), 10).unwrap();
+        clients.insert(Waiter::FixedDeadline, now + 2 * SECOND, Some(now + 2 * SECOND), 10).unwrap();
     let (third, mut third_answer) =
-        clients.insert(Waiter::Punctual, now + 3 * SECOND, Some(now + 3 * SECOND), 10).unwrap();
+        clients.insert(Waiter::FixedDeadline, now + 3 * SECOND, Some(now + 3 * SECOND), 10).unwrap();
     assert_eq!(clients.admit(second, now), Some(2 * SECOND));
     assert_eq!(clients.next_due(), Some(now + SECOND));
     clients.end_overdue(now + SECOND);
@@ -32,7 +33,10 @@ fn each_request_is_answered_once_and_the_counts_return_to_zero() {
     clients.close();
     assert_eq!(third_answer.try_recv(), Ok(ClientAnswer::Interrupted));
     assert_eq!(clients.admit(third, now), None);
-    assert_eq!((clients.insert(Waiter::Punctual, now, Some(now), 1).err(), clients.waiting()), (Some(Overloaded), 0));
+    assert_eq!(
+        (clients.insert(Waiter::FixedDeadline, now, Some(now), 1).err(), clients.waiting()),
+        (Some(Overloaded), 0)
+    );
     let table = clients.0.lock();
     assert_eq!((table.queued_bytes, table.admitted_bytes, table.due.len(), table.waiting.len()), (0, 0, 0, 0));
 }
@@ -42,7 +46,7 @@ fn a_write_waits_for_half_its_time_and_less_under_overload() {
     let clients = PendingRequests::<Kv>::default();
     let now = Instant::now();
     let is_admitted = |queued_at, seconds: u32, is_awaited: bool| {
-        let (number, answer) = clients.insert(Waiter::Punctual, now + 8 * SECOND, queued_at, 1).unwrap();
+        let (number, answer) = clients.insert(Waiter::FixedDeadline, now + 8 * SECOND, queued_at, 1).unwrap();
         let _answer = is_awaited.then_some(answer);
         clients.admit(number, now + seconds * SECOND).is_some()
     };
@@ -79,7 +83,7 @@ fn a_default_deadline_is_extended_once_and_a_detached_write_is_not_abandoned() {
     let begin = |waiter| clients.insert(waiter, now + 4 * SECOND, Some(now), 1).unwrap();
     let detached = begin(Waiter::Detached).0;
     assert!(clients.admit(detached, now + SECOND).is_some());
-    let [punctual, patient] = [Waiter::Punctual, Waiter::Patient].map(begin);
+    let [punctual, patient] = [Waiter::FixedDeadline, Waiter::ExtendableDeadline].map(begin);
     assert_eq!(
         [punctual.0, patient.0, patient.0].map(|it| clients.extend(it, now, Some(9 * SECOND)).is_some()),
         [false, true, false]
@@ -119,19 +123,19 @@ fn waiting_requests_are_bounded_in_bytes() {
     let clients = PendingRequests::<Kv>::default();
     let at = Instant::now() + SECOND;
     let (large, _answer) = clients
-        .insert(Waiter::Punctual, at, Some(at), 2 * QUEUED_BYTES)
+        .insert(Waiter::FixedDeadline, at, Some(at), 2 * QUEUED_BYTES)
         .expect("a single request may be larger than the limit");
-    assert_eq!(clients.insert(Waiter::Punctual, at, Some(at), 1).err(), Some(Overloaded));
+    assert_eq!(clients.insert(Waiter::FixedDeadline, at, Some(at), 1).err(), Some(Overloaded));
     assert!(clients.admits(|_| true));
     clients.admit(large, Instant::now()).expect("there is time");
     assert!(!clients.admits(|_| true));
-    let (small, _answer) = clients.insert(Waiter::Punctual, at, Some(at), 1).expect("there is room in the queue");
+    let (small, _answer) = clients.insert(Waiter::FixedDeadline, at, Some(at), 1).expect("there is room in the queue");
     // `small` times out while admission is paused. So it stays in the loop's queue, and its
     // bytes still count towards the queue's limit.
     clients.end_overdue(at);
-    assert_eq!(clients.insert(Waiter::Punctual, at, Some(at), QUEUED_BYTES).err(), Some(Overloaded));
+    assert_eq!(clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES).err(), Some(Overloaded));
     assert_eq!(clients.admit(small, Instant::now()), None);
-    clients.insert(Waiter::Punctual, at, Some(at), QUEUED_BYTES).expect("there is room again");
+    clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES).expect("there is room again");
     clients.answer(large, ClientAnswer::Full);
     assert!(clients.admits(|_| true));
 }
