@@ -245,7 +245,7 @@ impl Server {
 /// Says what may be wrong while no node of the cluster has come to a node that joins.
 async fn warn_if_unknown(pins: Arc<Pins>, number: u64) {
     tokio::time::sleep(UNKNOWN_TIME).await;
-    while !pins.roster.knows_anybody() {
+    while !pins.roster.knows_any_peer() {
         tracing::warn!(
             "no node of the cluster has connected to this one. Was node {number} added with `kv member add`, at the address --rpc, and \
              are --cluster and --cluster-id those that it printed? The others connect neither to a second node {number} nor to one that \

@@ -100,7 +100,9 @@ pub enum Warning {
 pub(crate) fn in_words(mut failure: Failure) -> String {
     let cause = failure.cause().clone();
     match failure {
-        Failure::Damaged(_) | Failure::DamagedPins(_) | Failure::Lost(_) => format!("{cause}. {EMBEDDED_WITHOUT_DISK}"),
+        Failure::Damaged(_) | Failure::DamagedDiskIds(_) | Failure::Lost(_) => {
+            format!("{cause}. {EMBEDDED_WITHOUT_DISK}")
+        }
         Failure::OutOfMemory(_) | Failure::Other(_) => cause,
     }
 }
@@ -147,7 +149,7 @@ impl<M: Hosted> Monitor<M> {
             let status = node.status().borrow().clone();
             let state = match (node.fenced(), status.leader) {
                 _ if node.is_removed() => break NodeState::Removed,
-                (Some(why), _) if pins.is_fenced_for_good() => break NodeState::Refused(why.to_string()),
+                (Some(why), _) if pins.is_permanently_fenced() => break NodeState::Refused(why.to_string()),
                 _ if node.has_ended() => break NodeState::Stopped,
                 (Some(why), _) => NodeState::Paused(why.to_string()),
                 _ if status.role == "leader" => NodeState::Leading,

@@ -15,7 +15,7 @@ pub enum Failure {
     Damaged(String),
     /// The same for the file with the disk IDs of the peers.
     #[error("{0}")]
-    DamagedPins(String),
+    DamagedDiskIds(String),
     /// The operator must replace the node.
     #[error("{0}")]
     Lost(String),
@@ -30,7 +30,7 @@ pub enum Failure {
 impl Failure {
     /// The message, without the remedy that only [`Failure::Damaged`] adds.
     pub fn cause(&mut self) -> &mut String {
-        let (Self::Damaged(it) | Self::DamagedPins(it) | Self::Lost(it) | Self::OutOfMemory(it) | Self::Other(it)) =
+        let (Self::Damaged(it) | Self::DamagedDiskIds(it) | Self::Lost(it) | Self::OutOfMemory(it) | Self::Other(it)) =
             self;
         it
     }

@@ -8,7 +8,7 @@ use super::urls::{self, Url};
 use paxos::model::identity::lineage;
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::options::Options;
-use paxos_runtime::transport::joining::{Place, find_place, is_new_to_all};
+use paxos_runtime::transport::joining::{JoinInfo, find_join_info, is_new_to_all};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -92,8 +92,8 @@ impl Bootstrap {
         }
         // `member add` may have named the member by its SRV record, or by its advertised URL.
         own.extend(founder.advertised_at_discovery.clone().filter(|advertised| *advertised != own[0]));
-        let place = find_place(&others, &own, (founder.digest_of_founders(), founder.node), config).await?;
-        let Place { cluster, cluster_id, node, hosts } = place;
+        let place = find_join_info(&others, &own, (founder.digest_of_founders(), founder.node), config).await?;
+        let JoinInfo { cluster, cluster_id, node, hosts } = place;
         tracing::info!(cluster, node, "this node joins a cluster");
         Ok(Bootstrap { cluster, node, founders: Vec::new(), cluster_id, hosts, ..founder })
     }

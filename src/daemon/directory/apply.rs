@@ -16,7 +16,7 @@ use paxos_model::storage::planner::{Need, Plan, Step};
 use paxos_runtime::cluster::recovery::RETIRED_FILE;
 use paxos_runtime::options::Options;
 use paxos_runtime::storage::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, STORE_FILE, free_bytes, required_free_bytes};
-use paxos_runtime::transport::joining::find_founder;
+use paxos_runtime::transport::joining::find_initial_member;
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use std::error::Error;
@@ -136,7 +136,8 @@ impl Operation<'_> {
             Need::NoOtherFounder => {
                 let known = self.inputs.founders.as_ref().zip(self.sockets.as_ref());
                 let ((config, others), sockets) = known.expect("the start of a founder was checked");
-                if let Some(other) = find_founder(others, (&config.nodes[0].rpc, &sockets.peers), config).await? {
+                if let Some(other) = find_initial_member(others, (&config.nodes[0].rpc, &sockets.peers), config).await?
+                {
                     return Err(format!(
                         "nothing was changed: --force-new-cluster would restore the snapshot alone, but another member of \
                          this restore answers at {other}. Remove the flag. To start alone, first stop the other members"

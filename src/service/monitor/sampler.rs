@@ -100,7 +100,7 @@ impl Sampler {
             gateway_certificate_login: serving.has_gateway_certificate_login(),
             demands_certificates: deployment.demands_certificates,
             users: self.auth.local_users().is_some_and(|users| users.are_enforced()),
-            keys: deployment.refused_stores.other_clusters.own_extent().map(|extent| extent.keys),
+            keys: deployment.refused_stores.other_clusters.own_data_summary().map(|extent| extent.keys),
             setup: deployment.refused_stores.setup.get().cloned(),
             can_unfence: deployment.transport.as_ref().map(|(_, pins)| pins.can_unfence()),
             traffic: Traffic {

@@ -65,7 +65,7 @@ pub(crate) struct NodeStatus {
     pub(crate) refuses: Vec<(u64, String)>,
     /// The peers that refuse its store.
     pub(crate) refused_by: Vec<u64>,
-    pub(crate) other_clusters: Vec<paxos_runtime::transport::ClusterSketch>,
+    pub(crate) other_clusters: Vec<paxos_runtime::transport::ClusterSummary>,
     pub(crate) removed: bool,
     /// Why it neither votes nor serves.
     pub(crate) fenced: Option<Arc<str>>,

@@ -5,7 +5,7 @@
 use crate::advice::Setup;
 use crate::cluster::maintenance::submit_apart;
 use crate::errors::{Failure, LOST_VOTES};
-use crate::identity::pin_files::{self, Content, Files, version};
+use crate::identity::identity_files::{self, Content, Files, version};
 use crate::identity::pins::{self, Pins};
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
@@ -52,7 +52,7 @@ impl Repair {
         let replace = |note: &str| format!("{error}{note}. {steps}. If no other node has the data, restore a backup");
         let in_pins = match failure {
             Failure::Damaged(_) => None,
-            Failure::DamagedPins(_) => pin_files::damage(|name| std::fs::read(data.join(name))),
+            Failure::DamagedDiskIds(_) => identity_files::damage(|name| std::fs::read(data.join(name))),
             Failure::Lost(_) => return Err(replace("")),
             Failure::OutOfMemory(_) | Failure::Other(_) => return Err(error),
         };

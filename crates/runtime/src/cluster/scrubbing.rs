@@ -1,7 +1,7 @@
 //! Scrubs the data directory again and again, and reports what is damaged: in the log, to `kv
 //! doctor` and as a metric.
 
-use crate::identity::pin_files;
+use crate::identity::identity_files;
 use crate::node::health::vitals::Vitals;
 use crate::node::no_thread;
 use crate::storage::scrub::{Scrub, ScrubError};
@@ -60,7 +60,7 @@ fn run(scrub: &Scrub, vitals: &Vitals, remedy: &str, passes: &metrics::Counter, 
     let mut wait = PAUSE_MIN;
     while pause(wait) {
         let begin = Instant::now();
-        let in_pins = || pin_files::damage(|name| scrub.read(name));
+        let in_pins = || identity_files::damage(|name| scrub.read(name));
         let ended =
             in_pins().and_then(|_| in_pins()).map_or_else(|| scrub.pass(&pause), |why| Err(ScrubError::Damaged(why)));
         wait = PAUSE_MIN.max(PAUSE_FACTOR * begin.elapsed());

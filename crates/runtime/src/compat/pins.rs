@@ -33,9 +33,10 @@ impl Pins {
         }
         drop(state);
         let greeting = Greeting::new(id(node), store.0, None, None);
-        let verdict =
-            self.apply_in(node.saturating_add(1), |identity, view| identity.admit(&greeting, Contact::default(), view));
-        self.conclude(&greeting, verdict).is_ok()
+        let verdict = self.apply_with_node_count(node.saturating_add(1), |identity, view| {
+            identity.admit(&greeting, Contact::default(), view)
+        });
+        self.apply_verdict(&greeting, verdict).is_ok()
     }
 
     /// Pins the new `store` of a replaced peer, so that it is admitted from now on. The caller

@@ -17,7 +17,7 @@ const NODES_MAX: usize = 16;
 
 /// What tells the cluster of one node from another.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClusterSketch {
+pub struct ClusterSummary {
     /// The node's address for peers.
     pub address: String,
     /// `None` at feature level 0.
@@ -26,7 +26,7 @@ pub struct ClusterSketch {
     pub extent: Option<DataSummary>,
 }
 
-impl fmt::Display for ClusterSketch {
+impl fmt::Display for ClusterSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = self.cluster_id.map_or("no cluster ID".into(), |id| format!("cluster ID {id:x}"));
         write!(f, "{} ({id}", self.address.escape_debug())?;
@@ -40,10 +40,10 @@ impl fmt::Display for ClusterSketch {
 
 #[derive(Debug, Default)]
 struct Heard {
-    own: Option<ClusterSketch>,
+    own: Option<ClusterSummary>,
     /// This node's, and when it was counted.
     extent: Option<(Instant, DataSummary)>,
-    others: Vec<(Instant, ClusterSketch)>,
+    others: Vec<(Instant, ClusterSummary)>,
 }
 
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ impl OtherClusters {
     }
 
     /// An old count could make the real cluster look empty.
-    pub fn own_extent(&self) -> Option<DataSummary> {
+    pub fn own_data_summary(&self) -> Option<DataSummary> {
         self.recent().extent.filter(|(at, _)| at.elapsed() < REPEATED_WITHIN).map(|(_, extent)| extent)
     }
 
@@ -80,7 +80,7 @@ impl OtherClusters {
         self.noted.notify_one();
     }
 
-    pub(crate) fn note(&self, setup: Option<&Setup>, own: ClusterSketch, other: ClusterSketch) {
+    pub(crate) fn note(&self, setup: Option<&Setup>, own: ClusterSummary, other: ClusterSummary) {
         let heard = &mut *self.recent();
         let before = heard.others.extract_if(.., |(_, known)| known.address == other.address).last();
         if heard.others.len() < NODES_MAX {
@@ -101,7 +101,7 @@ impl OtherClusters {
         self.recent().others.retain(|(_, known)| known.address != address);
     }
 
-    pub fn nodes(&self) -> Vec<ClusterSketch> {
+    pub fn nodes(&self) -> Vec<ClusterSummary> {
         self.recent().others.iter().map(|(_, other)| other.clone()).collect()
     }
 

@@ -1,10 +1,10 @@
 //! Keeps a node's [`Identity`]: what it knows of its own store, and of those of its peers.
 //!
 //! The rules are in [`paxos_model::identity`]. This file feeds them the replica's state, and saves
-//! what they change (`pin_files.rs`). `verification.rs` applies them to handshakes.
+//! what they change (`identity_files.rs`). `verification.rs` applies them to handshakes.
 
 use super::explanation;
-use super::pin_files::{Content, Files, version};
+use super::identity_files::{Content, Files, version};
 use super::predecessors::PredecessorFile;
 use super::refused_stores::RefusedStores;
 use crate::errors::Failure;
@@ -232,7 +232,7 @@ impl Pins {
 
     /// Whether this node has a fence that does not end by itself.
     #[doc(hidden)]
-    pub fn is_fenced_for_good(&self) -> bool {
+    pub fn is_permanently_fenced(&self) -> bool {
         self.apply(|identity, view| identity.record().fence.is_some() && !identity.is_paused(view))
     }
 
@@ -294,7 +294,7 @@ impl Pins {
 
     /// Applies a rule to the latest state of the replica, and saves what it changes. Without a
     /// replica, the rule sees a blank one whose file has `file` nodes.
-    pub(crate) fn apply_in<T>(&self, file: u64, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
+    pub(crate) fn apply_with_node_count<T>(&self, file: u64, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
         let mut state = self.lock();
         let mut view = View::default();
         view.file = file as usize;
@@ -316,9 +316,9 @@ impl Pins {
         result
     }
 
-    /// [`Pins::apply_in`] for a running replica.
+    /// [`Pins::apply_with_node_count`] for a running replica.
     pub(crate) fn apply<T>(&self, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
-        self.apply_in(0, rule)
+        self.apply_with_node_count(0, rule)
     }
 
     /// Ends the wait of each peer whose new store `record` has pinned.

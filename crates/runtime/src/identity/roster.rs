@@ -112,7 +112,7 @@ impl Roster {
     }
 
     /// Whether any other node has introduced itself, or the log names some.
-    pub fn knows_anybody(&self) -> bool {
+    pub fn knows_any_peer(&self) -> bool {
         let known = self.known.borrow();
         known.log.settings.is_some() || !known.told.is_empty()
     }

@@ -6,7 +6,7 @@
 //! also list the same number of nodes.
 
 use super::explanation;
-use super::other_clusters::ClusterSketch;
+use super::other_clusters::ClusterSummary;
 use super::pins::RECORD_FILE;
 use super::pins::{Pins, id, now_ms};
 use super::refused_stores::Reason;
@@ -60,7 +60,7 @@ impl AddressBook {
     pub(crate) fn handshake(&self, peer: u64, contact: Contact, pins: &Pins) -> Handshake {
         pins.name(self.me.from, self.me.store);
         let connected = pins.versions.levels().into_keys().map(id);
-        let (greeting, lacks_quorum) = pins.apply_in(self.me.nodes, |identity, view| {
+        let (greeting, lacks_quorum) = pins.apply_with_node_count(self.me.nodes, |identity, view| {
             (identity.greet(id(peer), contact, view), identity.lacks_quorum(id(peer), connected, view))
         });
         let abandoned = pins.roster.known.borrow().calling.told();
@@ -122,14 +122,14 @@ impl AddressBook {
         let Handshake { hello, versions, told, .. } = peer;
         let greeting = peer.greeting();
         self.check_names(hello, greeting.cluster.is_some(), pins).map_err(Refused::Outright)?;
-        let judged = pins.apply_in(self.me.nodes, |identity, view| match verdict {
+        let judged = pins.apply_with_node_count(self.me.nodes, |identity, view| match verdict {
             None => identity.meet(&greeting, contact, view),
             Some(verdict) => identity.answered((&greeting, verdict), contact, view),
         });
         if let Some(record) = pins.lock().identity.successor(&greeting, now_ms()) {
             pins.successor.send_replace(Some(record));
         }
-        pins.conclude(&greeting, judged)?;
+        pins.apply_verdict(&greeting, judged)?;
         pins.refused.other_clusters.forget(&told.address);
         pins.versions.note(hello.from, |it| {
             (it.draft, it.reads_reports, it.digests) = (peer.draft, peer.reads_reports, peer.digests)
@@ -157,8 +157,9 @@ impl AddressBook {
 
     /// Whether this node would admit `peer` now. Nothing is remembered of it.
     pub(crate) fn would_admit(&self, peer: &Greeting, pins: &Pins) -> Result<(), Refused> {
-        let judged =
-            pins.apply_in(self.me.nodes, |identity, view| identity.clone().admit(peer, Contact::default(), view));
+        let judged = pins.apply_with_node_count(self.me.nodes, |identity, view| {
+            identity.clone().admit(peer, Contact::default(), view)
+        });
         judged.map_err(Refused::Store)
     }
 
@@ -191,8 +192,9 @@ impl AddressBook {
             None => {
                 let greeting = Greeting::new(id(hello.from), hello.store.0, None, None);
                 let contact = Contact::default();
-                let verdict = pins.apply_in(self.me.nodes, |identity, view| identity.admit(&greeting, contact, view));
-                pins.conclude(&greeting, verdict)
+                let verdict = pins
+                    .apply_with_node_count(self.me.nodes, |identity, view| identity.admit(&greeting, contact, view));
+                pins.apply_verdict(&greeting, verdict)
             }
         };
         judged.map(|()| id(hello.from)).map_err(|refused| refused.rejection(hello))
@@ -217,7 +219,7 @@ impl AddressBook {
 
 impl Pins {
     fn extent(&self) -> Option<DataSummary> {
-        self.refused.other_clusters.own_extent()
+        self.refused.other_clusters.own_data_summary()
     }
 
     /// Tells the operator of `peer`, which is refused, if it has the data of another cluster.
@@ -242,15 +244,23 @@ impl Pins {
         if is_foreign {
             self.refused.other_clusters.note(
                 self.refused.setup.get(),
-                ClusterSketch { address: self.roster.own_address(), cluster_id: record.cluster, extent: self.extent() },
-                ClusterSketch { address: peer.told.address.clone(), cluster_id: greeting.cluster, extent: peer.extent },
+                ClusterSummary {
+                    address: self.roster.own_address(),
+                    cluster_id: record.cluster,
+                    extent: self.extent(),
+                },
+                ClusterSummary {
+                    address: peer.told.address.clone(),
+                    cluster_id: greeting.cluster,
+                    extent: peer.extent,
+                },
             );
         }
     }
 
     /// Carries out the `verdict` on `peer`: tells the operator, and the task that admits new
     /// stores.
-    pub(crate) fn conclude(&self, peer: &Greeting, verdict: Result<(), Refusal>) -> Result<(), Refused> {
+    pub(crate) fn apply_verdict(&self, peer: &Greeting, verdict: Result<(), Refusal>) -> Result<(), Refused> {
         let node = usize::from(peer.node) as u64;
         if peer.testimony.as_ref().is_some_and(|told| told.floor > 0) {
             self.awaited.notify_one();

@@ -48,7 +48,7 @@ type Question = (String, (u64, u64));
 
 /// What a node needs to join.
 #[derive(Debug)]
-pub struct Place {
+pub struct JoinInfo {
     /// The name of the cluster.
     pub cluster: String,
     /// Its ID.
@@ -107,12 +107,12 @@ async fn ask_on(stream: TcpStream, member: &str, question: Question, tls: Option
 
 /// Asks `members` for the place of the node that has one of the peer addresses `own`, and the
 /// certificates for peers of `config`. If it is a `founder`, it has that digest and that number.
-pub async fn find_place(
+pub async fn find_join_info(
     members: &[String],
     own: &[String],
     founder: (u64, u64),
     config: &Options,
-) -> Result<Place, String> {
+) -> Result<JoinInfo, String> {
     let first = own.first().ok_or("the node has no address for peers")?;
     let questions = Vec::from_iter(members.iter().flat_map(|member| own.iter().map(move |own| (member, own))));
     let tls = peer_tls(config, first)?;
@@ -149,7 +149,7 @@ pub async fn find_place(
                     JoinAnswer::Taken(_) | JoinAnswer::Unknown => false,
                 };
                 let Answer { cluster, hosts, .. } = answers.into_iter().find(is_of_it).expect("a member has said so");
-                return Ok(Place { cluster, cluster_id, node: usize::from(node) as u64, hosts });
+                return Ok(JoinInfo { cluster, cluster_id, node: usize::from(node) as u64, hosts });
             }
             JoinAnswer::Taken(node) => Some(usize::from(node)),
             JoinAnswer::Unknown | JoinAnswer::Unmet { .. } => None,
@@ -176,7 +176,7 @@ pub async fn find_place(
 ///
 /// Meanwhile this node, which has the address `own` and has not started, answers the same question
 /// on its `listeners`. So nodes that ask at the same time find each other.
-pub async fn find_founder(
+pub async fn find_initial_member(
     others: &[String],
     (own, listeners): (&str, &Listeners),
     config: &Options,

@@ -40,7 +40,7 @@ pub(crate) use peers::follow::{follow_log, follow_store};
 pub use peers::peer_queue::PeerQueues;
 #[doc(hidden)]
 pub use {
-    crate::identity::other_clusters::ClusterSketch, crate::identity::refused_stores::RefusedStores,
+    crate::identity::other_clusters::ClusterSummary, crate::identity::refused_stores::RefusedStores,
     crate::identity::roster::Roster, crate::transport::probe::answers, crate::transport::probe::has_quorum,
 };
 

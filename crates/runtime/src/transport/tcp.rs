@@ -493,7 +493,7 @@ async fn welcome(
         && matches!(book.would_admit(&peer.greeting(), pins), Err(Refused::Store(Refusal::Removed)));
     if !is_named {
         if names.is_ok() && !peer.is_probe() {
-            pins.apply_in(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
+            pins.apply_with_node_count(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
         }
         names = Err(Rejection::Certificate(hello.from));
     }
@@ -512,7 +512,7 @@ async fn welcome(
     let is_renamed = founders[1] != 0 && descends_from(&hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster);
     if (is_of_this_name || is_renamed) && names.is_err() && !peer.is_probe() {
         let is_proven = proves(&stream, &peer.told.address);
-        pins.apply_in(book.me.nodes, |identity, view| {
+        pins.apply_with_node_count(book.me.nodes, |identity, view| {
             identity.handle_misdirected_dial(&peer.greeting(), is_proven, view)
         });
     }

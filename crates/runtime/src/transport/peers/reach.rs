@@ -198,7 +198,7 @@ async fn introduce(
         // A recovered cluster never calls the members that it gave up, so one that returns empty
         // has only this answer. It must not count against a disk with data: a drill gives it, too.
         if !peer.predecessors.is_empty() && descends_from(&peer.hello.cluster, true, &book.me.cluster) {
-            pins.apply_in(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
+            pins.apply_with_node_count(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
         }
     }
     if let Some(peer) = peer.as_ref().filter(|peer| peer.hello.cluster == book.me.cluster && pins.is_restored) {

@@ -156,10 +156,10 @@ impl Files {
         match fs::read(&file) {
             Ok(bytes) => {
                 self.peers = Peers::read(&bytes)
-                    .map_err(|why| Failure::DamagedPins(format!("{path} is damaged: {why}. {REMEDY}")))?
+                    .map_err(|why| Failure::DamagedDiskIds(format!("{path} is damaged: {why}. {REMEDY}")))?
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound && used => {
-                return Err(Failure::DamagedPins(format!(
+                return Err(Failure::DamagedDiskIds(format!(
                     "{path} is missing, although the store beside it was used. {REMEDY}"
                 )));
             }
@@ -167,7 +167,7 @@ impl Files {
                 let peers = Peers::new(nodes, BTreeMap::new());
                 self.write_peers(peers).map_err(|error| format!("{FILE} cannot be written: {error}"))?;
             }
-            Err(error) => return Err(Failure::unreadable(path, &error, Failure::DamagedPins)),
+            Err(error) => return Err(Failure::unreadable(path, &error, Failure::DamagedDiskIds)),
         }
         if self.peers.nodes != nodes && !in_log {
             return Err(format!(
