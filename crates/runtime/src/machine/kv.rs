@@ -102,7 +102,7 @@ impl Hosted for Kv {
     }
 
     fn read_item(key: &[u8], record: &[u8]) -> Result<(StoreKey, Versioned), String> {
-        let key = if key == EMPTY_KEY { "" } else { str::from_utf8(key).map_err(|_| "its key is no text")? };
+        let key = if key == EMPTY_KEY { "" } else { str::from_utf8(key).map_err(|_| "its key is not UTF-8")? };
         Ok((StoreKey::Key(key.into()), decode_exact(record)?))
     }
 }

@@ -39,7 +39,7 @@ pub(crate) mod driver;
 mod event_loop;
 #[doc(hidden)]
 pub mod fake;
-mod flow;
+pub(crate) mod flow;
 mod handle;
 pub(crate) mod health;
 #[doc(hidden)]

@@ -21,11 +21,12 @@ use crate::node::NodeHandle;
 use crate::options::split;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::{self, DisconnectReasons, dropped};
-use crate::tls::{self, Credentials, PresentedChain, Secured};
+use crate::tls::{self, Credentials, Secured, PresentedChain};
 use crate::transport::probe::rival_answers;
 use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
 use crate::wire::rejection::Rejection;
+use crate::wire::side_frame::SideFrame;
 use crate::wire::tcp_frames::{HELLO_MAX, SILENT, read, read_observed, write};
 use crate::wire::versions::compares_unlike;
 use crate::wire::versions::{NEWEST, Versions};
@@ -414,13 +415,15 @@ async fn receive_frames<M: Hosted>(
             continue;
         }
         received_bytes.increment(body.len() as u64);
-        if links.take_probe(id(peer), &body, Instant::now().into_std()) {
+        if let Some(frame) = SideFrame::<M>::decode(&body) {
+            match frame {
+                SideFrame::Probe(probe) => links.record_probe(id(peer), probe, Instant::now().into_std()),
+                SideFrame::Delegation(delegation) => to.upgrade()?.node.take_delegation(id(peer), delegation),
+            }
             continue;
         }
+        // A side frame that is damaged or has an unknown tag is not a valid message either.
         let Some(envelope) = codec::decode_envelope::<M>(&body) else {
-            if to.upgrade()?.node.take_delegation(id(peer), &body) {
-                continue;
-            }
             return Some(Ok(("undecodable", format!("{} bytes are no message", body.len()))));
         };
         if compares_unlike::<M>(&envelope.0, || handshake.digests) {
@@ -512,9 +515,7 @@ async fn welcome(
     let is_renamed = founders[1] != 0 && descends_from(&hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster);
     if (is_of_this_name || is_renamed) && names.is_err() && !peer.is_probe() {
         let is_proven = proves(&stream, &peer.told.address);
-        pins.apply_with_node_count(book.me.nodes, |identity, view| {
-            identity.handle_misdirected_dial(&peer.greeting(), is_proven, view)
-        });
+        pins.apply_with_node_count(book.me.nodes, |identity, view| identity.handle_misdirected_dial(&peer.greeting(), is_proven, view));
     }
     let mut contact = Contact::new(pins.roster.is_address_of(hello.from, &peer.told.address, book), false);
     let checked = match names {

@@ -1,7 +1,7 @@
 //! Reads and writes frames on a TCP connection. `codec.rs` defines the frame format.
 //!
-//! The first frame in each direction is the handshake, called the *introduction*. Each later frame
-//! carries one message, one probe, or the request or the outcome of a delegation.
+//! The first frame in each direction is the handshake. Each later frame carries one message of the
+//! replica, or one side frame (`side_frame.rs`).
 
 use super::codec::{self, HEADER, Seal};
 use std::io;

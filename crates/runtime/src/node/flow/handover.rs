@@ -119,7 +119,7 @@ mod tests {
             if peer == old {
                 vitals.note_round_trip(peer, Trip::Vote, start, start + ms(trip));
             } else {
-                flow.links.take_probe(peer, &Probe { echo: 1, ..Probe::default() }.encode(), start + ms(trip));
+                flow.links.record_probe(peer, Probe { echo: 1, ..Probe::default() }, start + ms(trip));
             }
         }
         flow.links.disconnected(down);

@@ -5,6 +5,8 @@ use super::probe::{Load, Micros, PeerRole, Probe};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
 use crate::node::health::vitals::{LinkReading, in_ms};
 use crate::util::mutex::Mutex;
+use crate::wire::side_frame::SideFrame;
+use paxos_model::kv::Kv;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::sync::MutexGuard;
@@ -248,7 +250,14 @@ impl Links {
 
     /// Takes the `body` of a frame from `peer` if it is a probe, and returns whether it is.
     pub fn take_probe(&self, peer: Id, body: &[u8], now: Instant) -> bool {
-        Probe::decode(body).map(|probe| self.with(peer, |link| link.take_probe(probe, now))).is_some()
+        let Some(SideFrame::Probe(probe)) = SideFrame::<Kv>::decode(body) else { return false };
+        self.record_probe(peer, probe, now);
+        true
+    }
+
+    /// Updates the measurements of the link to `peer` with a `probe` from that peer.
+    pub(crate) fn record_probe(&self, peer: Id, probe: Probe, now: Instant) {
+        self.with(peer, |link| link.take_probe(probe, now));
     }
 
     /// Whether the next message to `peer` travels as a datagram, given whether it `fits` in one.
@@ -271,6 +280,6 @@ impl Links {
     pub(super) fn next_probes(&self, stamp: u64, load: Load, now: Instant) -> Vec<(Id, Vec<u8>)> {
         let mut all = self.all();
         let readers = all.iter_mut().filter(|(_, link)| link.is_connected && link.reads_probes);
-        readers.map(|(peer, link)| (*peer, link.next_probe(stamp, load, now).encode())).collect()
+        readers.map(|(peer, link)| (*peer, SideFrame::<Kv>::Probe(link.next_probe(stamp, load, now)).encode())).collect()
     }
 }

@@ -13,7 +13,7 @@ mod handover;
 mod links;
 mod outbound;
 mod overlap;
-mod probe;
+pub(crate) mod probe;
 mod proposals;
 mod retry;
 mod route;

@@ -1,5 +1,7 @@
 use super::*;
 use crate::node::driver::timers::now;
+use crate::wire::side_frame::SideFrame;
+use paxos_model::kv::Kv;
 use probe::Probe;
 use retry::Retry;
 
@@ -30,7 +32,7 @@ impl Pair {
         self.echo = if reaches_peer { self.stamp } else { self.echo };
         if hears_peer {
             let probe = Probe { stamp: self.stamp, echo: self.echo, ..Probe::default() };
-            assert!(self.links.take_probe(1.into(), &probe.encode(), self.conditions.now));
+            self.links.record_probe(1.into(), probe, self.conditions.now);
         }
         self.conditions.links.clone_from(&self.links.all());
     }
@@ -78,7 +80,8 @@ fn the_extremes_of_a_probe_overflow_nothing() {
     let most = Micros::of(Duration::MAX);
     let load = Load { sync: most, round: most, backlog: most, budget: u32::MAX, ..Load::default() };
     for (stamp, echo, bandwidth) in [(0, u64::MAX, 0), (u64::MAX, 0, u32::MAX), (u64::MAX, pair.stamp, 0)] {
-        let probe = Probe { stamp, echo, echo_age: most, bandwidth, load, ..Probe::default() }.encode();
+        let probe = Probe { stamp, echo, echo_age: most, bandwidth, load, ..Probe::default() };
+        let probe = SideFrame::<Kv>::Probe(probe).encode();
         assert!(!pair.links.take_probe(1.into(), &probe[..probe.len() - 1], pair.conditions.now));
         assert!(pair.links.take_probe(1.into(), &probe, pair.conditions.now));
         pair.tick(false, false);

@@ -1,0 +1,200 @@
+//! Side frames: the messages between peers that are not variants of the replica's `Message`.
+//!
+//! `Message` is a released enum and cannot grow, so every new kind of message is a variant of
+//! [`SideFrame`]. This file lists the tags, and is the only one that encodes and decodes them.
+//! `docs/internals/recipes.md` has the steps for adding a variant.
+//!
+//! A side frame travels over TCP only. Its body is one tag byte, followed by the payload in
+//! postcard's encoding. The receiver ignores any bytes after the payload, so a later release may
+//! append fields.
+//!
+//! A node closes the connection when it receives a tag that it does not know. So a variant is sent
+//! only to peers that have advertised support for it in their handshake.
+
+use crate::machine::sizes::ELEMENT_BYTES;
+use crate::machine::{Hosted, append_encoded};
+use crate::node::flow::probe::Probe;
+use paxos_model::encoding::{self, Bounds};
+use paxos_model::kv::Kv;
+use paxos_model::mvcc::delegation::Ticket;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::message::OperationId;
+use serde::{Deserialize, Serialize};
+
+// The first byte of a `Message` is the index of its variant, which counts up from 0. The tags count
+// down from 0x7f, so that the two cannot be confused. Never change or reuse a released tag.
+const PROBE_TAG: u8 = 0x7f;
+const DELEGATION_TAG: u8 = 0x7e;
+
+/// The size limit of a delegation frame, including its tag. The largest batch of renewals takes
+/// less than half of it.
+pub(crate) const DELEGATION_BYTES_MAX: usize = 64 << 10;
+
+/// A message between peers that the runtime handles itself, without passing it to the replica.
+///
+/// Only delegations depend on the state machine `M`. The default serves for the other variants.
+#[derive(Debug, PartialEq)]
+pub(crate) enum SideFrame<M: Hosted = Kv> {
+    /// Measures the link. Sent only to peers whose handshake has `reads_probes`.
+    Probe(Probe),
+    /// Renews leases through the leader. Sent only to peers whose handshake has
+    /// `reads_delegations`.
+    Delegation(Delegation<M::Command, M::Reply>),
+}
+
+/// The request or the outcome of a delegated lease renewal. The layout is append-only.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Delegation<C, R> {
+    /// Asks the leader to submit `command` as a request of its own.
+    Request {
+        ticket: Ticket,
+        /// The operation's ID in its client's session, and the sequence number below which the
+        /// client has acknowledged all replies.
+        session: Option<(OperationId, u64)>,
+        command: C,
+    },
+    /// The leader's answer to the request with the same `ticket`.
+    Outcome {
+        ticket: Ticket,
+        /// `None` unless the leader has applied the command.
+        reply: Option<R>,
+        /// Roughly how far the leader had applied the log when it answered.
+        applied: Slot,
+    },
+}
+
+impl<M: Hosted> SideFrame<M> {
+    /// Returns the body of the frame: the tag, then the payload.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        match self {
+            SideFrame::Probe(probe) => append_encoded(probe, vec![PROBE_TAG]),
+            SideFrame::Delegation(delegation) => append_encoded(delegation, vec![DELEGATION_TAG]),
+        }
+    }
+
+    /// Decodes the body of a frame. Returns `None` if the first byte is not a known tag, as for any
+    /// `Message`, or if the payload is damaged or not allowed.
+    pub(crate) fn decode(body: &[u8]) -> Option<Self> {
+        let (&tag, payload) = body.split_first()?;
+        match tag {
+            PROBE_TAG => postcard::from_bytes(payload).ok().map(SideFrame::Probe),
+            DELEGATION_TAG if body.len() <= DELEGATION_BYTES_MAX => {
+                decode_delegation::<M>(payload).map(SideFrame::Delegation)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Decodes a delegation in bounded memory. Rejects a request whose command may not be delegated.
+fn decode_delegation<M: Hosted>(payload: &[u8]) -> Option<Delegation<M::Command, M::Reply>> {
+    let bounds = Bounds { elements: DELEGATION_BYTES_MAX, element_bytes: ELEMENT_BYTES, nesting: M::NESTING_MAX };
+    let mut deserializer = postcard::Deserializer::from_bytes(payload);
+    let delegation: Delegation<M::Command, M::Reply> = encoding::deserialize(&mut deserializer, bounds).ok()?;
+    let is_allowed = match &delegation {
+        Delegation::Request { command, .. } => M::is_delegable(command) && M::is_allowed(command),
+        Delegation::Outcome { .. } => true,
+    };
+    is_allowed.then_some(delegation)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::flow::probe::{DiskSpeed, Load, Micros, PeerRole};
+    use crate::wire::codec;
+    use paxos_model::mvcc::delegation::Delegations;
+    use paxos_model::mvcc::{Call, Caller, Mvcc, Reply, Request};
+    use paxos_model::replica::ballot::Ballot;
+    use paxos_model::replica::message::{Message, SessionId};
+    use std::time::Duration;
+
+    fn probe() -> SideFrame<Mvcc> {
+        let micros = |count| Micros::of(Duration::from_micros(count));
+        SideFrame::Probe(Probe {
+            stamp: 300,
+            echo: 2,
+            echo_age: micros(3),
+            quiet: micros(4),
+            large_quiet: micros(5),
+            bandwidth: 6,
+            utilization: 7,
+            is_saturated: true,
+            load: Load {
+                role: PeerRole::Leader(Ballot { round: 8, node: 9.into() }),
+                sync: micros(10),
+                budget: 11,
+                writes_min: 12,
+                is_origin: false,
+                admitted: 13,
+                round: micros(14),
+                backlog: micros(15),
+                disk: DiskSpeed { latency: micros(16), bandwidth: 17 },
+                writes_max: 18,
+            },
+        })
+    }
+
+    /// The first ticket of run 5.
+    fn ticket() -> Ticket {
+        Delegations::new(5).begin(())
+    }
+
+    fn delegated(request: Request) -> SideFrame<Mvcc> {
+        let operation = OperationId { session: SessionId { slot: 6, position: 7 }, sequence: 8 };
+        let command = Call::new(Caller::Anonymous, request).into();
+        SideFrame::Delegation(Delegation::Request { ticket: ticket(), session: Some((operation, 9)), command })
+    }
+
+    /// One frame of each kind, with its bytes on the wire. Other releases read these bytes, so they
+    /// must never change.
+    fn samples() -> [(SideFrame<Mvcc>, Vec<u8>); 3] {
+        let outcome = Delegation::Outcome { ticket: ticket(), reply: Some(Reply::Collected(6)), applied: 300 };
+        [
+            (probe(), vec![0x7f, 0xac, 0x02, 2, 3, 4, 5, 6, 7, 1, 2, 8, 9, 10, 11, 12, 0, 13, 14, 15, 16, 17, 18]),
+            (delegated(Request::Renew(vec![10])), vec![0x7e, 0, 5, 1, 1, 6, 7, 8, 9, 3, 0, 0, 0, 4, 1, 20]),
+            (SideFrame::Delegation(outcome), vec![0x7e, 1, 5, 1, 1, 1, 6, 0xac, 0x02]),
+        ]
+    }
+
+    #[test]
+    fn the_bytes_of_side_frames_never_change() {
+        for (frame, bytes) in samples() {
+            assert_eq!(frame.encode(), bytes);
+            assert_eq!(SideFrame::<Mvcc>::decode(&bytes), Some(frame));
+        }
+    }
+
+    #[test]
+    fn appended_bytes_are_ignored_and_a_truncated_frame_is_rejected() {
+        for (frame, mut bytes) in samples() {
+            for length in 0..bytes.len() {
+                assert_eq!(SideFrame::<Mvcc>::decode(&bytes[..length]), None, "{length} bytes of {frame:?}");
+            }
+            bytes.push(1);
+            assert_eq!(SideFrame::<Mvcc>::decode(&bytes), Some(frame));
+        }
+    }
+
+    #[test]
+    fn messages_and_unknown_tags_are_not_side_frames() {
+        let message = codec::encode_for::<Mvcc>(&Message::Prepare { ballot: Ballot::default() }).expect("it is small");
+        assert_eq!(SideFrame::<Mvcc>::decode(&message), None);
+        for (_, mut bytes) in samples() {
+            assert_eq!(codec::decode_for::<Mvcc>(&bytes), None);
+            bytes[0] = 0x40;
+            assert_eq!(SideFrame::<Mvcc>::decode(&bytes), None);
+        }
+    }
+
+    #[test]
+    fn a_delegation_must_be_a_renewal_within_the_size_limit() {
+        assert_eq!(SideFrame::<Mvcc>::decode(&delegated(Request::Revoke(10)).encode()), None);
+
+        let mut bytes = delegated(Request::Renew(vec![10])).encode();
+        bytes.resize(DELEGATION_BYTES_MAX, 0);
+        assert!(SideFrame::<Mvcc>::decode(&bytes).is_some());
+        bytes.push(0);
+        assert_eq!(SideFrame::<Mvcc>::decode(&bytes), None);
+    }
+}
