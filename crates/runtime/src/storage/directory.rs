@@ -1,4 +1,4 @@
-//! The directory of a store: its creation, and the lock of the one process that may write there.
+//! Creates a data directory, and locks it so that only one process can write to it.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -14,33 +14,35 @@ use std::time::Duration;
 
 /// The name of the lock file.
 pub(super) const LOCK: &str = "lock";
-/// The name of the file in which `node token` leaves the hash of a new token.
+/// The file in which `node token` saves the hash of a new token.
 pub const NEW_TOKEN_FILE: &str = "new-token.json";
-/// The name of the file in which `paxos-etcd` notes who a node is, before it has a store.
+/// The file in which `paxos-etcd` records a node's identity before the node has a store.
 #[doc(hidden)]
 pub const BOOTSTRAP_FILE: &str = "bootstrap.json";
-/// The name of its second copy.
+/// The backup copy of [`BOOTSTRAP_FILE`].
 #[doc(hidden)]
 pub const SPARE_BOOTSTRAP_FILE: &str = "bootstrap.spare";
 
-/// The name of the file that each data directory with a store has.
+/// The database file. A data directory contains a store if this file exists.
 #[doc(hidden)]
 pub const STORE_FILE: &str = file_names::FILE;
 
-/// Where `paxos-etcd` has its data directory, below etcd's `--data-dir`.
+/// The data directory of `paxos-etcd`, relative to etcd's `--data-dir`.
 #[doc(hidden)]
 pub const ETCD_SUBDIRECTORY: &str = "member/paxos";
 
-/// The data directory that `path` means: itself, or the one of `paxos-etcd` below it.
+/// Resolves `path` to a data directory: either `path` itself, or the subdirectory that `paxos-etcd`
+/// uses.
 #[doc(hidden)]
 pub fn data_directory(path: &Path) -> PathBuf {
-    // `path` may also be the folder `member`, which operators move aside.
-    let below = Some(path.join(ETCD_SUBDIRECTORY)).filter(|it| it.is_dir());
-    let below = below.or_else(|| Some(path.join("paxos")).filter(|it| it.join(BOOTSTRAP_FILE).exists()));
-    below.filter(|_| !path.join(file_names::FILE).exists()).unwrap_or_else(|| path.into())
+    // `path` may also be etcd's `member` directory, which operators move aside.
+    let nested = Some(path.join(ETCD_SUBDIRECTORY)).filter(|directory| directory.is_dir());
+    let nested =
+        nested.or_else(|| Some(path.join("paxos")).filter(|directory| directory.join(BOOTSTRAP_FILE).exists()));
+    nested.filter(|_| !path.join(file_names::FILE).exists()).unwrap_or_else(|| path.into())
 }
 
-/// The files in the directory of a store. The last two belong to the connections with other nodes.
+/// The files in a data directory. The last two hold the identities of this node and its peers.
 const FILES: [&str; 11] = [
     LOCK,
     file_names::FILE,
@@ -55,18 +57,17 @@ const FILES: [&str; 11] = [
     "identity.json",
 ];
 
-/// Sees to it that nobody but the owner of the directory `path` can use the files in it.
+/// Restricts the node's files in the directory `path` to the owner of that directory.
 pub(super) fn make_private(path: &Path) -> io::Result<()> {
     private_files::adopt(path, |name| FILES.contains(&name) || private_files::is_unfinished(name.as_ref()))
 }
 
-/// Creates the directory `path` with its missing parents, and syncs the entry of each in the
-/// directory above it.
+/// Creates the directory `path` and its missing parents, and syncs each new directory entry.
 ///
 /// The entry of `path` itself is synced even if the directory exists: the process that created it
 /// may have died before its own sync.
 pub(super) fn create(path: &Path) -> io::Result<()> {
-    const FORGIVEN: [ErrorKind; 3] =
+    const IGNORED_ERRORS: [ErrorKind; 3] =
         [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem, ErrorKind::InvalidInput];
     let is_missing = |part: &&Path| !part.as_os_str().is_empty() && !part.exists();
     let missing = path.ancestors().take_while(is_missing).count();
@@ -76,7 +77,7 @@ pub(super) fn create(path: &Path) -> io::Result<()> {
         match sync(parent) {
             // Tolerate a parent that cannot be synced. It may be unreadable for this process or on
             // a read-only file system, and some file systems cannot sync directories.
-            Err(error) if FORGIVEN.contains(&error.kind()) => {}
+            Err(error) if IGNORED_ERRORS.contains(&error.kind()) => {}
             synced => synced?,
         }
     }
@@ -95,14 +96,14 @@ pub(super) fn sync(path: &Path) -> io::Result<()> {
 #[doc(hidden)]
 pub fn is_in_use(path: &Path) -> bool {
     let Ok(file) = fs::File::open(path.join(LOCK)) else { return false };
-    let asked = file.try_lock_shared();
-    if asked.is_ok() {
+    let attempt = file.try_lock_shared();
+    if attempt.is_ok() {
         let _ = file.unlock();
     }
-    matches!(asked, Err(fs::TryLockError::WouldBlock))
+    matches!(attempt, Err(fs::TryLockError::WouldBlock))
 }
 
-/// The lock of the one process that may write in a directory.
+/// An advisory lock on a data directory. Only one process at a time may write to the directory.
 ///
 /// Dropping it unlocks the file explicitly. Closing the file would not be enough: a child process
 /// that was just forked still has the file open.
@@ -114,15 +115,15 @@ impl Drop for Lock {
     }
 }
 
-/// Keeps writers out of the directory `path`, and changes nothing in it. `None` if it has a writer
-/// already, or no lock file.
+/// Takes a shared lock that keeps writers out of the directory `path`, and changes no file. Returns
+/// `None` if the directory already has a writer, or has no lock file.
 pub fn lock_for_reading(path: &Path) -> Option<Lock> {
     fs::File::open(path.join(LOCK)).ok().filter(|file| file.try_lock_shared().is_ok()).map(Lock)
 }
 
-/// Whether `path` has no file that keeps a new store from being created there.
+/// Whether a new store can be created in `path`: no file there belongs to an earlier store.
 pub fn can_create_store(path: &Path) -> bool {
-    !path.exists() || super::lmdb::create::refuse_remains(path).is_ok()
+    !path.exists() || super::lmdb::create::check_no_leftover_files(path).is_ok()
 }
 
 /// Locks the directory `path` for this process.
@@ -137,7 +138,7 @@ pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
         match file.try_lock() {
             Ok(()) => return Ok(Lock(file)),
             Err(fs::TryLockError::Error(error)) => return Err(unusable(error)),
-            // Processes in `is_in_use` share the lock, each for a moment.
+            // The lock is only held shared, as `is_in_use` does for a moment. Wait and retry.
             Err(fs::TryLockError::WouldBlock) if file.try_lock_shared().is_ok() => {
                 file.unlock().map_err(unusable)?;
                 pause(PAUSE);
@@ -159,7 +160,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn a_file_that_a_kill_has_left_does_not_keep_the_directory_open_to_others() {
+    fn a_leftover_temporary_file_does_not_prevent_making_the_directory_private() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join(".new-x.part"), "").unwrap();
         fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();

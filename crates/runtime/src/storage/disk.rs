@@ -4,12 +4,12 @@
 //! several hundred waits for LMDB. To load the replica's durable state, the store reads LMDB's last
 //! transaction and applies the records of the journal.
 //!
-//! The crate `paxos-storage` decides all of that, and is model checked. `files.rs` carries its
-//! decisions out.
+//! The model-checked crate `paxos-storage` decides what to write and when. `journal/files.rs`
+//! performs the I/O.
 
 use super::SaveError;
 use super::identity::Identity;
-use super::journal::files::Files;
+use super::journal::files::StoreFiles;
 use super::lmdb::LmdbStore;
 use super::lmdb::peek;
 use super::scrub::Scrub;
@@ -28,12 +28,12 @@ use paxos_model::storage::{Event, Limits, Storage};
 use std::path::Path;
 use std::sync::Arc;
 
-/// A store in a directory of its own.
+/// A store on disk, in its own data directory.
 pub struct DiskStore<M: Hosted = Kv> {
     storage: Storage<M>,
-    files: Files<M>,
-    /// The value that the last call of `commit` was given, if that call succeeded.
-    last_given: Option<StoredOf<M>>,
+    files: StoreFiles<M>,
+    /// The argument of the last call of `commit`, if that call succeeded.
+    last_committed: Option<StoredOf<M>>,
 }
 
 impl<M: Hosted> DiskStore<M> {
@@ -45,17 +45,17 @@ impl<M: Hosted> DiskStore<M> {
         bytes_max: usize,
         (limits, memory): (Limits, Gauge),
     ) -> Result<Self, OpenError> {
-        let mut files = Files::open(path, LmdbStore::open(path, cluster, node, bytes_max, memory)?)?;
+        let mut files = StoreFiles::open(path, LmdbStore::open(path, cluster, node, bytes_max, memory)?)?;
         let store = files.lmdb.identity().store.0;
         let open = || Storage::open(&mut files, store, limits).map_err(|fault| OpenError::of_fault(path, fault));
         let storage = with_reserve(path, open)?;
-        files.lmdb.budget.take_reserve();
+        files.lmdb.budget.create_reserve();
         files.lmdb.measure_disk();
-        Ok(DiskStore { storage, files, last_given: None })
+        Ok(DiskStore { storage, files, last_committed: None })
     }
 
-    /// For a simulation: returns the events since the last call. From the first call on, a
-    /// checkpoint has no thread, and runs only when it is awaited.
+    /// For simulations: returns the storage events since the last call. After the first call,
+    /// checkpoints use no thread, and run only when they are awaited.
     #[doc(hidden)]
     pub fn simulated_events(&mut self) -> Vec<Event> {
         self.files.events.replace(Vec::new()).unwrap_or_default()
@@ -64,7 +64,7 @@ impl<M: Hosted> DiskStore<M> {
     /// For tests: waits for the checkpoint, and returns whether there was one.
     #[doc(hidden)]
     pub fn await_checkpoint(&mut self) -> bool {
-        self.storage.end_checkpoint(&mut self.files).expect("the store goes on")
+        self.storage.end_checkpoint(&mut self.files).expect("the checkpoint causes no fatal error")
     }
 
     /// Whether anything was ever committed to the store.
@@ -78,8 +78,9 @@ impl<M: Hosted> DiskStore<M> {
         self.files.lmdb.names_members()
     }
 
-    /// The stored value; or only its first undecided slot in LMDB, if that is above 0. Such a store
-    /// may be too large to be read twice at a start.
+    /// Loads only as much of the durable state as a starting node needs for its checks, because a
+    /// large store should not be read twice. If LMDB has any decided slots, the result holds only
+    /// their number. Otherwise it is the whole state.
     pub(crate) fn load_outline(&mut self) -> Result<StoredOf<M>, OpenError> {
         match self.files.lmdb.decided()? {
             0 => Ok(self.load()?.unwrap_or_default()),
@@ -102,15 +103,17 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn commit_with_cause(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
-        // A learner saves on each resend tick, also if it has learned nothing. So does a node that
-        // is short of space, and each of its commits compacts a part of the log.
-        if self.last_given.as_ref().is_some_and(|last| Arc::ptr_eq(last, value)) && !self.storage.may_free(&self.files)
+        // Skip a save that changes nothing: a learner saves on each resend tick, even if it has
+        // learned nothing. A node that is short of space also repeats its save, but that commit
+        // must run, because it compacts a part of the log.
+        if self.last_committed.as_ref().is_some_and(|last| Arc::ptr_eq(last, value))
+            && !self.storage.may_free(&self.files)
         {
             return Ok(());
         }
         self.files.lmdb.free_buffers();
         let committed = self.storage.commit(&mut self.files, value);
-        self.last_given = committed.is_ok().then(|| value.clone());
+        self.last_committed = committed.is_ok().then(|| value.clone());
         committed.map_err(|fault| SaveError::of_fault(&self.files.path, fault))
     }
 
@@ -123,15 +126,17 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn has_room_for(&mut self, value: &StoredOf<M>) -> bool {
-        // Only a commit settles a failed sync, or reports a fault.
+        // If the store is unusable, skip the dry run. Only a real commit recovers from a failed
+        // sync, or reports a fault.
         let is_usable = self.storage.end_checkpoint(&mut self.files).is_ok() && !self.files.lmdb.is_unusable();
         let has_room = self.has_room();
         if !is_usable {
             return has_room;
         }
-        let (class, lean) = self.storage.smallest_commit(&self.files, value);
-        // Saving the rest of a snapshot would take the space that its new keys need.
-        value.arriving.is_none() && self.files.lmdb.has_room_for(class, &lean)
+        let (class, compacted) = self.storage.smallest_commit(&self.files, value);
+        // A peer's snapshot that is partly received needs further space for its remaining keys,
+        // which the dry run would not show.
+        value.arriving.is_none() && self.files.lmdb.has_room_for(class, &compacted)
     }
 
     fn room(&self) -> Option<Room> {
@@ -143,7 +148,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn set_granted_credit(&mut self, credit: Credit) {
-        self.files.owed = credit;
+        self.files.granted_credit = credit;
     }
 
     fn expect_entries(&mut self, bytes: usize) {
@@ -169,7 +174,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     fn while_idle(&mut self) {
         self.files.lmdb.free_buffers();
         if let Err(fault) = self.storage.while_idle(&mut self.files) {
-            self.last_given = None;
+            self.last_committed = None;
             tracing::error!(error = %SaveError::of_fault(&self.files.path, fault), "a checkpoint has failed");
         }
     }
@@ -191,33 +196,36 @@ pub fn peek(path: &Path) -> Result<(Identity, Option<Stored>), OpenError> {
     peek_of(path)
 }
 
-/// The same for any state machine.
+/// Like [`peek`], for any state machine.
 pub fn peek_of<M: Hosted>(path: &Path) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
     peek_locked(path, None)
 }
 
-/// The same. With the directory's `lock`, not even LMDB's table of readers changes.
+/// Like [`peek_of`]. If the caller holds the directory's `lock`, no file changes, not even LMDB's
+/// reader table.
 #[doc(hidden)]
 pub fn peek_locked<M: Hosted>(
     path: &Path,
     lock: Option<&super::Lock>,
 ) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
     let read = || {
-        let (identity, stored, records) = peek::peek((path, lock), |identity, start, has_writer| {
-            journal::records(path, identity, start, has_writer)
-        })?;
+        let peek::Peeked { identity, stored, journal: records } =
+            peek::peek(path, lock, |identity, start, has_writer| journal::records(path, identity, start, has_writer))?;
         Ok((identity, journal::replay(path, stored, &records)?))
     };
     read().map_err(|error| match error {
-        OpenError::Damaged(path, why) => undecodable::<M>(&path, &why).unwrap_or(OpenError::Damaged(path, why)),
+        OpenError::Damaged(path, why) => {
+            incompatible_store_error::<M>(&path, &why).unwrap_or(OpenError::Damaged(path, why))
+        }
         error => error,
     })
 }
 
-/// If all checksums of a store match, another machine or version has written what `M` cannot read.
-fn undecodable<M: Hosted>(path: &Path, why: &str) -> Option<OpenError> {
-    // Only the name of an embedded cluster ends with that of its machine.
-    let cluster = super::identity_in(path).ok().filter(|it| it.cluster.contains('/'))?.cluster;
+/// Distinguishes an incompatible store from a damaged one. If all checksums match, another state
+/// machine or version wrote the data that `M` cannot decode. Returns the error for that case.
+fn incompatible_store_error<M: Hosted>(path: &Path, why: &str) -> Option<OpenError> {
+    // Only an embedded cluster has the name of its state machine after a slash in its own name.
+    let cluster = super::identity_in(path).ok().filter(|identity| identity.cluster.contains('/'))?.cluster;
     let scrub = Scrub { path: path.into(), writer: Arc::new(Mutex::new(Some(0))), memory: Gauge::default() };
     scrub.pass(&|_| true).ok()?;
     let why = format!(
@@ -232,18 +240,18 @@ impl<M: Hosted> DiskStore<M> {
     /// Makes every further write to the journal fail, as if the disk were gone.
     #[allow(clippy::disallowed_types, reason = "this is where files are")]
     fn lose_disk(&mut self) {
-        self.files.journal = std::fs::File::open("/dev/null").expect("it can be read, and not written");
+        self.files.journal = std::fs::File::open("/dev/null").expect("/dev/null opens read-only");
     }
 
     pub(super) fn env(&self) -> heed::Env<heed::WithoutTls> {
         self.files.lmdb.env()
     }
 
-    pub(super) fn renew_descriptors(&mut self) {
-        self.files.lmdb.renew_descriptors();
+    pub(super) fn reopen_descriptors(&mut self) {
+        self.files.lmdb.reopen_descriptors();
     }
 
-    /// Treats the disk as tight from now on, or not.
+    /// Overrides whether the store treats disk space as low.
     pub(super) fn set_tight(&mut self, is_tight: bool) {
         self.files.lmdb.budget.set_tight(is_tight);
     }
@@ -252,12 +260,13 @@ impl<M: Hosted> DiskStore<M> {
         self.files.lmdb.budget.enforce_limit();
     }
 
-    /// Writes every later snapshot in parts, or none.
+    /// Sets whether all later snapshots are written in several transactions, or none of them.
     pub(super) fn set_gradual(&mut self, is_gradual: bool) {
         self.files.gradual_bytes_min = if is_gradual { 0 } else { u64::MAX };
     }
 
-    /// What the store holds, which may differ from what the replica saved.
+    /// The durable state that the store holds. After compaction it differs from what the replica
+    /// saved.
     pub(super) fn committed(&self) -> &StoredOf<M> {
         self.storage.committed().expect("something was committed")
     }
@@ -278,7 +287,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut store = open(directory.path());
         let saved: Stored = Arc::new(value(2, 1));
-        store.commit(&saved).expect("there is room");
+        store.commit(&saved).expect("the commit fits");
         store.lose_disk();
         assert_eq!(store.commit(&saved), Ok(()));
     }
@@ -288,12 +297,14 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut store = open(directory.path());
         let saved: [Stored; 3] = [1, 2, 3].map(|round| Arc::new(value(2, round)));
-        store.commit(&saved[0]).expect("there is room");
+        store.commit(&saved[0]).expect("the commit fits");
         store.lose_disk();
-        let Err(CommitError::Failed(first)) = store.commit(&saved[1]) else { panic!("its disk is gone") };
+        let Err(CommitError::Failed(first)) = store.commit(&saved[1]) else {
+            panic!("a commit without a disk must fail")
+        };
         assert!(first.contains("the journal could not be written"), "{first}");
         let Err(CommitError::Failed(second)) = store.commit(&saved[2]) else {
-            panic!("what is on the disk is unknown")
+            panic!("a commit after a failed one must fail too")
         };
         assert!(second.contains("after a failed commit") && second.contains(&first), "{second}");
         drop(store);

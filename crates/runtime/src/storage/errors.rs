@@ -13,7 +13,7 @@ use paxos_model::storage::Fault;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What is wrong, and what to do, if the system has no memory for a store.
+/// The cause and the remedy when LMDB's memory map cannot be created.
 const MAP_TOO_LARGE: &str =
     "LMDB's map does not fit into the address space: allow this process more (`ulimit -v`), or lower store_max_mib";
 
@@ -28,7 +28,7 @@ pub enum OpenError {
     /// Another process has the store open.
     #[error("the data directory {0} is in use by another process: stop that first, or name another directory")]
     InUse(PathBuf),
-    /// A later version of this program wrote the store.
+    /// A later version of this binary wrote the store.
     #[error("{path} is in {}", newer_format(*found))]
     Newer {
         /// The directory of the store.
@@ -44,7 +44,7 @@ pub enum OpenError {
         /// The owner of the store, and the node that tried to open it.
         why: String,
     },
-    /// The disk lacks room for the bytes that opening a store writes.
+    /// The disk has too little free space for the writes that opening a store requires.
     #[error("there is no space for a store in {0}: {1}. Nothing was changed")]
     NoRoom(PathBuf, String),
     /// The content of the store cannot be trusted.
@@ -64,7 +64,8 @@ impl OpenError {
     pub(super) fn into_fault(self) -> Fault {
         match self {
             OpenError::NoRoom(_, why) => Fault::Full(why),
-            // Like a lack of space, a reader goes away by itself.
+            // Report this as `Full`, so that it is retried: the other process will close the store
+            // in time.
             OpenError::InUse(_) => Fault::Full(self.to_string()),
             OpenError::Damaged(_, why) => Fault::Damaged(why),
             OpenError::Directory(_, why) => Fault::Failed(why),
@@ -72,7 +73,7 @@ impl OpenError {
         }
     }
 
-    /// The meaning of an `error` of the operating system.
+    /// Classifies an I/O `error` of the operating system.
     pub(super) fn from_io(path: &Path, error: &io::Error) -> OpenError {
         if is_disk_full(path, error, 0) {
             let advice = match error.kind() {
@@ -95,7 +96,7 @@ impl OpenError {
         }
     }
 
-    /// The meaning of an `error` that LMDB returned when it opened or read its file.
+    /// Classifies an `error` that LMDB returned when it opened or read its file.
     pub(super) fn from_lmdb(path: &Path, error: heed::Error) -> OpenError {
         match error {
             // LMDB locks one byte of its lock file, using the process's PID as the offset. Locking
@@ -114,18 +115,21 @@ impl OpenError {
 
 fn newer_format(found: u32) -> String {
     let draft = found % identity::DRAFT_FACTOR;
-    let of = found / identity::DRAFT_FACTOR;
-    let own = identity::FORMAT;
+    let release_format = found / identity::DRAFT_FACTOR;
+    let newest_supported = identity::FORMAT;
     if identity::is_known(found) {
         format!(
             "format {found}, of a feature level that this program's state machine lacks: run the program that wrote it"
         )
     } else if found > identity::DRAFT_FACTOR {
         format!(
-            "draft {draft} of format {of}, which no release reads: run the version that wrote it, and move its data by a backup"
+            "draft {draft} of format {release_format}, which no release reads: run the version that wrote it, and move its data \
+             by a backup"
         )
     } else {
-        format!("format {found}, and this binary reads up to {own}: run the version that wrote it, or a later one")
+        format!(
+            "format {found}, and this binary reads up to {newest_supported}: run the version that wrote it, or a later one"
+        )
     }
 }
 
@@ -142,7 +146,8 @@ impl From<OpenError> for Failure {
 /// Why a commit failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SaveError {
-    /// The store holds the previous state, or after a failed sync perhaps the new one.
+    /// There was not enough space. The store holds the previous state or, after a failed sync,
+    /// possibly the new one.
     #[error("no space in the store: {0}")]
     Full(String),
     /// It is unknown what the disk holds, so nothing more may be committed.
@@ -160,7 +165,8 @@ impl SaveError {
     }
 }
 
-/// The meaning of an `error` that LMDB returned for a commit of `bytes` to the store in `path`.
+/// Classifies an `error` that LMDB returned while it committed `bytes` bytes to the store in
+/// `path`.
 pub(super) fn fault_of_commit(path: &Path, error: heed::Error, bytes: u64) -> Fault {
     use MdbError::{Corrupted, CursorFull, MapFull, PageFull, PageNotFound};
     match &error {

@@ -1,4 +1,5 @@
-//! Refuses network file systems. Their locks and memory maps do not do what LMDB relies on.
+//! Refuses network file systems, because their locks and memory maps lack the guarantees that LMDB
+//! needs.
 
 use super::lmdb::file_names::FILE;
 use crate::platform;
@@ -13,10 +14,10 @@ pub fn refuse_network(path: &Path, allows: bool) -> Result<(), String> {
     check(path, platform::network_file_system(existing), allows)
 }
 
-fn check(path: &Path, network: Option<String>, allows: bool) -> Result<(), String> {
-    let Some(kind) = network else { return Ok(()) };
+fn check(path: &Path, network_type: Option<String>, allows: bool) -> Result<(), String> {
+    let Some(kind) = network_type else { return Ok(()) };
     let why = format!(
-        "{} lies on a network file system ({kind}). LMDB does not work there: an interruption can end the node or damage its store, \
+        "{} is on a network file system ({kind}). LMDB does not work there: an interruption can end the node or damage its store, \
          and two nodes can open the same store",
         path.display()
     );
@@ -24,7 +25,7 @@ fn check(path: &Path, network: Option<String>, allows: bool) -> Result<(), Strin
         tracing::warn!("{why}. Move the data directory to a local disk");
         return Ok(());
     }
-    Err(format!("{why}. Name a directory on a local disk. Only the server can insist, with --allow-network-disk"))
+    Err(format!("{why}. Use a directory on a local disk. Only the server can override this, with --allow-network-disk"))
 }
 
 #[cfg(test)]
@@ -32,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_file_system_is_refused_unless_a_store_is_there_or_the_operator_insists() {
+    fn a_network_file_system_is_refused_unless_a_store_exists_or_the_operator_allows_it() {
         let directory = tempfile::tempdir().unwrap();
         let nfs = || Some("NFS".to_owned());
         assert_eq!(check(directory.path(), None, false), Ok(()));

@@ -1,4 +1,4 @@
-//! A store in memory, for tests and for clusters that end with their process.
+//! An in-memory store, for tests and for clusters that need not outlive their process.
 
 use super::identity::Identity;
 use super::{CommitError, OpenError, Store, Usage};
@@ -24,7 +24,7 @@ impl MemoryStore {
 }
 
 impl<M: Hosted> MemoryStore<M> {
-    /// The same for a machine of one's own.
+    /// Like [`MemoryStore::new`], for any state machine.
     pub fn of_machine(cluster: &str, node: u64) -> Self {
         MemoryStore::with_identity(Identity::new(cluster, node))
     }

@@ -10,11 +10,11 @@
 //! Any other failed commit stops the node, because the contents of the disk are then unknown.
 //!
 //! A store that reaches its configured limit, or has nearly filled its disk, refuses log entries
-//! that write client data. It still accepts deletes and snapshots, because they free space. Where
-//! the disk has little room, the store shortens the log step by step, by applying decided entries
-//! to the stored snapshot. If other programs fill the disk, the store deletes its *reserve*, a file
-//! whose only purpose is to hold disk space. This frees room for small commits, such as promises
-//! and deletes.
+//! that write client data. It still accepts deletes and snapshots, because they free space. When
+//! disk space is low, the store shortens the log step by step, by applying decided entries to the
+//! stored snapshot. If other programs fill the disk, the store deletes its *reserve*, a file whose
+//! only purpose is to hold disk space. This frees space for small commits, such as promises and
+//! deletes.
 //!
 //! This module decides nothing about the protocol. The node decides what to refuse while a store is
 //! full.
@@ -66,21 +66,21 @@ use std::path::Path;
 /// fits well within the address space.
 pub const STORE_MIB_MAX: usize = 4 << 20;
 
-/// Keeps the durable value of one replica.
+/// Stores the durable state of one replica.
 pub trait Store<M: Hosted = Kv>: Send + 'static {
-    /// The owner of the store, and the number of the store itself.
+    /// The cluster and node that own the store, its disk format, and its disk ID.
     fn identity(&self) -> Identity;
 
     /// Reads the durable state that was last committed. Returns `None` if nothing was ever
-    /// committed. The node calls this when it starts, and after a commit that found no room.
+    /// committed. The node calls this when it starts, and after a commit that ran out of space.
     fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError>;
 
     /// Atomically commits `value`, the replica's whole durable state. A store that is too full for
-    /// new client data still accepts other commits, such as promises and deletes, if the disk has
-    /// room for them.
+    /// new client data still accepts other commits, such as promises and deletes, if they fit on
+    /// the disk.
     fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError>;
 
-    /// The same, with an error that tells damage from other failures.
+    /// Like [`Store::commit`], but the error distinguishes damage from other failures.
     #[doc(hidden)]
     fn commit_with_cause(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
         Ok(self.commit(value)?)
@@ -89,32 +89,35 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     /// How full the store is.
     fn usage(&self) -> Usage;
 
-    /// Whether a commit like the last one that found no room may succeed now.
+    /// Whether a commit like the last one that ran out of space may succeed now.
     fn has_room(&mut self) -> bool;
 
-    /// Whether a commit of `value` is likely to succeed now. It may free more space than it takes.
+    /// Whether a commit of `value` is likely to succeed now. Even a full store may accept a commit
+    /// that frees more space than it takes.
     #[doc(hidden)]
     fn has_room_for(&mut self, _value: &StoredOf<M>) -> bool {
         self.has_room()
     }
 
-    /// The space that the store holds back. Without it, a store takes values until nearly full.
+    /// The store's free and reserved space. If this is `None`, the store reserves no space, and
+    /// accepts client data until it is nearly full.
     #[doc(hidden)]
     fn room(&self) -> Option<Room> {
         None
     }
 
-    /// Whether it compacts its log with each commit, so that deletes count at once.
+    /// Whether the store compacts its log with each commit, so that deletes free space at once.
     #[doc(hidden)]
     fn compacts(&self) -> bool {
         self.room().is_some_and(|room| room.is_tight)
     }
 
-    /// Lets later commits use the space that is held back, for the entries that `credit` covers.
+    /// Tells the store which `credit` the node has granted to the leader. Later commits may use the
+    /// reserved space for entries within that credit.
     #[doc(hidden)]
     fn set_granted_credit(&mut self, _credit: Credit) {}
 
-    /// Asks the store to hold back enough space for an entry of `bytes`.
+    /// Asks the store to reserve enough space for an entry of `bytes` bytes.
     #[doc(hidden)]
     fn expect_entries(&mut self, _bytes: usize) {}
 
@@ -126,8 +129,8 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     /// ones, once it has applied the decided entries.
     fn allow_compaction(&mut self, _configurations: Configurations) {}
 
-    /// Gives the store a function to call when a commit is about to wait for much earlier data to
-    /// be written. The node then keeps its peers from taking it for dead.
+    /// Registers a callback that runs before a commit waits for a large write of earlier data. The
+    /// node uses it to keep its peers from treating it as failed.
     fn on_long_commit(&mut self, _announce: Box<dyn Fn() + Send + Sync>) {}
 
     /// Whether the store asks for [`Store::offer_applied`] before its next commit.
@@ -135,22 +138,23 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
         false
     }
 
-    /// Hands over the replica's applied state. A store that may compact can make it its snapshot,
-    /// once it has committed that all its slots are decided.
+    /// Offers the replica's applied state to the store. A store that may compact can adopt it as
+    /// its snapshot, once all of the applied slots are committed as decided.
     fn offer_applied(&mut self, _applied: Executor<M>) {}
 
-    /// Lets the store go on with its background work while nothing is committed. The next commit
-    /// reports a failure.
+    /// Lets the store continue its background work between commits. If that work fails, the next
+    /// commit reports the error.
     fn while_idle(&mut self) {}
 
-    /// What looks for damage in the store's files while the node runs, if it has files.
+    /// The scrubber, which checks the store's files for damage while the node runs. `None` if the
+    /// store has no files.
     #[doc(hidden)]
     fn scrub(&self) -> Option<scrub::Scrub> {
         None
     }
 }
 
-/// Whose store there is in the directory `path`. This only reads.
+/// Reads the identity of the store in the directory `path`. Changes no file.
 pub fn identity_in(path: &Path) -> Result<Identity, OpenError> {
     lmdb::open_check::verify(path).map(|(identity, _)| identity)
 }
@@ -158,9 +162,9 @@ pub fn identity_in(path: &Path) -> Result<Identity, OpenError> {
 /// How full a store is, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
-    /// The bytes that the stored value takes, with the tables that hold it.
+    /// The size of the stored data in bytes, including the overhead of its tables.
     pub used: u64,
-    /// The configured limit for these bytes.
+    /// The configured limit for `used`.
     pub limit: u64,
 }
 

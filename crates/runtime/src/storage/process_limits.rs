@@ -1,22 +1,22 @@
-//! The limits that the system sets for this process, as far as they concern a store.
+//! The resource limits of this process (`ulimit`) that restrict the size of a store.
 
 use super::lmdb::map::MAP_SIZE_FACTOR;
 use crate::platform;
 use rlimit::Resource;
 use std::os::fd::AsRawFd;
 
-/// A store that is smaller than configured, because of a limit of this process.
+/// The largest store size that a resource limit of this process allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SmallerStore {
-    /// The largest size that is possible, in MiB.
+    /// The largest possible size, in MiB.
     pub mib: usize,
-    /// What is limited, and the command that changes it.
+    /// Names the limited resource, and the command that changes the limit.
     pub limit: &'static str,
 }
 
 /// The address space that a node needs besides the store's map: thread stacks, allocator arenas and
 /// the heap. With less, any allocation could abort the process.
-const REST_BYTES: u64 = 512 << 20;
+const OTHER_ADDRESS_SPACE_BYTES: u64 = 512 << 20;
 
 /// The largest store size that the resource limits of this process allow, if it runs `stores`
 /// stores. `None` if neither the address space nor the file size is limited.
@@ -24,15 +24,16 @@ const REST_BYTES: u64 = 512 << 20;
 /// Each store needs a memory map of `MAP_SIZE_FACTOR` times its size. The data file can grow as
 /// large as the map, so the map must be within the file size limit. The unused address space is
 /// divided equally among the stores. A map may take at most half of its store's share, and must
-/// leave at least `REST_BYTES` of that share free.
+/// leave at least `OTHER_ADDRESS_SPACE_BYTES` of that share free.
 pub fn store_mib_max(stores: usize) -> Option<SmallerStore> {
     let limit_of = |resource: Resource| resource.get().map_or(rlimit::INFINITY, |(soft, _)| soft);
     let in_use = platform::process_memory().map_or(0, |memory| memory.address_space);
-    largest(limit_of(Resource::AS), in_use, limit_of(Resource::FSIZE), stores as u64)
+    largest_store(limit_of(Resource::AS), in_use, limit_of(Resource::FSIZE), stores as u64)
 }
 
-/// A smaller store, if the system refuses the maps of so many `stores` of `mib`. Some kernels for
-/// Arm have addresses of only 39 bits, and emulators have their own limits.
+/// Tests whether the system can map `stores` stores of `mib` MiB each. If not, returns a smaller
+/// size that it can map. Some Arm kernels have only 39-bit addresses, and emulators have their own
+/// limits.
 #[allow(unsafe_code, clippy::disallowed_types, reason = "no safe function maps a file")]
 pub(crate) fn mappable(mib: usize, stores: usize) -> Option<SmallerStore> {
     let file = std::fs::File::open(std::env::current_exe().ok()?).ok()?;
@@ -48,12 +49,12 @@ pub(crate) fn mappable(mib: usize, stores: usize) -> Option<SmallerStore> {
     Some(SmallerStore { mib, limit: "the size of memory maps" })
 }
 
-fn largest(address_space: u64, in_use: u64, file: u64, stores: u64) -> Option<SmallerStore> {
+fn largest_store(address_space: u64, in_use: u64, file: u64, stores: u64) -> Option<SmallerStore> {
     let mib = |bytes: u64| ((bytes / MAP_SIZE_FACTOR as u64) >> 20) as usize;
     let stores = stores.max(1);
     let free = address_space.saturating_sub(in_use) / stores;
     let by_space = (address_space != rlimit::INFINITY).then(|| SmallerStore {
-        mib: mib((free / 2).min(free.saturating_sub(REST_BYTES))),
+        mib: mib((free / 2).min(free.saturating_sub(OTHER_ADDRESS_SPACE_BYTES))),
         limit: "the address space (`ulimit -v`)",
     });
     let by_file =
@@ -74,16 +75,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_fits_into_the_address_space_and_its_file_into_the_largest_size() {
+    fn the_store_size_respects_the_limits_on_address_space_and_file_size() {
         const GIB: u64 = 1 << 30;
-        assert_eq!(largest(rlimit::INFINITY, GIB, rlimit::INFINITY, 1), None);
-        let by_space = largest(9 * GIB, GIB, rlimit::INFINITY, 1).unwrap();
+        assert_eq!(largest_store(rlimit::INFINITY, GIB, rlimit::INFINITY, 1), None);
+        let by_space = largest_store(9 * GIB, GIB, rlimit::INFINITY, 1).unwrap();
         assert!(by_space.mib == 1024 && by_space.limit.contains("ulimit -v"), "{by_space:?}");
-        assert_eq!(largest(9 * GIB, GIB, rlimit::INFINITY, 4).unwrap().mib, 256);
-        let by_file = largest(9 * GIB, GIB, GIB, 1).unwrap();
+        assert_eq!(largest_store(9 * GIB, GIB, rlimit::INFINITY, 4).unwrap().mib, 256);
+        let by_file = largest_store(9 * GIB, GIB, GIB, 1).unwrap();
         assert!(by_file.mib == 256 && by_file.limit.contains("ulimit -f"), "{by_file:?}");
-        assert_eq!(largest(GIB, 2 * GIB, GIB, 1).unwrap().mib, 0);
-        assert_eq!(largest(GIB, GIB / 4, rlimit::INFINITY, 1).unwrap().mib, 64);
-        assert_eq!(largest(GIB, GIB / 4, rlimit::INFINITY, 2).unwrap().mib, 0);
+        assert_eq!(largest_store(GIB, 2 * GIB, GIB, 1).unwrap().mib, 0);
+        assert_eq!(largest_store(GIB, GIB / 4, rlimit::INFINITY, 1).unwrap().mib, 64);
+        assert_eq!(largest_store(GIB, GIB / 4, rlimit::INFINITY, 2).unwrap().mib, 0);
     }
 }

@@ -1,20 +1,20 @@
-//! Looks for damage in the files of a running store, so that it is found before a restart needs
-//! them. A scrub changes nothing.
+//! The scrubber checks the files of a running store for damage, so that it is found before a
+//! restart needs them. It changes no file.
 //!
-//! It reads past the page cache, at a bounded rate. LMDB's file is read in short read transactions:
-//! each takes the newest commit, and checks the pages and checksums of the next few records. They
-//! pin no pages, so the writer may reuse one meanwhile. Therefore a finding counts only if a second
-//! read, during which nothing was committed, finds it too.
+//! The scrubber bypasses the page cache, and limits its read rate. It reads LMDB's file in short
+//! read transactions: each starts from the newest commit, and checks the pages and checksums of the
+//! next few records. These transactions do not stop the writer from reusing a page meanwhile. So an
+//! error counts as damage only if a second read, during which nothing was committed, finds it too.
 
-use super::lmdb::codec::value_in;
+use super::lmdb::codec::checked_value;
 use super::lmdb::direct_file::DirectFile;
 use super::lmdb::file_names;
 use super::lmdb::layout::{Checked, Source};
-use super::lmdb::open_check::{verify_file, verify_heads};
+use super::lmdb::open_check::{verify_commit_headers, verify_file};
 use super::lmdb::schema::{self, JOURNAL, rests_of};
 use super::lmdb::split_table::may_have_rest;
-use super::lmdb::transaction::Writer;
-use super::lmdb::verify::{free_lists, records_from};
+use super::lmdb::transaction::WriterLock;
+use super::lmdb::verify::{records_from, verify_free_lists};
 use super::{OpenError, journal};
 use crate::memory::Gauge;
 use paxos_model::storage::Format;
@@ -24,55 +24,57 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::time::Duration;
 
-const BYTES_A_SECOND: f64 = (8 << 20) as f64;
-/// It reads this many times more slowly for [`BUSY_TIME`] after each checkpoint: a node that writes
-/// them all the time needs its disk.
+const BYTES_PER_SECOND: f64 = (8 << 20) as f64;
+/// After each checkpoint, the scrubber slows down by this factor for [`BUSY_TIME`]. A node that
+/// writes checkpoints all the time needs the disk's bandwidth.
 const BUSY_FACTOR: u32 = 4;
 const BUSY_TIME: Duration = Duration::from_secs(1);
-/// A smaller read counts as this many bytes, which bounds the reads at 512 a second.
+/// Smaller reads count as this many bytes, which limits the scrubber to 512 reads per second.
 const READ_BYTES_MIN: usize = 16 << 10;
 /// A read transaction ends after this many bytes.
 const TRANSACTION_BYTES: usize = 512 << 10;
-/// A direct read keeps appends to its file waiting, so those of the journal are short.
+/// The size of one read of the journal. It is small, because a direct read blocks appends to the
+/// file.
 const JOURNAL_READ_BYTES: usize = 64 << 10;
-/// A sector that is being written may look damaged, but not for this long.
+/// The delay before a damaged sector is read again. A sector that is being written may look
+/// damaged, but not for this long.
 const CONFIRM_TIME: Duration = Duration::from_millis(100);
 
-/// Waits for so long. Returns false if the scrub must end instead.
+/// A callback that sleeps for the given time. It returns false if the scrub must stop.
 pub(crate) type Pause<'a> = &'a dyn Fn(Duration) -> bool;
 
-/// Why a pass has ended early.
+/// Why a scrub pass ended early.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ScrubError {
-    /// The file, and what is wrong with it.
+    /// Damage was found. The text names the file and the problem.
     Damaged(String),
-    /// The pass says nothing, for this reason.
+    /// The pass could not tell whether the files are damaged. The text says why.
     Inconclusive(String),
 }
 
-/// The scrub of one store.
+/// The scrubber of one store.
 pub struct Scrub {
     pub(super) path: PathBuf,
-    pub(super) writer: Writer,
+    pub(super) writer: WriterLock,
     pub(super) memory: Gauge,
 }
 
-/// A file that counts what is read of it.
-struct Metered<'a> {
+/// A file that counts the bytes read from it, in order to limit the read rate.
+struct ThrottledFile<'a> {
     file: DirectFile,
     bytes: Cell<usize>,
     pause: Pause<'a>,
 }
 
-impl Metered<'_> {
-    /// Waits for as long as the reads so far may take.
-    fn rest(&self) -> Result<(), ScrubError> {
-        let goes_on = (self.pause)(Duration::from_secs_f64(self.bytes.take() as f64 / BYTES_A_SECOND));
-        if goes_on { Ok(()) } else { Err(ScrubError::Inconclusive("the node stops".into())) }
+impl ThrottledFile<'_> {
+    /// Sleeps long enough to keep the reads since the last call within the rate limit.
+    fn throttle(&self) -> Result<(), ScrubError> {
+        let may_continue = (self.pause)(Duration::from_secs_f64(self.bytes.take() as f64 / BYTES_PER_SECOND));
+        if may_continue { Ok(()) } else { Err(ScrubError::Inconclusive("the node is stopping".into())) }
     }
 }
 
-impl Source for Metered<'_> {
+impl Source for ThrottledFile<'_> {
     fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
         self.bytes.set(self.bytes.get() + bytes.len().max(READ_BYTES_MIN));
         self.file.read_bytes(bytes, at)
@@ -83,15 +85,15 @@ impl Source for Metered<'_> {
     }
 }
 
-/// LMDB's file for as long as nothing is committed to it.
-struct WhileIdle<'a> {
-    file: &'a Metered<'a>,
+/// A rate-limited view of LMDB's file. Reads fail soon after anything is committed to the file.
+struct UntilNextCommit<'a> {
+    file: &'a ThrottledFile<'a>,
     is_idle: &'a dyn Fn() -> bool,
 }
 
-impl Source for WhileIdle<'_> {
+impl Source for UntilNextCommit<'_> {
     fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
-        if self.file.bytes.get() >= TRANSACTION_BYTES && !(self.file.rest().is_ok() && (self.is_idle)()) {
+        if self.file.bytes.get() >= TRANSACTION_BYTES && !(self.file.throttle().is_ok() && (self.is_idle)()) {
             return Err(ErrorKind::Interrupted.into());
         }
         self.file.read_bytes(bytes, at)
@@ -103,38 +105,39 @@ impl Source for WhileIdle<'_> {
 }
 
 impl Scrub {
-    /// Reads both files once.
+    /// Checks LMDB's data file and the journal once.
     pub(crate) fn pass(&self, pause: Pause<'_>) -> Result<(), ScrubError> {
         let commit = *self.writer.lock();
-        let seen = Cell::new(commit);
-        let busy = Cell::new(Duration::ZERO);
+        let last_seen_commit = Cell::new(commit);
+        let slowdown_left = Cell::new(Duration::ZERO);
         let pause = &|time: Duration| {
             let newest = *self.writer.lock();
-            let left = if seen.replace(newest) == newest { busy.get() } else { BUSY_TIME };
+            let left = if last_seen_commit.replace(newest) == newest { slowdown_left.get() } else { BUSY_TIME };
             let time = if left.is_zero() { time } else { time * BUSY_FACTOR };
-            busy.set(left.saturating_sub(time));
+            slowdown_left.set(left.saturating_sub(time));
             pause(time)
         };
         let file = self.open(file_names::FILE, pause)?;
-        let (identity, start) = self.confirmed(|| {
-            let (identity, newest) = verify_heads(&self.path, &file).map_err(in_words)?;
+        let (identity, start) = self.read_confirmed(|| {
+            let (identity, newest) = verify_commit_headers(&self.path, &file).map_err(damage_text)?;
             Ok((identity, schema::journal_start(newest.meta.get(JOURNAL).map(Vec::as_slice), newest.transaction)?))
         })?;
         let sectors = journal::sectors_of(identity.store);
         let format = journal::format_of(identity.format);
-        let is_sound = |at: usize, sector: &[u8]| {
+        let is_valid_sector = |at: usize, sector: &[u8]| {
             sectors.is_intact(at, sector) || format < Format::Checksummed && sector.iter().all(|byte| *byte == 0)
         };
-        let broken_chain = || {
-            let bytes = self.journal(start.sectors, pause, &is_sound)?;
+        let check_record_sequence = || {
+            let bytes = self.read_journal(start.sectors, pause, &is_valid_sector)?;
             Ok(Scan::of(&bytes, sectors, start, format).and_then(|scan| scan.check_rest()).err())
         };
-        // A read may miss a record that is being appended, and see the next. It then finds that
-        // record the second time. A commit moves the start of the journal.
+        // A read may miss a record that is being appended, yet see the next one. A second read
+        // would find both, so require the same error twice. An LMDB commit moves the start of the
+        // journal, so also require that there was none.
         let is_same_commit = || commit.is_some() && *self.writer.lock() == commit;
         if self.memory.can_allocate((2 * start.sectors * journal::SECTOR_BYTES) as u64, 2)
-            && let Some(why) = broken_chain()?.filter(|_| is_same_commit())
-            && broken_chain()?.is_some_and(|again| again == why && is_same_commit())
+            && let Some(why) = check_record_sequence()?.filter(|_| is_same_commit())
+            && check_record_sequence()?.is_some_and(|again| again == why && is_same_commit())
         {
             return Err(ScrubError::Damaged(format!("{}: {why}", journal::FILE)));
         }
@@ -142,35 +145,36 @@ impl Scrub {
             let rests = rests_of(table, identity.format);
             let mut next = Some(Vec::new());
             while let Some(from) = next {
-                next = self.confirmed(|| some_records(&file, (table, rests), &from))?;
-                file.rest()?;
+                next = self.read_confirmed(|| check_next_records(&file, table, rests, &from))?;
+                file.throttle()?;
             }
         }
-        self.confirmed(|| free_lists(&file).map_err(|why| format!("{}: {why}", file_names::FILE)))?;
-        self.whole_commit(&file)
+        self.read_confirmed(|| verify_free_lists(&file).map_err(|why| format!("{}: {why}", file_names::FILE)))?;
+        self.verify_whole_commit(&file)
     }
 
-    /// Lets the next start read the disk, where the damage is, and not the page cache. The store
-    /// must be closed. The journal needs none of this, since a start writes it again.
+    /// Evicts the data file from the page cache, so that the next start reads the damaged data from
+    /// the disk. The store must be closed. The journal needs no eviction, because a start rewrites
+    /// it.
     pub(crate) fn evict(&self) -> io::Result<()> {
         DirectFile::open(&self.path.join(file_names::FILE))?.evict()
     }
 
-    /// Whether the files of a repaired store are still there.
+    /// Whether the damaged files that a repair has set aside still exist.
     pub(crate) fn has_files_aside(&self) -> bool {
         self.path.join(super::set_aside::DIRECTORY).exists()
     }
 
-    /// The content of a small file of the data directory, as the disk has it.
+    /// Reads a small file of the data directory, bypassing the page cache.
     pub(crate) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         let file = DirectFile::open(&self.path.join(name))?;
         let mut bytes = vec![0; (file.length()? as usize).min(16 << 20)];
         file.read_bytes(&mut bytes, 0).map(|()| bytes)
     }
 
-    fn open<'a>(&self, name: &str, pause: Pause<'a>) -> Result<Metered<'a>, ScrubError> {
+    fn open<'a>(&self, name: &str, pause: Pause<'a>) -> Result<ThrottledFile<'a>, ScrubError> {
         match DirectFile::open(&self.path.join(name)) {
-            Ok(file) => Ok(Metered { file, bytes: Cell::new(0), pause }),
+            Ok(file) => Ok(ThrottledFile { file, bytes: Cell::new(0), pause }),
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 Err(ScrubError::Damaged(format!("{name}: it is missing")))
             }
@@ -178,73 +182,85 @@ impl Scrub {
         }
     }
 
-    /// Runs a short read transaction. If it fails, runs it again while the writer waits.
-    fn confirmed<T>(&self, read: impl Fn() -> Checked<T>) -> Result<T, ScrubError> {
+    /// Runs a short read transaction. If it fails, repeats it while holding the writer's lock, and
+    /// reports a second failure as damage.
+    fn read_confirmed<T>(&self, read: impl Fn() -> Checked<T>) -> Result<T, ScrubError> {
         read().or_else(|_| match *self.writer.lock() {
             Some(_) => read().map_err(ScrubError::Damaged),
             None => Err(ScrubError::Inconclusive("the last write to LMDB has failed".into())),
         })
     }
 
-    /// The counts of a large table, and that no page is used twice, can be checked only against one
-    /// whole commit. So this gives up at the next one.
-    fn whole_commit(&self, file: &Metered<'_>) -> Result<(), ScrubError> {
+    /// Verifies one whole commit, which is the only way to check the counts of a large table and
+    /// that no page is used twice. Gives up without an error if another commit happens meanwhile.
+    fn verify_whole_commit(&self, file: &ThrottledFile<'_>) -> Result<(), ScrubError> {
         let before = *self.writer.lock();
         let is_idle = || before.is_some() && *self.writer.lock() == before;
-        let verify = || verify_file(&self.path, &WhileIdle { file, is_idle: &is_idle });
+        let verify = || verify_file(&self.path, &UntilNextCommit { file, is_idle: &is_idle });
         let found = verify().or_else(|_| verify());
-        file.rest()?;
-        found.err().filter(|_| is_idle()).map_or(Ok(()), |error| Err(ScrubError::Damaged(in_words(error))))
+        file.throttle()?;
+        match found {
+            Err(error) if is_idle() => Err(ScrubError::Damaged(damage_text(error))),
+            _ => Ok(()),
+        }
     }
 
-    /// Reads the journal, and checks each sector by itself.
-    fn journal(
+    /// Reads the journal, and checks each sector's checksum.
+    fn read_journal(
         &self,
         sectors: usize,
         pause: Pause<'_>,
-        is_sound: &dyn Fn(usize, &[u8]) -> bool,
+        is_valid_sector: &dyn Fn(usize, &[u8]) -> bool,
     ) -> Result<Vec<u8>, ScrubError> {
         let file = self.open(journal::FILE, pause)?;
         let mut all = vec![0; sectors * journal::SECTOR_BYTES];
         for (at, bytes) in (0..).step_by(JOURNAL_READ_BYTES).zip(all.chunks_mut(JOURNAL_READ_BYTES)) {
             let first = at / journal::SECTOR_BYTES;
-            // The finding, and the bytes for which it holds.
-            let mut look = || {
+            // Reads this chunk. Returns the first error, if any, with the bytes of the damaged
+            // sector.
+            let mut find_damage = || {
                 if let Err(error) = file.read_bytes(bytes, at as u64) {
                     return Some((format!("it cannot be read from sector {first} on: {error}"), Vec::new()));
                 }
-                let (at, sector) =
-                    (first..).zip(bytes.chunks(journal::SECTOR_BYTES)).find(|(at, it)| !is_sound(*at, it))?;
+                let (at, sector) = (first..)
+                    .zip(bytes.chunks(journal::SECTOR_BYTES))
+                    .find(|(at, sector)| !is_valid_sector(*at, sector))?;
                 Some((format!("the checksum of sector {at} does not match"), sector.to_vec()))
             };
-            let found = look();
-            if let Some((why, _)) = found.filter(|found| pause(CONFIRM_TIME) && look().as_ref() == Some(found)) {
+            let found = find_damage();
+            if let Some((why, _)) = found.filter(|found| pause(CONFIRM_TIME) && find_damage().as_ref() == Some(found)) {
                 return Err(ScrubError::Damaged(format!("{}: {why}", journal::FILE)));
             }
-            file.rest()?;
+            file.throttle()?;
         }
         Ok(all)
     }
 }
 
-/// Checks the records of `table` from the key `from` on, and returns the key at which to go on.
-fn some_records(file: &Metered<'_>, (table, rests): (&str, Option<&str>), from: &[u8]) -> Checked<Option<Vec<u8>>> {
+/// Checks the next batch of records of `table`, from the key `from` on. `rests` is the table with
+/// the rests of its long records. Returns the key at which to continue, or `None` at the end.
+fn check_next_records(
+    file: &ThrottledFile<'_>,
+    table: &str,
+    rests: Option<&str>,
+    from: &[u8],
+) -> Checked<Option<Vec<u8>>> {
     let begin = file.bytes.get();
     let mut next = None;
     let checked = records_from(file, table, from, &mut |key, mut record| {
-        if let Some(rests) = rests.filter(|_| may_have_rest(&record) && value_in(key, &record).is_err()) {
-            records_from(file, rests, key, &mut |of, rest| {
-                record.extend(rest.iter().filter(|_| of == key));
+        if let Some(rests) = rests.filter(|_| may_have_rest(&record) && checked_value(key, &record).is_err()) {
+            records_from(file, rests, key, &mut |rest_key, rest| {
+                record.extend(rest.iter().filter(|_| rest_key == key));
                 Ok(false)
             })?;
         }
-        value_in(key, &record)?;
+        checked_value(key, &record)?;
         next = (file.bytes.get() - begin >= TRANSACTION_BYTES).then(|| [key, &[0]].concat());
         Ok(next.is_none())
     });
     checked.map(|()| next).map_err(|why| format!("{}: {why}", file_names::FILE))
 }
 
-fn in_words(error: OpenError) -> String {
+fn damage_text(error: OpenError) -> String {
     if let OpenError::Damaged(_, why) = error { why } else { error.to_string() }
 }

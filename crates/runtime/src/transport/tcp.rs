@@ -21,7 +21,7 @@ use crate::node::NodeHandle;
 use crate::options::split;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::{self, DisconnectReasons, dropped};
-use crate::tls::{self, Credentials, Secured, PresentedChain};
+use crate::tls::{self, Credentials, PresentedChain, Secured};
 use crate::transport::probe::rival_answers;
 use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
@@ -515,7 +515,9 @@ async fn welcome(
     let is_renamed = founders[1] != 0 && descends_from(&hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster);
     if (is_of_this_name || is_renamed) && names.is_err() && !peer.is_probe() {
         let is_proven = proves(&stream, &peer.told.address);
-        pins.apply_with_node_count(book.me.nodes, |identity, view| identity.handle_misdirected_dial(&peer.greeting(), is_proven, view));
+        pins.apply_with_node_count(book.me.nodes, |identity, view| {
+            identity.handle_misdirected_dial(&peer.greeting(), is_proven, view)
+        });
     }
     let mut contact = Contact::new(pins.roster.is_address_of(hello.from, &peer.told.address, book), false);
     let checked = match names {

@@ -280,6 +280,8 @@ impl Links {
     pub(super) fn next_probes(&self, stamp: u64, load: Load, now: Instant) -> Vec<(Id, Vec<u8>)> {
         let mut all = self.all();
         let readers = all.iter_mut().filter(|(_, link)| link.is_connected && link.reads_probes);
-        readers.map(|(peer, link)| (*peer, SideFrame::<Kv>::Probe(link.next_probe(stamp, load, now)).encode())).collect()
+        readers
+            .map(|(peer, link)| (*peer, SideFrame::<Kv>::Probe(link.next_probe(stamp, load, now)).encode()))
+            .collect()
     }
 }

@@ -1,5 +1,5 @@
-//! Carries out the actions of [`paxos_model::storage`] on the journal's file and on LMDB, and
-//! measures the space that they have.
+//! Performs the I/O that [`paxos_model::storage`] asks for, on the journal's file and on LMDB. Also
+//! measures their free space.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -21,33 +21,34 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// The journal may grow to this part of the store's limit.
-const JOURNAL_PART: u64 = 32;
+/// The journal may grow to the store's size limit divided by this number.
+const JOURNAL_LIMIT_DIVISOR: u64 = 32;
 
-pub(crate) struct Files<M: Hosted> {
+/// The open journal and LMDB database of one store.
+pub(crate) struct StoreFiles<M: Hosted> {
     pub(crate) path: PathBuf,
     pub(crate) lmdb: LmdbStore<M>,
     pub(crate) journal: File,
     pub(crate) gradual_bytes_min: u64,
     /// See [`crate::storage::Store::set_granted_credit`].
-    pub(crate) owed: Credit,
+    pub(crate) granted_credit: Credit,
     /// See [`crate::storage::Store::on_long_commit`].
     pub(crate) announce_long_commit: Box<dyn Fn() + Send + Sync>,
-    /// The events so far, if a simulation asks for them.
+    /// The recorded storage events. `None` unless a simulation asks for them.
     pub(crate) events: Option<Vec<Event>>,
-    /// Whether commits go to LMDB until one has succeeded there.
+    /// For tests: commits bypass the journal until one has succeeded in LMDB.
     #[cfg(test)]
     pub(crate) skips_journal: bool,
 }
 
-impl<M: Hosted> Files<M> {
+impl<M: Hosted> StoreFiles<M> {
     pub(crate) fn open(path: &Path, lmdb: LmdbStore<M>) -> Result<Self, OpenError> {
-        Ok(Files {
+        Ok(StoreFiles {
             path: path.into(),
             lmdb,
             journal: journal::open(path)?,
             gradual_bytes_min: gradual::GRADUAL_BYTES_MIN,
-            owed: Credit::default(),
+            granted_credit: Credit::default(),
             announce_long_commit: Box::new(|| ()),
             events: None,
             #[cfg(test)]
@@ -55,8 +56,8 @@ impl<M: Hosted> Files<M> {
         })
     }
 
-    /// The usage if the journal holds so many records of so many bytes. Their size in LMDB is an
-    /// estimate: pages are at least half full, and a long entry gets its own pages.
+    /// The store's usage, including a journal of `records` records and `bytes` bytes. Their size in
+    /// LMDB is an estimate: pages are at least half full, and a long entry gets its own pages.
     pub(crate) fn usage(&self, (records, bytes): (u64, usize)) -> Usage {
         let Usage { used, limit } = self.lmdb.budget.usage();
         Usage { used: used + 2 * bytes as u64 + 4096 * records, limit }
@@ -66,14 +67,17 @@ impl<M: Hosted> Files<M> {
         self.lmdb.budget.room(self.usage(held))
     }
 
-    fn of_journal(&self, verb: &str, result: io::Result<()>) -> Result<(), Fault> {
+    /// Converts the result of a journal operation. `verb` names the operation in the error message.
+    fn journal_result(&self, verb: &str, result: io::Result<()>) -> Result<(), Fault> {
         result.map_err(|error| match is_full(&error).then(|| OpenError::from_io(&self.path, &error)) {
             Some(OpenError::NoRoom(_, why)) => Fault::Full(format!("the {} could not be {verb}: {why}", journal::FILE)),
             _ => Fault::Failed(format!("the {} could not be written: {error}", journal::FILE)),
         })
     }
 
-    fn of_lmdb(&self, result: Result<(), Fault>) -> Result<(), Fault> {
+    /// Converts the result of an LMDB commit. If LMDB has become unusable, it is unknown whether
+    /// the commit took effect.
+    fn lmdb_result(&self, result: Result<(), Fault>) -> Result<(), Fault> {
         result.map_err(|error| match error {
             Fault::Full(why) if self.lmdb.is_unusable() => Fault::Unsettled(why),
             fault => fault,
@@ -81,11 +85,11 @@ impl<M: Hosted> Files<M> {
     }
 }
 
-impl<M: Hosted> Disk<M> for Files<M> {
+impl<M: Hosted> Disk<M> for StoreFiles<M> {
     fn read(&mut self) -> Result<Vec<u8>, Fault> {
-        // The descriptor of a failed sync may report the error once more.
+        // Reopen the file: after a failed sync, the old descriptor may report the error again.
         self.journal = journal::open(&self.path).map_err(OpenError::into_fault)?;
-        // The file, and a copy of the records since the last checkpoint.
+        // Check that memory suffices for the whole file and for a copy of its records.
         self.lmdb
             .memory
             .check_load((self.start().sectors * journal::SECTOR_BYTES) as u64 * 2)
@@ -98,15 +102,15 @@ impl<M: Hosted> Disk<M> for Files<M> {
             true => self.journal.write_all_at(bytes, at as u64),
             false => journal::extend(&self.journal, at, bytes),
         };
-        self.of_journal("written", written)
+        self.journal_result("written", written)
     }
 
     fn truncate(&mut self, bytes: usize) -> Result<(), Fault> {
-        self.of_journal("cut", self.journal.set_len(bytes as u64))
+        self.journal_result("cut", self.journal.set_len(bytes as u64))
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
-        self.of_journal("synced", self.journal.sync_data())
+        self.journal_result("synced", self.journal.sync_data())
     }
 
     fn load(&mut self) -> Result<Option<StoredOf<M>>, Fault> {
@@ -119,7 +123,7 @@ impl<M: Hosted> Disk<M> for Files<M> {
         {
             self.skips_journal &= committed.is_err();
         }
-        self.of_lmdb(committed)
+        self.lmdb_result(committed)
     }
 
     fn begin_checkpoint(&mut self, value: &StoredOf<M>, next: Start) -> bool {
@@ -138,7 +142,7 @@ impl<M: Hosted> Disk<M> for Files<M> {
         if let Err(Fault::Full(why)) = &ended {
             tracing::warn!(why, "a checkpoint found no free space");
         }
-        self.of_lmdb(ended)
+        self.lmdb_result(ended)
     }
 
     fn reopen(&mut self) -> Result<(), Fault> {
@@ -185,12 +189,14 @@ impl<M: Hosted> Disk<M> for Files<M> {
     }
 
     fn class(&self, before: &Durable<M>, value: &Durable<M>) -> SpaceClass {
-        space_class(before, value, self.owed)
+        space_class(before, value, self.granted_credit)
     }
 
     fn journal_max(&self) -> usize {
-        // In whole MiB, so that a limit that follows the free space causes no small steps.
-        let by_space = ((self.lmdb.budget.usage().limit / JOURNAL_PART) as usize >> 20 << 20).max(journal::BYTES);
+        // Round down to whole MiB. The store's limit can follow the free disk space, and the
+        // journal should not be resized for each small change.
+        let share = (self.lmdb.budget.usage().limit / JOURNAL_LIMIT_DIVISOR) as usize;
+        let by_space = (share >> 20 << 20).max(journal::BYTES);
         by_space.min(self.lmdb.memory.journal_bytes_max())
     }
 
@@ -210,15 +216,19 @@ impl<M: Hosted> Disk<M> for Files<M> {
         self.events.iter_mut().for_each(|events| events.push(event));
         match event {
             Event::Appended => self.lmdb.budget.count_commit(),
-            Event::SyncFull(bytes) => self.lmdb.ran_out_of_disk(bytes as u64),
+            Event::SyncFull(bytes) => self.lmdb.record_full_disk(bytes as u64),
             Event::LongCommit => (self.announce_long_commit)(),
             Event::Wrapped | Event::Grown | Event::Checkpointed => tracing::debug!("journal: {event:?}"),
-            Event::Torn => tracing::info!("a record that a crash cut off is dropped: its commit had not returned"),
+            Event::Torn => tracing::info!(
+                "dropped a journal record that a crash left incomplete: its commit was never acknowledged"
+            ),
             Event::DeadSector => tracing::warn!(
                 "an unreadable sector of the journal is written again: no record needs it. Check this disk"
             ),
             Event::Settled => {
-                tracing::info!("the disk has synced the files of the store again: it is certain what was committed");
+                tracing::info!(
+                    "the store has recovered from a failed sync: the outcome of its last commit is now known"
+                );
             }
         }
     }

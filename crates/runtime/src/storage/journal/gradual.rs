@@ -1,10 +1,10 @@
-//! Estimates whether a snapshot would take too long in one LMDB transaction.
+//! Decides whether a snapshot is too large for one LMDB transaction, and must be written in parts.
 
 use crate::machine::Hosted;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::operation::entry_bytes;
 
-/// A snapshot that changes fewer bytes is written at once.
+/// A snapshot that covers fewer bytes of new log entries is written in one transaction.
 pub(crate) const GRADUAL_BYTES_MIN: u64 = 16 << 20;
 /// The number of LMDB transactions over which a large snapshot is spread. A full journal forces a
 /// transaction, and the journal fills up more than `PARTS` times between two large snapshots. So
@@ -15,28 +15,29 @@ const PARTS: u64 = 8;
 ///
 /// Writing in parts applies every operation a second time, which would take too long for many small
 /// operations.
-const OPERATION_PART: u64 = 1024;
+const OPERATION_BYTES_DIVISOR: u64 = 1024;
 
-/// See [`paxos_model::storage::Disk::gradual_step`]. `bytes_min` is [`GRADUAL_BYTES_MIN`] in a
-/// node.
+/// Returns how many bytes of the log each part of the snapshot covers, or `None` to write it at
+/// once. See [`paxos_model::storage::Disk::gradual_step`]. Outside tests, `bytes_min` is
+/// [`GRADUAL_BYTES_MIN`].
 pub(crate) fn step<M: Hosted>(stored: &Durable<M>, value: &Durable<M>, bytes_min: u64) -> Option<u64> {
-    let own = stored.snapshot.applied;
-    let new = value.snapshot.applied;
+    let stored_slot = stored.snapshot.applied;
+    let new_slot = value.snapshot.applied;
     let mut operations = 0;
     let mut bytes = 0;
-    for entry in (own..new).filter_map(|slot| value.log.get(&slot).or_else(|| stored.log.get(&slot))) {
+    for entry in (stored_slot..new_slot).filter_map(|slot| value.log.get(&slot).or_else(|| stored.log.get(&slot))) {
         operations += entry.operations().len() as u64;
         bytes += entry_bytes::<M>(entry) as u64;
     }
     // Write in parts only if the snapshot's changes take at least half as many bytes as the log
     // entries. If clients overwrote the same keys again and again, the parts together would be
     // much larger than the snapshot written at once.
-    let mut changed = 0;
+    let mut changed_bytes = 0;
     let is_gradual = bytes >= bytes_min
-        && bytes >= operations * (bytes_min / OPERATION_PART)
+        && bytes >= operations * (bytes_min / OPERATION_BYTES_DIVISOR)
         && value.snapshot.machine.changes(&stored.snapshot.machine).any(|(place, item)| {
-            changed += item.map_or(0, |item| M::item_size(&place, &item) as u64);
-            2 * changed >= bytes
+            changed_bytes += item.map_or(0, |item| M::item_size(&place, &item) as u64);
+            2 * changed_bytes >= bytes
         });
     is_gradual.then_some((bytes / PARTS).max(bytes_min / 4))
 }

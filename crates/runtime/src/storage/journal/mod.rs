@@ -1,5 +1,6 @@
-//! The journal's file, and the bytes of its records. [`paxos_model::storage`] decides what is
-//! written where, and what counts after a restart.
+//! The journal (write-ahead log): its file, and the encoding of its records.
+//! [`paxos_model::storage`] decides what is written where, and which records are valid after a
+//! restart.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -21,9 +22,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// The first format of stores with a journal.
+/// The first disk format that has a journal.
 pub(super) const SINCE_FORMAT: u32 = 3;
-/// The name of the file in the directory of a store.
+/// The name of the journal's file in the data directory.
 pub(super) const FILE: &str = "journal";
 /// The length of a new file, in bytes. The whole file is written at its creation, so that appends
 /// still succeed on a full disk. This does not help on copy-on-write file systems, which need free
@@ -31,10 +32,10 @@ pub(super) const FILE: &str = "journal";
 pub(super) const BYTES: usize = Limits::SHIPPED.linear;
 pub(super) const SECTOR_BYTES: usize = Limits::SHIPPED.sector;
 pub(super) const SECTORS: usize = BYTES / SECTOR_BYTES;
-/// Most records fit into this many bytes beside their entries, so their memory need not grow.
-const USUAL_BYTES: usize = 8 << 10;
+/// Buffer capacity for a record in addition to its entries. Most records then need no reallocation.
+const RECORD_OVERHEAD_BYTES: usize = 8 << 10;
 
-/// The rules for the journal of a store in `format`.
+/// The journal format that goes with the disk format `format`.
 pub(super) fn format_of(format: u32) -> Format {
     match format {
         ..7 => Format::Linear,
@@ -47,17 +48,20 @@ pub(super) fn sectors_of(store: StoreId) -> Sectors {
     Sectors { store: store.0, bytes: SECTOR_BYTES }
 }
 
-/// The record for `delta`.
+/// Encodes `delta` as a journal record.
 pub fn encode<M: Hosted>(delta: &Delta<M>) -> Vec<u8> {
-    append_encoded(delta, Vec::with_capacity(USUAL_BYTES + delta.entries().map(entry_bytes::<M>).sum::<usize>()))
+    append_encoded(
+        delta,
+        Vec::with_capacity(RECORD_OVERHEAD_BYTES + delta.entries().map(entry_bytes::<M>).sum::<usize>()),
+    )
 }
 
-/// The opposite of [`encode`]. An error says what is wrong with the record.
+/// Decodes a journal record. An error says what is wrong with the record.
 pub fn decode<M: Hosted>(record: &[u8]) -> Result<Delta<M>, String> {
     decode_exact(record)
 }
 
-/// Creates an empty journal in `directory`, in the place of any other.
+/// Creates an empty journal in `directory`, replacing any existing one.
 pub(super) fn create(directory: &Path) -> io::Result<()> {
     let mut options = File::options();
     let file = private_files::open(options.create(true).write(true).truncate(true), &directory.join(FILE))?;
@@ -67,9 +71,12 @@ pub(super) fn create(directory: &Path) -> io::Result<()> {
 
 /// Writes new parts of the file page by page. The kernel caches the file in units as large as these
 /// writes, and scans a whole unit whenever a later record touches it.
-pub(super) fn extend(file: &File, at: usize, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn extend(file: &File, offset: usize, bytes: &[u8]) -> io::Result<()> {
     const PAGE: usize = 4096;
-    (at as u64..).step_by(PAGE).zip(bytes.chunks(PAGE)).try_for_each(|(at, page)| file.write_all_at(page, at))
+    (offset as u64..)
+        .step_by(PAGE)
+        .zip(bytes.chunks(PAGE))
+        .try_for_each(|(offset, page)| file.write_all_at(page, offset))
 }
 
 /// Whether the journal in `directory` is missing or was never opened. If so, it holds no commits,
@@ -84,44 +91,49 @@ pub(super) fn is_unused(directory: &Path) -> io::Result<bool> {
 
 /// Opens the journal of the store in `path` for writing.
 pub(super) fn open(path: &Path) -> Result<File, OpenError> {
-    File::options().write(true).open(path.join(FILE)).map_err(|error| unusable(path, &error))
+    File::options().write(true).open(path.join(FILE)).map_err(|error| to_open_error(path, &error))
 }
 
-/// Reads the whole journal. A sector that the disk cannot read gets bytes that no intact one has.
+/// Reads the whole journal. An unreadable sector is filled with 0xff, so that it counts as damaged.
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, OpenError> {
-    let by_sectors = || {
+    let read_sector_by_sector = || {
         let file = File::open(path.join(FILE))?;
         let mut bytes = vec![0; file.metadata()?.len() as usize];
-        for (at, sector) in (0..).step_by(SECTOR_BYTES).zip(bytes.chunks_mut(SECTOR_BYTES)) {
-            if file.read_exact_at(sector, at).is_err() {
+        for (offset, sector) in (0..).step_by(SECTOR_BYTES).zip(bytes.chunks_mut(SECTOR_BYTES)) {
+            if file.read_exact_at(sector, offset).is_err() {
                 sector.fill(0xff);
             }
         }
         Ok(bytes)
     };
     let read = match std::fs::read(path.join(FILE)) {
-        Err(error) if error.raw_os_error() == Some(libc::EIO) => by_sectors(),
+        Err(error) if error.raw_os_error() == Some(libc::EIO) => read_sector_by_sector(),
         read => read,
     };
-    read.map_err(|error| unusable(path, &error))
+    read.map_err(|error| to_open_error(path, &error))
 }
 
-/// The records from `start` on, for a reader that changes nothing. `has_writer` says whether
-/// another process may be appending.
-pub(super) fn records(path: &Path, of: &Identity, start: Start, has_writer: bool) -> Result<Vec<Vec<u8>>, OpenError> {
-    if of.format < SINCE_FORMAT {
+/// Reads the journal's records from `start` on, without modifying the file. `has_writer` says
+/// whether another process may be appending.
+pub(super) fn records(
+    path: &Path,
+    identity: &Identity,
+    start: Start,
+    has_writer: bool,
+) -> Result<Vec<Vec<u8>>, OpenError> {
+    if identity.format < SINCE_FORMAT {
         return Ok(Vec::new());
     }
     let bytes = read(path)?;
-    let scan =
-        Scan::of(&bytes, sectors_of(of.store), start, format_of(of.format)).map_err(|why| damaged(path, &why))?;
+    let scan = Scan::of(&bytes, sectors_of(identity.store), start, format_of(identity.format))
+        .map_err(|why| damaged(path, &why))?;
     if !has_writer {
         scan.check_rest().map_err(|why| damaged(path, &why))?;
     }
     Ok(scan.records)
 }
 
-/// Applies `records` to `stored`, the value in LMDB.
+/// Applies the journal's `records` to `stored`, the durable state that was read from LMDB.
 pub(super) fn replay<M: Hosted>(
     path: &Path,
     stored: Option<StoredOf<M>>,
@@ -130,9 +142,9 @@ pub(super) fn replay<M: Hosted>(
     recovery::replay(stored, records, decode).map_err(|why| damaged(path, &why))
 }
 
-fn unusable(path: &Path, error: &io::Error) -> OpenError {
+fn to_open_error(path: &Path, error: &io::Error) -> OpenError {
     match error.kind() {
-        ErrorKind::NotFound => damaged(path, "it is missing, and with it the last commits"),
+        ErrorKind::NotFound => damaged(path, "the file is missing, so the latest commits are lost"),
         _ => OpenError::from_io(path, error),
     }
 }

@@ -1,13 +1,15 @@
-//! Runs the transaction of a checkpoint beside the commits.
+//! Runs the LMDB transaction of a checkpoint in the background, while commits continue in the
+//! journal.
 
 use crate::telemetry::group;
 use std::io;
 use std::thread::JoinHandle;
 
 pub(crate) enum Checkpoint<T> {
-    /// Dropping it waits, since the thread must not outlive the store's lock.
+    /// Runs on its own thread. Dropping it joins the thread, which must not outlive the store's
+    /// lock.
     Thread(Option<JoinHandle<T>>),
-    /// For a simulation: it runs when it is awaited, and never if it is dropped.
+    /// For simulations: runs when it is awaited, and never runs if it is dropped.
     Deferred(Option<Box<dyn FnOnce() -> T + Send + Sync>>),
 }
 
@@ -18,9 +20,9 @@ impl<T: Send + 'static> Checkpoint<T> {
         }
         let timed = move || {
             let begin = tokio::time::Instant::now();
-            let ended = write();
+            let result = write();
             metrics::histogram!("paxos_checkpoint_seconds", group::labels(&[])).record(begin.elapsed());
-            ended
+            result
         };
         group::spawn("checkpoint", timed).map(|thread| Checkpoint::Thread(Some(thread)))
     }
@@ -30,17 +32,17 @@ impl<T: Send + 'static> Checkpoint<T> {
     }
 
     pub(crate) fn wait(mut self) -> T {
-        let ended = match &mut self {
+        let result = match &mut self {
             Checkpoint::Thread(thread) => thread.take().map(JoinHandle::join),
             Checkpoint::Deferred(write) => write.take().map(|write| Ok(write())),
         };
-        ended.expect("only this and `drop` take it").unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        result.expect("a checkpoint is awaited at most once").unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }
 
 impl<T> Drop for Checkpoint<T> {
     fn drop(&mut self) {
-        // The next start finds out from the files whether it has succeeded.
+        // Ignore the result. The next start reads from the files whether the checkpoint succeeded.
         if let Checkpoint::Thread(thread) = self {
             drop(thread.take().map(JoinHandle::join));
         }

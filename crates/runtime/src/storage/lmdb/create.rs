@@ -18,58 +18,60 @@ use std::fs;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
-/// The directory in which a store is built.
-const BUILT_IN: &str = "store.new";
+/// The temporary subdirectory in which a new store is built.
+const BUILD_DIRECTORY: &str = "store.new";
 
 /// Creates an empty store in the directory `path`, which must not hold any file of another store.
 pub(crate) fn create(path: &Path, identity: &Identity, bytes_max: usize) -> Result<(), OpenError> {
-    refuse_remains(path)?;
-    create_beside_others(path, identity, bytes_max)
+    check_no_leftover_files(path)?;
+    create_unchecked(path, identity, bytes_max)
 }
 
-/// The same in a directory whose other files are known to belong to the new store.
-pub(crate) fn create_beside_others(path: &Path, identity: &Identity, bytes_max: usize) -> Result<(), OpenError> {
+/// Like [`create`], but the caller guarantees that the other files in `path` belong to the new
+/// store.
+pub(crate) fn create_unchecked(path: &Path, identity: &Identity, bytes_max: usize) -> Result<(), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
     if bytes_max < SMALL_COMMIT_BYTES {
         return Err(OpenError::NoRoom(path.into(), "its configured size is too small: raise store_max_mib".into()));
     }
     // An earlier process may have died while it created the store.
-    match fs::remove_dir_all(path.join(BUILT_IN)) {
+    match fs::remove_dir_all(path.join(BUILD_DIRECTORY)) {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         removed => removed.map_err(unusable)?,
     }
-    let place = tempfile::Builder::new().prefix(BUILT_IN).rand_bytes(0).tempdir_in(path).map_err(unusable)?;
-    allocate_reader_table(place.path()).map_err(unusable)?;
-    build(place.path(), identity, bytes_max).map_err(|error| match error {
+    let build_directory =
+        tempfile::Builder::new().prefix(BUILD_DIRECTORY).rand_bytes(0).tempdir_in(path).map_err(unusable)?;
+    allocate_reader_table(build_directory.path()).map_err(unusable)?;
+    build(build_directory.path(), identity, bytes_max).map_err(|error| match error {
         heed::Error::Io(error) => unusable(error),
         error => OpenError::Directory(path.into(), error.to_string()),
     })?;
-    let move_to_place = || {
+    let install = || {
         journal::create(path)?;
         sync(path)?;
-        fs::rename(place.path().join(FILE), path.join(FILE))
+        fs::rename(build_directory.path().join(FILE), path.join(FILE))
     };
-    move_to_place().map_err(|error| {
-        // The unused journal would occupy the room that is lacking.
+    install().map_err(|error| {
+        // The disk may be full, so free the space of the unused journal.
         let _ = fs::remove_file(path.join(journal::FILE));
         unusable(error)
     })?;
     sync(path).map_err(unusable)
 }
 
-/// Fails if `path` holds a file that belongs to a store whose data file is missing.
-pub(crate) fn refuse_remains(path: &Path) -> Result<(), OpenError> {
+/// Fails if `path` holds files left over from a store whose data file is missing.
+pub(crate) fn check_no_leftover_files(path: &Path) -> Result<(), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
-    for item in fs::read_dir(path).map_err(unusable)? {
-        let item = item.map_err(unusable)?;
-        let name = item.file_name();
+    for entry in fs::read_dir(path).map_err(unusable)? {
+        let entry = entry.map_err(unusable)?;
+        let name = entry.file_name();
         // The journal of a store is created before its data file.
         let is_expected = name == LOCK
             || name == NEW_TOKEN_FILE
             || name == BOOTSTRAP_FILE
             || is_unfinished(&name)
             || name == journal::FILE && journal::is_unused(path).map_err(unusable)?;
-        if item.file_type().map_err(unusable)?.is_file() && !is_expected {
+        if entry.file_type().map_err(unusable)?.is_file() && !is_expected {
             let why = format!(
                 "{} is there without the store that belongs to it ({FILE}). A node that lost its votes must not take part under its \
                  old number: bring the store back, or move the directory aside and replace the node",
@@ -81,19 +83,21 @@ pub(crate) fn refuse_remains(path: &Path) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Builds the data file in `place`.
-fn build(place: &Path, identity: &Identity, bytes_max: usize) -> heed::Result<()> {
+/// Builds the data file in the directory `build_directory`.
+fn build(build_directory: &Path, identity: &Identity, bytes_max: usize) -> heed::Result<()> {
     // LMDB gives a new file the page size of the kernel, but keeps that of an existing file.
     if rustix::param::page_size() != PAGE {
-        let mut file = private_files::open(fs::File::options().create_new(true).write(true), &place.join(FILE))?;
+        let mut file =
+            private_files::open(fs::File::options().create_new(true).write(true), &build_directory.join(FILE))?;
         file.write_all(&empty_file())?;
     }
-    let env = map(place, Some(bytes_max))?;
+    let env = map(build_directory, Some(bytes_max))?;
     let mut txn = env.write_txn()?;
     let tables = Tables::create(&env, &mut txn, identity.format)?;
     tables.write_identity(&mut txn, identity)?;
     commit_durably(&env, txn)?;
-    // LMDB alternates between two meta pages. After a second commit each has its stamp.
+    // LMDB alternates between two meta pages. Commit twice, so that the commit behind each page has
+    // a `stamp` record.
     let mut txn = env.write_txn()?;
     tables.write_stamp(&mut txn)?;
     commit_durably(&env, txn)?;

@@ -1,4 +1,4 @@
-//! Reads a file from its disk, past the page cache.
+//! Reads a file directly from the disk, bypassing the page cache.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -10,10 +10,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// Direct reads need offsets, lengths and addresses that are multiples of the disk's block size.
-const BLOCK: usize = 4096;
+const BLOCK_BYTES: usize = 4096;
 
 pub(crate) struct DirectFile {
-    /// `None` if the file system has no direct reads.
+    /// `None` if the file system does not support direct I/O.
     direct: Option<File>,
     cached: File,
 }
@@ -24,28 +24,29 @@ impl DirectFile {
         Ok(DirectFile { direct, cached: File::open(path)? })
     }
 
-    /// Drops the pages of the file that are clean and not mapped from the page cache.
+    /// Evicts the file's clean, unmapped pages from the page cache.
     pub(crate) fn evict(&self) -> io::Result<()> {
         platform::evict(&self.cached, 0, 0)
     }
 }
 
 impl Source for DirectFile {
-    fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
-        let skipped = at as usize % BLOCK;
-        let first = at - skipped as u64;
-        let length = (skipped + bytes.len()).next_multiple_of(BLOCK);
-        let mut memory = vec![0; length + BLOCK];
-        let aligned = memory.as_ptr().align_offset(BLOCK);
+    fn read_bytes(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+        let skipped = offset as usize % BLOCK_BYTES;
+        let aligned_offset = offset - skipped as u64;
+        let length = (skipped + bytes.len()).next_multiple_of(BLOCK_BYTES);
+        let mut memory = vec![0; length + BLOCK_BYTES];
+        let aligned = memory.as_ptr().align_offset(BLOCK_BYTES);
         let blocks = &mut memory[aligned..][..length];
-        match self.direct.as_ref().map(|file| file.read_at(blocks, first)) {
+        match self.direct.as_ref().map(|file| file.read_at(blocks, aligned_offset)) {
             Some(Ok(read)) if read < skipped + bytes.len() => return Err(ErrorKind::UnexpectedEof.into()),
             Some(Ok(_)) => bytes.copy_from_slice(&blocks[skipped..][..bytes.len()]),
             Some(Err(error)) if error.kind() != ErrorKind::InvalidInput => return Err(error),
-            // This file system refuses the read. If it also refuses the advice, the cache answers.
+            // The file system does not support direct reads. Evict the range and read it normally.
+            // If the eviction fails too, the data comes from the page cache.
             _ => {
-                let _ = platform::evict(&self.cached, first, length as u64);
-                self.cached.read_exact_at(bytes, at)?;
+                let _ = platform::evict(&self.cached, aligned_offset, length as u64);
+                self.cached.read_exact_at(bytes, offset)?;
             }
         }
         Ok(())

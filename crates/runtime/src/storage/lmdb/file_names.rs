@@ -1,6 +1,6 @@
 //! The names that LMDB gives to its files.
 
-/// The data file.
+/// LMDB's data file.
 pub(crate) const FILE: &str = "data.mdb";
-/// The table of readers.
+/// LMDB's reader table, which it calls its lock file.
 pub(crate) const READERS: &str = "lock.mdb";

@@ -19,12 +19,13 @@ pub(crate) const PAGE_HEADER: usize = 16;
 const NODE_HEADER: usize = 8;
 const META_BYTES: usize = 152;
 const TREE_BYTES: usize = 48;
-/// The place of the number of the last page in a meta page. The transaction number follows it.
+/// The offset, within a meta page's body, of the last used page number. The transaction number
+/// follows it.
 pub(crate) const LAST_PAGE: usize = 120;
-/// The size of the map of the largest store that can be configured.
+/// The size in bytes of the memory map for the largest configurable store.
 const MAP_MAX: u64 = ((MAP_SIZE_FACTOR * STORE_MIB_MAX) << 20) as u64;
 
-/// The root of an empty tree.
+/// The root page number of an empty tree.
 pub(crate) const NO_PAGE: u64 = u64::MAX;
 
 // Flags of pages.
@@ -34,18 +35,18 @@ pub(crate) const PAGE_IS_OVERFLOW: u16 = 4;
 const PAGE_IS_META: u16 = 8;
 
 // Flags of LMDB's nodes, the key-value pairs in leaf pages.
-/// The node's value lies on separate overflow pages, not in the leaf page.
+/// The node's value is stored on separate overflow pages, not in the leaf page.
 pub(crate) const NODE_ON_OVERFLOW: u16 = 1;
-/// The value describes a tree.
+/// The node's value is the header of a tree.
 pub(crate) const NODE_IS_TREE: u16 = 2;
 
 /// The flag of a tree whose keys are integers. Only the tree of free pages has it.
 const INTEGER_KEYS: u16 = 8;
 
-/// An error says what is wrong with the file.
+/// The result of a check of the data file. An error says what is wrong with the file.
 pub(crate) type Checked<T> = Result<T, String>;
 
-/// A way to read the data file without a memory map.
+/// Reads the data file without a memory map.
 pub(crate) trait Source {
     fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()>;
     fn length(&self) -> io::Result<u64>;
@@ -61,7 +62,7 @@ impl Source for File {
     }
 }
 
-/// A data file before its first transaction: two meta pages, whose trees are empty.
+/// The content of a data file before its first transaction: two meta pages with empty trees.
 pub(crate) fn empty_file() -> Vec<u8> {
     let free = PAGE_HEADER + 24;
     let tables = PAGE_HEADER + 24 + TREE_BYTES;
@@ -82,8 +83,8 @@ pub(crate) fn empty_file() -> Vec<u8> {
     file
 }
 
-/// The places of both meta pages in the file, and the number of bytes to read there.
-pub(crate) fn meta_page_places(file: &dyn Source) -> Checked<([u64; 2], usize)> {
+/// The file offsets of both meta pages, and the number of bytes to read at each.
+pub(crate) fn meta_page_offsets(file: &dyn Source) -> Checked<([u64; 2], usize)> {
     Ok(([0, MetaPage::page_size(file)? as u64], PAGE_HEADER + META_BYTES))
 }
 
@@ -94,22 +95,25 @@ pub(crate) fn meta_pages(file: &dyn Source) -> Checked<[MetaPage; 2]> {
     if second.page_size != first.page_size {
         return Err("its meta pages have different page sizes".into());
     }
-    for (meta, odd) in [(&first, 0), (&second, 1)] {
-        if meta.transaction % 2 != odd {
-            return Err(format!("meta page {odd} has the number of transaction {}", meta.transaction));
+    for (meta, parity) in [(&first, 0), (&second, 1)] {
+        if meta.transaction % 2 != parity {
+            return Err(format!(
+                "meta page {parity} has transaction number {}, which belongs on the other meta page",
+                meta.transaction
+            ));
         }
     }
     let (older, newest) = if first.transaction < second.transaction { (first, second) } else { (second, first) };
     if newest.transaction - older.transaction != 1 {
         return Err(format!(
-            "its meta pages tell transactions {} and {}, and are not those of two commits in a row",
+            "its meta pages have the transaction numbers {} and {}, which are not consecutive",
             older.transaction, newest.transaction
         ));
     }
     Ok([newest, older])
 }
 
-/// The root of a tree, and the numbers of its pages and records.
+/// The header of a B-tree: its root page, and its counts of pages and records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TreeInfo {
     pub(crate) pad: u32,
@@ -125,7 +129,7 @@ pub(crate) struct TreeInfo {
 impl TreeInfo {
     pub(crate) fn read(bytes: &[u8]) -> Checked<TreeInfo> {
         if bytes.len() != TREE_BYTES {
-            return Err(format!("a tree is described in {} bytes", bytes.len()));
+            return Err(format!("a tree header has {} bytes instead of {TREE_BYTES}", bytes.len()));
         }
         Ok(TreeInfo {
             pad: u32_at(bytes, 0),
@@ -140,6 +144,7 @@ impl TreeInfo {
     }
 }
 
+/// One of the two pages at the start of the file. Each describes one commit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MetaPage {
     pub(crate) page_size: usize,
@@ -196,57 +201,65 @@ impl MetaPage {
     }
 }
 
-pub(crate) struct Node<'p> {
+/// A key with its value or child page, which LMDB calls a node.
+pub(crate) struct PageNode<'p> {
     pub(crate) key: &'p [u8],
     pub(crate) data: &'p [u8],
     pub(crate) flags: u16,
     pub(crate) length: usize,
 }
 
-impl Node<'_> {
+impl PageNode<'_> {
     /// The child page of a branch node. Its number is stored in the length and flags fields.
     pub(crate) fn child(&self) -> u64 {
         self.length as u64 | u64::from(self.flags) << 32
     }
 }
 
+/// A parsed branch or leaf page.
 pub(crate) struct Page<'p> {
-    pub(crate) nodes: Vec<Node<'p>>,
+    pub(crate) nodes: Vec<PageNode<'p>>,
 }
 
 impl<'p> Page<'p> {
     pub(crate) fn parse(bytes: &'p [u8], number: u64, kind: u16) -> Checked<Page<'p>> {
-        let bad = |why: &str| format!("page {number}: {why}");
+        let page_error = |why: &str| format!("page {number}: {why}");
         if u64_at(bytes, 0) != number || u16_at(bytes, 10) != kind {
-            return Err(bad("another page is stored at its position"));
+            return Err(page_error("its header has the wrong page number or type"));
         }
         let lower = usize::from(u16_at(bytes, 12));
         let upper = usize::from(u16_at(bytes, 14));
         if lower <= PAGE_HEADER || lower % 2 != 0 || lower > upper || upper > bytes.len() {
-            return Err(bad("its bounds are wrong"));
+            return Err(page_error("the bounds of its free space are invalid"));
         }
         let mut total = 0;
         let mut nodes = Vec::new();
         for at in (PAGE_HEADER..lower).step_by(2) {
             let offset = usize::from(u16_at(bytes, at));
             let node = if offset >= upper { bytes.get(offset..) } else { None };
-            let node =
-                node.filter(|node| node.len() >= NODE_HEADER).ok_or_else(|| bad("a record begins outside of it"))?;
+            let node = node
+                .filter(|node| node.len() >= NODE_HEADER)
+                .ok_or_else(|| page_error("a record begins outside the page"))?;
             let flags = u16_at(node, 4);
             let length = u32_at(node, 0) as usize;
-            let here = match (kind, flags) {
+            let inline_bytes = match (kind, flags) {
                 (PAGE_IS_BRANCH, _) => 0,
                 (_, NODE_ON_OVERFLOW) => 8,
                 _ => length,
             };
             let key_end = NODE_HEADER + usize::from(u16_at(node, 6));
-            let (Some(key), Some(data)) = (node.get(NODE_HEADER..key_end), node.get(key_end..key_end + here)) else {
-                return Err(bad("a record ends outside of it"));
+            let (Some(key), Some(data)) = (node.get(NODE_HEADER..key_end), node.get(key_end..key_end + inline_bytes))
+            else {
+                return Err(page_error("a record ends outside the page"));
             };
-            total += (key_end + here).next_multiple_of(2);
-            nodes.push(Node { key, data, flags, length });
+            total += (key_end + inline_bytes).next_multiple_of(2);
+            nodes.push(PageNode { key, data, flags, length });
         }
-        if total == bytes.len() - upper { Ok(Page { nodes }) } else { Err(bad("its records do not fill it")) }
+        if total == bytes.len() - upper {
+            Ok(Page { nodes })
+        } else {
+            Err(page_error("the sizes of its records do not add up to its used space"))
+        }
     }
 }
 

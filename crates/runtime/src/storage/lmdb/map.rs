@@ -21,17 +21,17 @@ use std::path::Path;
 
 /// The size of LMDB's memory map, as a multiple of the store's configured size limit.
 ///
-/// The data file cannot grow beyond the map, and needs more room than the data in it. LMDB keeps
+/// The data file cannot grow beyond the map, and needs more space than the data in it. LMDB keeps
 /// the old copy of every changed page until after the commit, and the commit of a snapshot may
 /// rewrite the whole state. Free pages may also be too scattered to hold a large record. With the
-/// extra room, a store at its limit can still save promises, the number of decided slots, and the
+/// extra space, a store at its limit can still save promises, the number of decided slots, and the
 /// snapshot that lets it truncate its log.
 pub(crate) const MAP_SIZE_FACTOR: usize = 4;
 const MAP_BYTES_MIN: usize = 2 << 20;
-/// More tables than any format has.
+/// The limit on tables that is passed to LMDB. No disk format has this many.
 const TABLES_MAX: u32 = 16;
-/// So many readers fit into the file of [`allocate_reader_table`] on every platform. For its
-/// default of 126, LMDB would extend the file by an unallocated block on Arm.
+/// The number of readers that fits into the file of [`allocate_reader_table`] on every platform.
+/// With its default of 126, LMDB would extend the file by an unallocated block on Arm.
 const READERS_MAX: u32 = 120;
 
 /// Opens the store in `path`. `bytes_max` is the store's size limit in bytes. If it is `None`, the
@@ -40,7 +40,7 @@ pub(crate) fn environment(path: &Path, bytes_max: Option<usize>) -> Result<Env<W
     map(path, bytes_max).map_err(|error| OpenError::from_lmdb(path, error))
 }
 
-/// Like [`environment`], with LMDB's own error.
+/// Like [`environment`], but returns LMDB's error unchanged.
 pub(crate) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<WithoutTls>> {
     map_with(path, bytes_max, !copies_on_write(path))
 }
@@ -50,14 +50,15 @@ pub(crate) fn map_locked(path: &Path, _lock: &Lock) -> Result<Env<WithoutTls>, O
     map_with(path, None, false).map_err(|error| OpenError::from_lmdb(path, error))
 }
 
-#[allow(unsafe_code, reason = "LMDB maps its file: nobody else may change it, which the lock sees to")]
+#[allow(unsafe_code, reason = "LMDB maps its file, and the lock ensures that no other process changes it")]
 fn map_with(path: &Path, bytes_max: Option<usize>, has_reader_table: bool) -> heed::Result<Env<WithoutTls>> {
     let mut options = EnvOpenOptions::new().read_txn_without_tls();
     options.max_dbs(TABLES_MAX).max_readers(READERS_MAX);
     let mut flags = EnvFlags::empty();
     match bytes_max {
         Some(bytes_max) => {
-            // A store that is above a lowered limit must still be able to delete.
+            // If the limit was lowered below the store's size, the map must still be large enough
+            // for deletes.
             let file = fs::metadata(path.join(FILE)).map_or(0, |file| file.len() as usize);
             let bytes_max = bytes_max.max(file / 2);
             options.map_size((MAP_SIZE_FACTOR * bytes_max).max(MAP_BYTES_MIN).next_multiple_of(MAP_BYTES_MIN));
@@ -85,21 +86,24 @@ fn map_with(path: &Path, bytes_max: Option<usize>, has_reader_table: bool) -> he
 pub(crate) fn commit_durably(env: &Env<WithoutTls>, txn: RwTxn) -> heed::Result<()> {
     txn.commit()?;
     if !platform::DSYNC_IS_DURABLE {
-        // The commit is visible, so this error must not pass for a full disk, which is retried.
+        // The commit is already visible. So hide the error's kind, or the caller could mistake it
+        // for a full disk and retry.
         env.force_sync().map_err(|error| io::Error::other(format!("cannot sync {FILE}: {error}")))?;
     }
     Ok(())
 }
 
 /// Opens the store in `path` for reading, while another process may be writing it.
-pub(crate) fn map_beside_writer(path: &Path) -> Result<Env<WithoutTls>, OpenError> {
+pub(crate) fn map_concurrently(path: &Path) -> Result<Env<WithoutTls>, OpenError> {
     if !copies_on_write(path) {
         return environment(path, None);
     }
     match clone(path) {
-        // The map keeps the clone, whose name is removed when this function returns.
+        // The clone's name is removed when this function returns, but the memory map keeps its data
+        // alive.
         Ok(clone) => environment(clone.path(), None),
-        // Such a file system may be read-only.
+        // Cloning can fail, for example on a read-only file system. Without a writer, the original
+        // is safe to read.
         Err(_) if !is_in_use(path) => environment(path, None),
         Err(error) => Err(OpenError::from_io(path, &error)),
     }
@@ -117,8 +121,9 @@ fn clone(path: &Path) -> io::Result<tempfile::TempDir> {
 /// Allocates disk blocks for the file of LMDB's reader table, and keeps its content.
 ///
 /// LMDB writes to this file through a memory map. If the block were not allocated yet and the disk
-/// were full, the write would kill the process with SIGBUS. So would a page that the disk cannot
-/// read. Such a page is overwritten: no process can be using it, and the table holds no data.
+/// were full, the write would kill the process with SIGBUS. An unreadable page would do the same,
+/// so this function overwrites it. That is safe: no process can be using the page, and the table
+/// holds no stored data.
 pub(crate) fn allocate_reader_table(path: &Path) -> io::Result<()> {
     const BYTES: usize = 8192;
     const PAGE: usize = 4096;

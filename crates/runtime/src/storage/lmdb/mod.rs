@@ -1,4 +1,4 @@
-//! The part of a store that lies in LMDB. Each commit is one write transaction.
+//! The LMDB half of a node's store. Each commit is one write transaction.
 //!
 //! The module [`schema`] describes the tables. A commit receives the replica's whole durable
 //! state (the *value*), but writes only the records that changed since the previous commit. These
@@ -43,20 +43,20 @@ use paxos_model::replica::durable::Durable;
 use paxos_model::storage::Fault;
 use paxos_model::storage::Start;
 use paxos_model::storage::delta::changes_arriving;
-use schema::{Tables, Used, level_of_change};
+use schema::{TableSizes, Tables, level_of_change};
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use transaction::{Committed, Failure, JournalAfter, Transaction, Writer};
+use transaction::{Committed, JournalRetention, Transaction, TransactionFailure, WriterLock};
 use upgrade::upgrade;
 
-/// A transaction is large if it changes the size of the store by so many bytes.
-const LARGE_BYTES: u64 = 16 << 20;
-/// For so long after a large transaction, LMDB keeps its page buffers for another one.
-const BUFFER_TIME: Duration = Duration::from_secs(5);
-const CLOSED: &str = "LMDB was closed, and could not be opened again yet";
+/// A transaction is large if it changes the size of the store by at least this many bytes.
+const LARGE_TRANSACTION_BYTES: u64 = 16 << 20;
+/// How long LMDB may keep its page buffers after a large transaction, in case another follows.
+const BUFFER_RETENTION: Duration = Duration::from_secs(5);
+const CLOSED_MESSAGE: &str = "LMDB was closed, and could not be reopened yet";
 
 /// The LMDB environment of a store, open for writing.
 struct Environment {
@@ -64,33 +64,49 @@ struct Environment {
     tables: Tables,
 }
 
-/// The part of a store that lies in LMDB, open for writing.
+/// A newly opened environment, with the values that were read from its tables.
+struct OpenedEnvironment {
+    environment: Environment,
+    journal_start: Start,
+    used: TableSizes,
+}
+
+/// The outcome of [`LmdbStore::note_failure`].
+struct HandledFailure {
+    fault: Fault,
+    /// Whether the reserve file was deleted to free space.
+    has_deleted_reserve: bool,
+}
+
+/// The LMDB half of a node's store, open for writing.
 pub(super) struct LmdbStore<M: Hosted = Kv> {
     pub(super) memory: Gauge,
     path: PathBuf,
     identity: Identity,
-    /// While there is one, it has `committed`, and no other transaction may begin.
-    checkpoint: Option<Checkpoint<Checkpointed<M>>>,
+    /// The checkpoint in progress, if any. It takes over `committed`, and no other transaction may
+    /// begin until it ends.
+    checkpoint: Option<Checkpoint<CheckpointResult<M>>>,
     /// Whether the last transaction has failed.
     has_failed: bool,
-    /// When the last large transaction ended, if LMDB still has its page buffers.
-    large_commit: Option<Instant>,
-    /// None if it was closed, and could not be opened again yet.
+    /// When the last large transaction ended. `None` once LMDB's page buffers are freed.
+    last_large_commit: Option<Instant>,
+    /// `None` if the environment was closed and could not be reopened yet.
     environment: Option<Environment>,
-    /// The value of the last transaction; none before the first commit and before [`Self::load`].
+    /// The durable state that the last transaction wrote. `None` before the first commit and before
+    /// [`Self::load`].
     committed: Option<StoredOf<M>>,
-    /// Where the journal has the commits after the last transaction.
+    /// The journal position of the first record that is newer than the last transaction.
     journal_start: Start,
-    pub(super) writer: Writer,
-    /// Whether the committed snapshot lies in the second pair of state tables.
+    pub(super) writer: WriterLock,
+    /// Whether the committed snapshot is stored in the second pair of state tables.
     snapshot_in_second: bool,
     pub(super) budget: SpaceBudget,
     /// Keeps other processes from opening the store for writing.
     _lock: Lock,
 }
 
-/// The result of a checkpoint. After a failure it has the value that LMDB still holds.
-type Checkpointed<M> = Result<Committed<M>, (Failure, StoredOf<M>)>;
+/// The result of a checkpoint. An error includes the durable state that LMDB still holds.
+type CheckpointResult<M> = Result<Committed<M>, (TransactionFailure, StoredOf<M>)>;
 
 impl<M: Hosted> LmdbStore<M> {
     /// Opens the store of node `node` of `cluster` in the directory `path`. Creates it if there is
@@ -111,8 +127,8 @@ impl<M: Hosted> LmdbStore<M> {
         }
         directory::make_private(path).map_err(unusable)?;
         let (identity, env) = open_verified::<M>(path, cluster, node, bytes_max)?;
-        let writer = Writer::default();
-        let (environment, journal_start, used) = Environment::of(path, env, &writer)?;
+        let writer = WriterLock::default();
+        let OpenedEnvironment { environment, journal_start, used } = Environment::open_tables(path, env, &writer)?;
         Ok(LmdbStore {
             memory,
             path: path.into(),
@@ -121,7 +137,7 @@ impl<M: Hosted> LmdbStore<M> {
             committed: None,
             checkpoint: None,
             has_failed: false,
-            large_commit: None,
+            last_large_commit: None,
             journal_start,
             writer,
             snapshot_in_second: false,
@@ -137,7 +153,8 @@ impl<M: Hosted> LmdbStore<M> {
         self.environment = None;
         let Identity { cluster, node, .. } = &self.identity;
         let (identity, env) = open_verified::<M>(&self.path, cluster, *node, self.budget.configured_limit() as usize)?;
-        let (environment, journal_start, used) = Environment::of(&self.path, env, &self.writer)?;
+        let OpenedEnvironment { environment, journal_start, used } =
+            Environment::open_tables(&self.path, env, &self.writer)?;
         self.environment = Some(environment);
         // The failed commit may have raised the format.
         self.identity = identity;
@@ -146,7 +163,7 @@ impl<M: Hosted> LmdbStore<M> {
         Ok(())
     }
 
-    /// Whether the environment must be opened anew before the next transaction.
+    /// Whether the environment must be reopened before the next transaction.
     ///
     /// This is so if it is closed, or if LMDB failed to write a meta page. After that failure LMDB
     /// refuses even read transactions, and a caller that tried to read would report an intact store
@@ -157,18 +174,18 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     fn environment(&self) -> Result<&Environment, OpenError> {
-        let closed = || OpenError::NoRoom(self.path.clone(), CLOSED.into());
+        let closed = || OpenError::NoRoom(self.path.clone(), CLOSED_MESSAGE.into());
         self.environment.as_ref().ok_or_else(closed)
     }
 
-    /// Where the journal has the commits after the last transaction.
+    /// The journal position of the first record that is newer than the last transaction.
     pub(super) fn journal_start(&self) -> Start {
         self.journal_start
     }
 
     #[cfg(test)]
     pub(super) fn env(&self) -> Env<WithoutTls> {
-        self.environment().expect("it is open").env.clone()
+        self.environment().expect("the environment is open").env.clone()
     }
 
     /// Whether anything was ever committed to the store.
@@ -179,7 +196,7 @@ impl<M: Hosted> LmdbStore<M> {
         tables.has_marks(&txn).map_err(unreadable)
     }
 
-    /// Whether the snapshot names the members of the cluster.
+    /// Whether the stored snapshot lists the members of the cluster.
     pub(super) fn names_members(&self) -> Result<bool, OpenError> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
@@ -197,13 +214,13 @@ impl<M: Hosted> LmdbStore<M> {
         self.identity.clone()
     }
 
-    /// The present format of the store.
+    /// The current disk format of the store.
     pub(super) fn format(&self) -> u32 {
         self.identity.format
     }
 
-    /// The format after a commit of `value`. Until the store needs the next one, the programs of
-    /// earlier releases can open it.
+    /// The disk format that the store will have after a commit of `value`. The format is raised
+    /// only when necessary, so that earlier releases can open the store for as long as possible.
     pub(super) fn format_with(&self, value: &Durable<M>) -> u32 {
         match self.identity.format {
             format if format >= format_at(M::highest_level()) => format,
@@ -211,26 +228,26 @@ impl<M: Hosted> LmdbStore<M> {
         }
     }
 
-    /// Reads the committed value; none if nothing was ever committed.
+    /// Reads the committed durable state. Returns `None` if nothing was ever committed.
     pub(super) fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
         let loaded = tables.read::<M>(&txn, &mut self.memory.check_records());
         let error = if self.memory.has_refused_load() { OpenError::Directory } else { OpenError::Damaged };
         let loaded = loaded.map_err(|why| error(self.path.clone(), why))?;
-        let (committed, in_second) = loaded.unzip();
+        let (committed, in_second) = loaded.map(|loaded| (loaded.value, loaded.in_second)).unzip();
         let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
         drop(txn);
         self.journal_start = journal_start;
-        self.budget.set_history(committed.as_ref().map_or(0, |it| it.snapshot.machine.history_bytes()));
+        self.budget.set_history(committed.as_ref().map_or(0, |value| value.snapshot.machine.history_bytes()));
         self.committed = committed.map(Arc::new);
         self.snapshot_in_second = in_second.unwrap_or_default();
         Ok(self.committed.clone())
     }
 
-    /// Whether a commit like the last one that found no room may succeed now.
+    /// Whether a commit like the last one that ran out of space may succeed now.
     pub(super) fn has_room(&mut self) -> bool {
-        self.budget.retake_reserve();
+        self.budget.recreate_reserve();
         self.measure_disk();
         let free_in_file = self.free_in_file();
         self.budget.has_room(free_in_file)
@@ -238,10 +255,10 @@ impl<M: Hosted> LmdbStore<M> {
 
     /// Whether a commit of `value` would fit. Writes it in a transaction that is then aborted.
     pub(super) fn has_room_for(&mut self, class: SpaceClass, value: &StoredOf<M>) -> bool {
-        let tried =
-            self.transaction(class, value, JournalAfter::From(self.journal_start)).and_then(Transaction::try_out);
+        let trial =
+            self.transaction(class, value, JournalRetention::From(self.journal_start)).and_then(Transaction::dry_run);
         let free_in_file = self.free_in_file();
-        tried.is_ok_and(|(used, bytes)| self.budget.has_room_for(used, bytes, free_in_file))
+        trial.is_ok_and(|result| self.budget.has_room_for(result.used_bytes, result.written_bytes, free_in_file))
     }
 
     /// Atomically commits `value`, the replica's whole durable state.
@@ -249,39 +266,43 @@ impl<M: Hosted> LmdbStore<M> {
     /// `class` says what kind of data the commit adds. A nearly full store refuses some kinds, such
     /// as new client data, and still accepts others, such as deletes. The caller must derive the
     /// class only from data that is new to the store. Entries that merely move from the journal
-    /// (the write-ahead log) to LMDB do not count. A ring begins again with `sectors` sectors.
+    /// (the write-ahead log) to LMDB do not count. If the journal is a ring buffer, it restarts
+    /// with `sectors` sectors.
     pub(super) fn commit_of_class(
         &mut self,
         class: SpaceClass,
         value: &StoredOf<M>,
         sectors: usize,
     ) -> Result<(), Fault> {
-        let transaction = self.transaction(class, value, JournalAfter::Empty(sectors));
+        let transaction = self.transaction(class, value, JournalRetention::Empty(sectors));
         match transaction.and_then(Transaction::commit).map_err(|failure| self.note_failure(failure)) {
             Ok(committed) => {
                 self.note_commit(committed);
                 Ok(())
             }
-            // There was a reserve, and now there is none: this happens once.
-            Err((_, true)) if class < SpaceClass::Values && !self.is_unusable() => {
+            // The failure deleted the reserve file, so retry in the freed space. There is only one
+            // reserve, so this recursion ends.
+            Err(HandledFailure { has_deleted_reserve: true, .. })
+                if class < SpaceClass::Values && !self.is_unusable() =>
+            {
                 self.commit_of_class(class, value, sectors)
             }
-            Err((error, _)) => Err(error),
+            Err(failure) => Err(failure.fault),
         }
     }
 
-    /// Begins to write `value`, to which the journal's records before `next` lead. Returns whether
-    /// it has begun.
+    /// Starts writing `value` to LMDB in the background. `value` must include the changes of all
+    /// journal records before `next`. Returns whether the checkpoint has started.
     pub(super) fn begin_checkpoint(&mut self, value: &StoredOf<M>, next: Start, is_deferred: bool) -> bool {
-        let transaction = self.transaction(SpaceClass::Snapshot, value, JournalAfter::From(next));
+        let transaction = self.transaction(SpaceClass::Snapshot, value, JournalRetention::From(next));
         self.checkpoint = transaction.ok().and_then(|transaction| {
             let before = transaction.before.clone();
             let begun =
                 Checkpoint::begin(move || transaction.commit().map_err(|failure| (failure, before)), is_deferred);
-            begun.inspect_err(|error| tracing::warn!(%error, "no thread for a checkpoint: a commit will do it")).ok()
+            begun.inspect_err(|error| tracing::warn!(%error, "cannot start the checkpoint thread: a later commit will write the checkpoint")).ok()
         });
         match self.checkpoint {
-            // Freeing the old value takes time, so that is left to the thread.
+            // Freeing the old durable state takes time, so let the checkpoint thread do it.
             Some(_) => self.committed = None,
             None => self.has_failed = true,
         }
@@ -293,16 +314,16 @@ impl<M: Hosted> LmdbStore<M> {
         self.checkpoint.as_ref().is_some_and(|checkpoint| !checkpoint.is_finished())
     }
 
-    /// Waits for the checkpoint.
+    /// Waits for the running checkpoint to finish, and records its result.
     pub(super) fn end_checkpoint(&mut self) -> Result<(), Fault> {
         let checkpoint = self.checkpoint.take().expect("a checkpoint has begun");
         checkpoint.wait().map(|committed| self.note_commit(committed)).map_err(|(failure, before)| {
             self.committed = Some(before);
-            self.note_failure(failure).0
+            self.note_failure(failure).fault
         })
     }
 
-    /// The slot of the stored snapshot. None until a checkpoint is ended.
+    /// The slot of the stored snapshot. `None` while a checkpoint is in progress.
     pub(super) fn snapshot_slot(&self) -> Option<u64> {
         self.committed.as_ref().map(|committed| committed.snapshot.applied)
     }
@@ -313,47 +334,51 @@ impl<M: Hosted> LmdbStore<M> {
 
     fn note_commit(&mut self, Committed { value, in_second, format, journal, used }: Committed<M>) {
         self.budget.set_history(value.snapshot.machine.history_bytes());
-        (self.committed, self.snapshot_in_second, self.has_failed) = (Some(value), in_second, false);
-        (self.identity.format, self.journal_start) = (format, journal);
-        if self.budget.usage().used.abs_diff(used.all) >= LARGE_BYTES {
-            self.large_commit = Some(Instant::now());
+        self.committed = Some(value);
+        self.snapshot_in_second = in_second;
+        self.has_failed = false;
+        self.identity.format = format;
+        self.journal_start = journal;
+        if self.budget.usage().used.abs_diff(used.all) >= LARGE_TRANSACTION_BYTES {
+            self.last_large_commit = Some(Instant::now());
         }
         self.budget.set_used(used);
         self.budget.count_commit();
         self.measure_disk();
     }
 
-    /// Returns the error, and whether the reserve was deleted because of it.
-    fn note_failure(&mut self, failure: Failure) -> (Fault, bool) {
+    /// Classifies a failed transaction, and updates the space budget.
+    fn note_failure(&mut self, failure: TransactionFailure) -> HandledFailure {
         self.has_failed = true;
-        // A damaged page number makes LMDB write beyond its map, or beyond the largest file.
-        if !matches!(failure, Failure::Limit(..))
+        // Damage can look like a full disk: a corrupt page number makes LMDB write beyond its map,
+        // or beyond the file size limit. So verify the file first.
+        if !matches!(failure, TransactionFailure::Limit(..))
             && !self.is_unusable()
             && let Err(OpenError::Damaged(_, why)) = verify(&self.path)
         {
-            return (Fault::Damaged(why), false);
+            return HandledFailure { fault: Fault::Damaged(why), has_deleted_reserve: false };
         }
         let (error, shortage) = match failure {
-            Failure::Limit(SpaceClass::Values, why) => (Fault::Full(why), Shortage::Values),
-            Failure::Limit(SpaceClass::Marks | SpaceClass::Entries | SpaceClass::Snapshot, why) => {
+            TransactionFailure::Limit(SpaceClass::Values, why) => (Fault::Full(why), Shortage::Values),
+            TransactionFailure::Limit(SpaceClass::Marks | SpaceClass::Entries | SpaceClass::Snapshot, why) => {
                 (Fault::Full(why), Shortage::Other)
             }
-            Failure::Disk(error, bytes) => (error, self.disk_shortage(bytes)),
-            Failure::Other(error) => (error, Shortage::Other),
+            TransactionFailure::Disk(error, bytes) => (error, self.disk_shortage(bytes)),
+            TransactionFailure::Other(error) => (error, Shortage::Other),
         };
         let is_full = matches!(error, Fault::Full(_));
         if is_full && matches!(shortage, Shortage::Disk { .. }) {
-            self.renew_descriptors();
+            self.reopen_descriptors();
         }
-        let has_freed = is_full && self.budget.ran_out(shortage);
+        let has_deleted_reserve = is_full && self.budget.record_shortage(shortage);
         self.measure_disk();
-        (error, has_freed)
+        HandledFailure { fault: error, has_deleted_reserve }
     }
 
-    /// Notes that the disk had no room for a commit of `bytes` bytes to the journal.
-    pub(super) fn ran_out_of_disk(&mut self, bytes: u64) {
+    /// Records that the disk was too full to append `bytes` bytes to the journal.
+    pub(super) fn record_full_disk(&mut self, bytes: u64) {
         let shortage = self.disk_shortage(bytes);
-        self.budget.ran_out(shortage);
+        self.budget.record_shortage(shortage);
     }
 
     fn disk_shortage(&self, bytes: u64) -> Shortage {
@@ -367,22 +392,24 @@ impl<M: Hosted> LmdbStore<M> {
     /// error once on every open descriptor of the file. LMDB has a second descriptor for meta
     /// pages, on which the error is still pending. That pending error would fail the next commit
     /// even if space were free by then.
-    pub(super) fn renew_descriptors(&mut self) {
+    pub(super) fn reopen_descriptors(&mut self) {
         if !self.is_unusable() {
             self.environment = None;
             let env = environment(&self.path, Some(self.budget.configured_limit() as usize));
-            let opened = env.and_then(|env| Ok(Environment::of(&self.path, env, &self.writer)?.0));
-            self.environment = opened.inspect_err(|error| tracing::error!(%error, "cannot open the store again")).ok();
+            let opened = env.and_then(|env| Ok(Environment::open_tables(&self.path, env, &self.writer)?.environment));
+            self.environment = opened.inspect_err(|error| tracing::error!(%error, "cannot reopen the store")).ok();
         }
     }
 
     /// Frees the page buffers of a large transaction. LMDB keeps up to 512 MiB of them for reuse,
     /// until its environment is closed.
     pub(super) fn free_buffers(&mut self) {
-        if self.checkpoint.is_none() && self.large_commit.take_if(|at| at.elapsed() >= BUFFER_TIME).is_some() {
-            // The next transaction must still notice a file that has changed behind its back.
+        if self.checkpoint.is_none() && self.last_large_commit.take_if(|at| at.elapsed() >= BUFFER_RETENTION).is_some()
+        {
+            // Reopening reads the transaction number from the file. Keep the old number, so that
+            // the next transaction still detects an outside change to the file.
             let last = *self.writer.lock();
-            self.renew_descriptors();
+            self.reopen_descriptors();
             *self.writer.lock() = last;
         }
     }
@@ -391,20 +418,21 @@ impl<M: Hosted> LmdbStore<M> {
         &mut self,
         class: SpaceClass,
         value: &StoredOf<M>,
-        journal: JournalAfter,
-    ) -> Result<Transaction<M>, Failure> {
+        journal: JournalRetention,
+    ) -> Result<Transaction<M>, TransactionFailure> {
         assert!(self.checkpoint.is_none(), "LMDB has one writer");
         self.measure_disk();
-        // Storage answers this error by opening the environment again; any other stops the node.
-        let closed = || Failure::Other(Fault::Full(CLOSED.into()));
+        // `Storage` handles `Fault::Full` by reopening the environment. Any other fault would stop
+        // the node.
+        let closed = || TransactionFailure::Other(Fault::Full(CLOSED_MESSAGE.into()));
         let Environment { env, tables } = self.environment.as_ref().ok_or_else(closed)?;
         let before = self.committed.clone().unwrap_or_default();
         let format = self.format_with(value);
         let mut limit = self.budget.limit(class, value.snapshot.machine.history_bytes());
         if value.arriving.is_some() && changes_arriving(&before, value) {
-            limit = limit.min(self.budget.limit_for_peers());
+            limit = limit.min(self.budget.limit_for_incoming_snapshot());
         }
-        let raised = (format > self.identity.format).then(|| Identity { format, ..self.identity.clone() });
+        let raised_identity = (format > self.identity.format).then(|| Identity { format, ..self.identity.clone() });
         Ok(Transaction {
             path: self.path.clone(),
             env: env.clone(),
@@ -413,7 +441,7 @@ impl<M: Hosted> LmdbStore<M> {
             in_second: self.snapshot_in_second,
             value: value.clone(),
             format,
-            raised,
+            raised_identity,
             journal,
             class,
             limit,
@@ -422,14 +450,14 @@ impl<M: Hosted> LmdbStore<M> {
         })
     }
 
-    /// Finds out how much room the disk has.
+    /// Measures the free space on the disk, and updates the space budget.
     pub(super) fn measure_disk(&mut self) {
         if let Some(file) = self.file_bytes() {
             self.budget.measure_disk(file);
         }
     }
 
-    /// The length of the data file. None while it is closed.
+    /// The length of the data file in bytes. `None` while the environment is closed.
     fn file_bytes(&self) -> Option<u64> {
         self.environment.as_ref().and_then(|Environment { env, .. }| env.real_disk_size().ok())
     }
@@ -441,9 +469,8 @@ impl<M: Hosted> LmdbStore<M> {
 }
 
 impl Environment {
-    /// Opens the tables of `env`. Returns the environment, the start of the journal, and
-    /// the bytes that its tables use.
-    fn of(path: &Path, env: Env<WithoutTls>, writer: &Writer) -> Result<(Environment, Start, Used), OpenError> {
+    /// Opens the tables of `env`, and reads the start of the journal and the size of the tables.
+    fn open_tables(path: &Path, env: Env<WithoutTls>, writer: &WriterLock) -> Result<OpenedEnvironment, OpenError> {
         let unreadable = |error| OpenError::from_lmdb(path, error);
         let txn = env.read_txn().map_err(unreadable)?;
         let tables = Tables::open(&env, &txn, FORMAT).map_err(|why| OpenError::Damaged(path.into(), why))?;
@@ -452,7 +479,7 @@ impl Environment {
         *writer.lock() = Some(txn.id() as u64);
         // LMDB closes the handles of the tables if the transaction that opened them is dropped.
         txn.commit().map_err(unreadable)?;
-        Ok((Environment { env, tables }, journal_start, used))
+        Ok(OpenedEnvironment { environment: Environment { env, tables }, journal_start, used })
     }
 }
 
@@ -513,7 +540,7 @@ fn check_transaction_number(path: &Path, env: &Env<WithoutTls>, newest: u64) -> 
         Ordering::Equal => Ok(()),
         Ordering::Greater => Err(OpenError::Damaged(
             path.into(),
-            format!("the last commit in its file is {newest}, and LMDB found {last}"),
+            format!("the last transaction in the data file is {newest}, but LMDB reports {last}"),
         )),
     }
 }

@@ -1,5 +1,5 @@
-//! Checks a store before LMDB opens its file: whose store it is, and whether its last commit is
-//! whole.
+//! Checks a store before LMDB opens its file: which node owns it, and whether its last commit is
+//! complete.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -7,7 +7,7 @@ use super::codec::decode;
 use super::file_names::FILE;
 use super::layout::{self, Checked, Source};
 use super::schema::{self, IDENTITY, JOURNAL, MARKS, SETTINGS, STAMP};
-use super::verify::{self, CommitSummary, UnnumberedCommit};
+use super::verify::{self, CommitSummary, LastCommits, UnnumberedCommit};
 use crate::machine::Hosted;
 use crate::storage::OpenError;
 use crate::storage::identity::{FORMAT_UNRELEASED, Identity, format_at, is_known};
@@ -22,26 +22,27 @@ pub(crate) fn verify(path: &Path) -> Result<(Identity, u64), OpenError> {
     verify_file(path, &file)
 }
 
-/// [`verify`] for a data file that is open.
+/// Like [`verify`], for a data file that is already open.
 pub(crate) fn verify_file(path: &Path, file: &dyn Source) -> Result<(Identity, u64), OpenError> {
     check_commits(path, verify::verify(file)).map(|(identity, newest)| (identity, newest.transaction))
 }
 
-/// Verifies only the few pages that describe the last two commits. Returns the newest.
-pub(crate) fn verify_heads(path: &Path, file: &dyn Source) -> Result<(Identity, CommitSummary), OpenError> {
-    check_commits(path, verify::heads(file))
+/// Verifies only the few pages that describe the last two commits. Returns the store's identity and
+/// the newest commit.
+pub(crate) fn verify_commit_headers(path: &Path, file: &dyn Source) -> Result<(Identity, CommitSummary), OpenError> {
+    check_commits(path, verify::commit_headers(file))
 }
 
-fn check_commits(path: &Path, commits: Checked<[CommitSummary; 2]>) -> Result<(Identity, CommitSummary), OpenError> {
+fn check_commits(path: &Path, commits: Checked<LastCommits>) -> Result<(Identity, CommitSummary), OpenError> {
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
-    let [newest, before] = commits.map_err(damaged)?;
-    for summary in [&newest, &before] {
+    let LastCommits { newest, previous } = commits.map_err(damaged)?;
+    for summary in [&newest, &previous] {
         checked_identity(path, summary)?;
     }
     let identity = checked_identity(path, &newest)?;
     let known = |key: &[u8]| [IDENTITY, JOURNAL, MARKS, SETTINGS, STAMP].contains(&key);
     if is_known(identity.format) && !newest.meta.keys().all(|key| known(key)) {
-        return Err(damaged("a record of meta has an unknown name".into()));
+        return Err(damaged("the meta table has a record with an unknown key".into()));
     }
     Ok((identity, newest))
 }
@@ -52,11 +53,11 @@ fn check_commits(path: &Path, commits: Checked<[CommitSummary; 2]>) -> Result<(I
 ///
 /// If the meta pages did not change, the damage is real, because LMDB never overwrites the pages of
 /// the two commits that they point to.
-pub(crate) fn verify_beside_writer(path: &Path) -> Result<Option<(Identity, u64)>, OpenError> {
-    let metas = || metas(&fs::File::open(path.join(FILE)).ok()?).ok();
-    let before = metas();
+pub(crate) fn verify_concurrently(path: &Path) -> Result<Option<(Identity, u64)>, OpenError> {
+    let read_meta_pages = || read_meta_pages(&fs::File::open(path.join(FILE)).ok()?).ok();
+    let before = read_meta_pages();
     match verify(path) {
-        Err(OpenError::Damaged(..)) if metas() != before => Ok(None),
+        Err(OpenError::Damaged(..)) if read_meta_pages() != before => Ok(None),
         verified => verified.map(Some),
     }
 }
@@ -70,7 +71,7 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
     let stamp: u64 = decode(STAMP, record).map_err(|why| damaged(format!("a commit record: {why}")))?;
     if stamp != summary.transaction {
         return Err(damaged(format!(
-            "a meta page has the number of transaction {}, and its commit that of {stamp}",
+            "a meta page has transaction number {}, but its commit record has {stamp}",
             summary.transaction
         )));
     }
@@ -86,9 +87,9 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
 /// LMDB fails to write a meta page. If so, returns that commit and the store's identity.
 pub(crate) fn find_unnumbered(path: &Path) -> Option<(UnnumberedCommit, Identity)> {
     let commit = verify::find_unnumbered(&fs::File::open(path.join(FILE)).ok()?).ok()?;
-    let [after, before] = &commit.summaries;
-    checked_identity(path, after).ok()?;
-    let owner = checked_identity(path, before).ok()?;
+    let LastCommits { newest, previous } = &commit.summaries;
+    checked_identity(path, newest).ok()?;
+    let owner = checked_identity(path, previous).ok()?;
     Some((commit, owner))
 }
 
@@ -100,8 +101,8 @@ pub(crate) fn find_unnumbered(path: &Path) -> Option<(UnnumberedCommit, Identity
 /// nothing depends on the failure. The result is the same as a successful commit whose
 /// acknowledgement was lost.
 pub(crate) fn complete(path: &Path, commit: &UnnumberedCommit) -> std::io::Result<()> {
-    let [after, _] = &commit.summaries;
-    tracing::warn!(commit = after.transaction, "a commit whose meta page could not be written is completed");
+    let transaction = commit.summaries.newest.transaction;
+    tracing::warn!(commit = transaction, "completing a commit whose meta page could not be written");
     let file = fs::File::options().write(true).open(path.join(FILE))?;
     file.write_all_at(&commit.bytes, commit.at)?;
     file.sync_all()
@@ -118,23 +119,23 @@ pub(crate) fn sync_before_use(path: &Path) -> Result<(), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
     let unreadable = |error| OpenError::Damaged(path.into(), format!("{FILE}: a meta page cannot be read: {error}"));
     let file = fs::File::options().read(true).write(true).open(path.join(FILE)).map_err(unusable)?;
-    for (place, meta) in metas(&file).map_err(unreadable)? {
-        file.write_all_at(&meta, place).map_err(unusable)?;
+    for (offset, meta) in read_meta_pages(&file).map_err(unreadable)? {
+        file.write_all_at(&meta, offset).map_err(unusable)?;
     }
     file.sync_all().map_err(unusable)
 }
 
 /// The two meta pages in `file`, each with its file offset. Empty if they cannot be located;
 /// [`verify`] then refuses the file.
-fn metas(file: &fs::File) -> std::io::Result<Vec<(u64, Vec<u8>)>> {
-    let Ok((places, bytes)) = layout::meta_page_places(file) else { return Ok(Vec::new()) };
-    let read = |place| {
+fn read_meta_pages(file: &fs::File) -> std::io::Result<Vec<(u64, Vec<u8>)>> {
+    let Ok((offsets, bytes)) = layout::meta_page_offsets(file) else { return Ok(Vec::new()) };
+    let read = |offset| {
         let mut meta = vec![0; bytes];
-        let read = file.read_at(&mut meta, place)?;
+        let read = file.read_at(&mut meta, offset)?;
         meta.truncate(read);
-        Ok((place, meta))
+        Ok((offset, meta))
     };
-    places.into_iter().map(read).collect()
+    offsets.into_iter().map(read).collect()
 }
 
 pub(crate) fn decode_identity(path: &Path, record: Option<&[u8]>) -> Result<Identity, OpenError> {
@@ -143,7 +144,8 @@ pub(crate) fn decode_identity(path: &Path, record: Option<&[u8]>) -> Result<Iden
 }
 
 impl Identity {
-    /// Fails if the store may hold something of a feature level that `M` lacks.
+    /// Fails if the store's format is for a feature level that the state machine `M` does not
+    /// support.
     pub(crate) fn check_format<M: Hosted>(&self, path: &Path) -> Result<(), OpenError> {
         match self.format {
             found if found > format_at(M::highest_level()) => Err(OpenError::Newer { path: path.into(), found }),

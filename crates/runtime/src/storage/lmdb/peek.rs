@@ -1,8 +1,8 @@
 //! Reads a store that another process may be writing.
 
 use super::file_names::FILE;
-use super::map::{allocate_reader_table, map_beside_writer, map_locked};
-use super::open_check::{decode_identity, find_unnumbered, verify_beside_writer};
+use super::map::{allocate_reader_table, map_concurrently, map_locked};
+use super::open_check::{decode_identity, find_unnumbered, verify_concurrently};
 use super::schema::{self, Tables};
 use crate::StoredOf;
 use crate::machine::Hosted;
@@ -14,8 +14,14 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The identity of a store, the value in LMDB, and what was read of the journal.
-type Seen<M, T> = (Identity, Option<StoredOf<M>>, T);
+/// The result of [`peek`].
+pub(crate) struct Peeked<M: Hosted, T> {
+    pub(crate) identity: Identity,
+    /// The durable state as of the last LMDB transaction.
+    pub(crate) stored: Option<StoredOf<M>>,
+    /// The result of `read_journal`.
+    pub(crate) journal: T,
+}
 
 /// Reads the store in `path`, even while a node is using it. Returns the store's identity, the
 /// durable state as of the last LMDB transaction, and the result of `read_journal`.
@@ -25,25 +31,30 @@ type Seen<M, T> = (Identity, Option<StoredOf<M>>, T);
 /// open for writing. Such a writer may overwrite the journal during the read. So if `read_journal`
 /// fails while there is a writer, this function starts over with the latest transaction.
 pub(crate) fn peek<M: Hosted, T>(
-    (path, lock): (&Path, Option<&Lock>),
+    path: &Path,
+    lock: Option<&Lock>,
     mut read_journal: impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
-) -> Result<Seen<M, T>, OpenError> {
+) -> Result<Peeked<M, T>, OpenError> {
     const TRIES: u32 = 100;
     if !path.join(FILE).is_file() {
         return Err(OpenError::Directory(path.into(), "there is no store in it".into()));
     }
-    match verify_beside_writer(path) {
+    match verify_concurrently(path) {
         Ok(verified) => verified.map_or(Ok(()), |(identity, _)| identity.check_format::<M>(path))?,
-        // LMDB shows the value before a commit that has no number.
-        Err(error) => find_unnumbered(path).ok_or(error)?.1.check_format::<M>(path)?,
+        // A last commit that lacks only its transaction number is not damage. LMDB ignores it, and
+        // shows the previous commit.
+        Err(error) => {
+            let (_, identity) = find_unnumbered(path).ok_or(error)?;
+            identity.check_format::<M>(path)?;
+        }
     }
     match lock.map_or_else(|| allocate_reader_table(path), |_| Ok(())) {
-        // LMDB does without the table on a read-only file system.
+        // On a read-only file system, LMDB needs no reader table.
         Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => {}
         allocated => allocated.map_err(|error| OpenError::from_io(path, &error))?,
     }
     for _ in 0..TRIES {
-        if let Some(read) = read_once((path, lock), &mut read_journal)? {
+        if let Some(read) = read_once(path, lock, &mut read_journal)? {
             return Ok(read);
         }
     }
@@ -54,11 +65,12 @@ pub(crate) fn peek<M: Hosted, T>(
 /// another process had the store open for writing. That process may have overwritten the records,
 /// so the caller tries again.
 fn read_once<M: Hosted, T>(
-    (path, lock): (&Path, Option<&Lock>),
+    path: &Path,
+    lock: Option<&Lock>,
     read_journal: &mut impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
-) -> Result<Option<Seen<M, T>>, OpenError> {
+) -> Result<Option<Peeked<M, T>>, OpenError> {
     let damaged = |why| OpenError::Damaged(path.into(), why);
-    let env = lock.map_or_else(|| map_beside_writer(path), |lock| map_locked(path, lock))?;
+    let env = lock.map_or_else(|| map_concurrently(path), |lock| map_locked(path, lock))?;
     let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(path, error))?;
     // A node may start during this read and upgrade the store's format. The identity names the
     // format, so read it in the same transaction as the durable state.
@@ -71,6 +83,6 @@ fn read_once<M: Hosted, T>(
         Err(error) if !has_writer && !is_in_use(path) => return Err(error),
         Err(_) => return Ok(None),
     };
-    let stored = tables.read(&txn, &mut |_| Ok(())).map_err(damaged)?.map(|(value, _)| Arc::new(value));
-    Ok(Some((identity, stored, records)))
+    let stored = tables.read(&txn, &mut |_| Ok(())).map_err(damaged)?.map(|loaded| Arc::new(loaded.value));
+    Ok(Some(Peeked { identity, stored, journal: records }))
 }

@@ -23,7 +23,7 @@
 //! Format 1 has no snapshots. Formats before 4 do not split long records, and those up to 4 have no
 //! settings.
 
-use super::codec::Fits;
+use super::codec::MemoryCheck;
 use super::codec::{decode, encode};
 use super::split_table::{SplitTable, Table, write_changes};
 use super::state_tables::{StateHeader, StateTables};
@@ -56,35 +56,43 @@ pub(crate) const META: &str = "meta";
 const LOG: &str = "log";
 const VOTES: &str = "votes";
 const STATE_TABLES: [[&str; 2]; 2] = [["items0", "sessions0"], ["items1", "sessions1"]];
-/// The tables with long records, and the tables for the ends of these records.
+/// Each table that splits long records, paired with the table for their *rests* (last bytes).
 const RESTS: [(&str, &str); 3] =
     [(LOG, "log-rests"), (STATE_TABLES[0][0], "items0-rests"), (STATE_TABLES[1][0], "items1-rests")];
 /// The first format that splits long records.
 const RESTS_SINCE: u32 = 4;
 
-/// The table for the ends of the long records in table `name`, if `format` has one.
+/// The table that holds the rests of the long records in table `name`, if `format` has one.
 pub(crate) fn rests_of(name: &str, format: u32) -> Option<&'static str> {
-    let (_, rests) = RESTS.into_iter().find(|(of, _)| *of == name)?;
+    let (_, rests) = RESTS.into_iter().find(|(table, _)| *table == name)?;
     (format >= RESTS_SINCE).then_some(rests)
 }
 
-/// Whether the table `name` has the ends of another table's records.
+/// Whether the table `name` holds the rests of another table's records.
 pub(crate) fn is_rests(name: &str) -> bool {
     RESTS.iter().any(|(_, rests)| *rests == name)
 }
 
-/// A [`Start`] as it is stored: base, record, sector, and the size of the ring.
-type StartRecord = (u64, u32, usize, Option<usize>);
-
-/// Where the journal goes on after `transaction`, whose `journal` record this is.
-pub(crate) fn journal_start(record: Option<&[u8]>, transaction: u64) -> Result<Start, String> {
-    let Some(record) = record else { return Ok(Start::after(transaction, journal::SECTORS)) };
-    let (base, record, sector, ring): StartRecord =
-        decode(JOURNAL, record).map_err(|why| format!("the start of its journal: {why}"))?;
-    Ok(Start { base, record, sector, sectors: ring.unwrap_or(journal::SECTORS) })
+/// The stored form of a [`Start`].
+#[derive(Serialize, Deserialize)]
+struct StartRecord {
+    base: u64,
+    record: u32,
+    sector: usize,
+    /// The size of the journal in sectors. `None` means the size of a new journal.
+    sectors: Option<usize>,
 }
 
-/// The names of all tables in `format`, in the order of their bytes.
+/// Decodes the `journal` record of `transaction`: the position of the first journal record that is
+/// newer than that transaction.
+pub(crate) fn journal_start(record: Option<&[u8]>, transaction: u64) -> Result<Start, String> {
+    let Some(record) = record else { return Ok(Start::after(transaction, journal::SECTORS)) };
+    let StartRecord { base, record, sector, sectors } =
+        decode(JOURNAL, record).map_err(|why| format!("the start of its journal: {why}"))?;
+    Ok(Start { base, record, sector, sectors: sectors.unwrap_or(journal::SECTORS) })
+}
+
+/// The names of all tables in `format`, sorted bytewise.
 pub(crate) fn table_names(format: u32) -> Vec<&'static str> {
     let mut names = vec![LOG, META, VOTES];
     if format > 1 {
@@ -101,11 +109,12 @@ pub(crate) fn identity_record<'t>(
     env: &Env<WithoutTls>,
     txn: &'t RoTxn<'_, WithoutTls>,
 ) -> Result<Option<&'t [u8]>, String> {
-    let meta: Option<Table> = env.open_database(txn, Some(META)).map_err(text)?;
-    meta.map_or(Ok(None), |meta| meta.get(txn, IDENTITY).map_err(text))
+    let meta: Option<Table> = env.open_database(txn, Some(META)).map_err(error_text)?;
+    meta.map_or(Ok(None), |meta| meta.get(txn, IDENTITY).map_err(error_text))
 }
 
-/// All fields of the durable value that are not maps, and the content of the state tables.
+/// The replica's metadata: all fields of the durable state that are not maps, and the headers of
+/// the snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
 struct Marks<M: Hosted> {
@@ -116,11 +125,11 @@ struct Marks<M: Hosted> {
     states: StateMarks<M>,
 }
 
-/// The content of the two pairs of state tables.
+/// Describes the snapshots that the two pairs of state tables hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
 struct StateMarks<M: Hosted> {
-    /// Whether the snapshot lies in the second pair.
+    /// Whether the replica's own snapshot is stored in the second pair.
     in_second: bool,
     snapshot: StateHeader,
     /// The snapshot that is being received from a peer into the other pair of tables: its header,
@@ -128,7 +137,7 @@ struct StateMarks<M: Hosted> {
     arriving: Option<(StateHeader, Option<SnapshotKeyOf<M>>)>,
 }
 
-/// The marks in format 1.
+/// The `marks` record as disk format 1 stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MarksOfFormat1 {
     pub(crate) promised: Ballot,
@@ -143,21 +152,33 @@ impl<M: Hosted> From<MarksOfFormat1> for Marks<M> {
     }
 }
 
-/// A value that was read, and whether its snapshot lies in the second pair of state tables.
-pub(crate) type Loaded<M> = (Durable<M>, bool);
+/// The result of [`Tables::read`].
+pub(crate) struct Loaded<M: Hosted> {
+    pub(crate) value: Durable<M>,
+    /// Whether the snapshot is stored in the second pair of state tables.
+    pub(crate) in_second: bool,
+}
+
+/// The result of [`Tables::write`].
+pub(crate) struct Written {
+    /// Whether the snapshot is now stored in the second pair of state tables.
+    pub(crate) in_second: bool,
+    /// The total size of the written keys and records.
+    pub(crate) bytes: u64,
+}
 
 #[derive(Clone, Copy)]
 pub(crate) struct Tables {
     meta: Table,
     log: SplitTable,
     votes: SplitTable,
-    /// None in format 1, which is only read.
+    /// `None` in format 1, which has no snapshots. A store of that format is never written.
     states: Option<[StateTables; 2]>,
 }
 
-/// The bytes that the pages of the tables take.
+/// The size in bytes of the pages that the tables occupy: all tables, and the log alone.
 #[derive(Clone, Copy)]
-pub(crate) struct Used {
+pub(crate) struct TableSizes {
     pub(crate) all: u64,
     pub(crate) log: u64,
 }
@@ -165,7 +186,7 @@ pub(crate) struct Used {
 impl Tables {
     /// Opens the tables of a store in `format`.
     pub(crate) fn open(env: &Env<WithoutTls>, txn: &RoTxn<'_, WithoutTls>, format: u32) -> Result<Tables, String> {
-        Tables::find(format, |name| match env.open_database(txn, Some(name)).map_err(text)? {
+        Tables::find(format, |name| match env.open_database(txn, Some(name)).map_err(error_text)? {
             Some(records) => Ok(records),
             None => Err(format!("it lacks the table {name}")),
         })
@@ -187,21 +208,22 @@ impl Tables {
         Ok(Tables { log: table(LOG)?, votes: table(VOTES)?, states, meta: find(META)? })
     }
 
-    /// Changes a store of format `from` to the format in `identity`.
+    /// Upgrades a store from format `from` to the format in `identity`.
     pub(crate) fn upgrade<M: Hosted>(
         env: &Env<WithoutTls>,
         txn: &mut RwTxn<'_>,
         identity: &Identity,
         from: u32,
     ) -> Result<(), String> {
-        let tables = Tables::create(env, txn, identity.format).map_err(text)?;
+        let tables = Tables::create(env, txn, identity.format).map_err(error_text)?;
         if from == 1
-            && let Some(record) = tables.meta.get(txn, MARKS).map_err(text)?
+            && let Some(record) = tables.meta.get(txn, MARKS).map_err(error_text)?
         {
-            let marks: MarksOfFormat1 = decode(MARKS, record).map_err(|why| format!("its marks: {why}"))?;
-            tables.meta.put(txn, MARKS, &encode(MARKS, &Marks::<M>::from(marks))).map_err(text)?;
+            let marks: MarksOfFormat1 =
+                decode(MARKS, record).map_err(|why| format!("its metadata record (marks): {why}"))?;
+            tables.meta.put(txn, MARKS, &encode(MARKS, &Marks::<M>::from(marks))).map_err(error_text)?;
         }
-        tables.write_identity(txn, identity).map_err(text)
+        tables.write_identity(txn, identity).map_err(error_text)
     }
 
     /// Writes the identity of the store.
@@ -218,41 +240,44 @@ impl Tables {
     }
 
     pub(crate) fn write_journal_start(&self, txn: &mut RwTxn<'_>, start: Start) -> heed::Result<()> {
-        let start: StartRecord = (start.base, start.record, start.sector, Some(start.sectors));
+        let Start { base, record, sector, sectors } = start;
+        let start = StartRecord { base, record, sector, sectors: Some(sectors) };
         self.meta.put(txn, JOURNAL, &encode(JOURNAL, &start))
     }
 
-    /// Where the journal has the commits that follow the transaction which `txn` reads.
+    /// The journal position of the first record that is newer than the transaction which `txn`
+    /// reads.
     pub(crate) fn journal_start(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Start, String> {
-        journal_start(self.meta.get(txn, JOURNAL).map_err(text)?, txn.id() as u64)
+        journal_start(self.meta.get(txn, JOURNAL).map_err(error_text)?, txn.id() as u64)
     }
 
-    /// How many bytes of the data file all tables take.
-    pub(crate) fn used(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<Used> {
+    /// How many bytes of the data file the tables occupy.
+    pub(crate) fn used(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<TableSizes> {
         let add = |bytes: u64, table: Table| {
             let stat = table.stat(txn)?;
-            // A damaged count may be any number.
+            // Saturate, because a corrupt page count can be any number.
             let pages = stat.branch_pages.saturating_add(stat.leaf_pages).saturating_add(stat.overflow_pages);
             heed::Result::Ok(bytes.saturating_add((pages as u64).saturating_mul(stat.page_size.into())))
         };
         let log = self.log.parts().try_fold(0, add)?;
         let states = self.states.iter().flatten().flat_map(|state| [state.items, state.sessions]);
-        let others = [self.votes].into_iter().chain(states).flat_map(|table| table.parts()).chain([self.meta]);
-        Ok(Used { all: others.into_iter().try_fold(log, add)?, log })
+        let changes_from_received =
+            [self.votes].into_iter().chain(states).flat_map(|table| table.parts()).chain([self.meta]);
+        Ok(TableSizes { all: changes_from_received.into_iter().try_fold(log, add)?, log })
     }
 
-    /// Whether anything was ever committed. Every commit writes the marks.
+    /// Whether anything was ever committed. Every commit writes the `marks` record.
     pub(crate) fn has_marks(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
         Ok(self.meta.get(txn, MARKS)?.is_some())
     }
 
     fn read_marks<M: Hosted>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Option<Marks<M>>, String> {
-        let Some(record) = self.meta.get(txn, MARKS).map_err(text)? else { return Ok(None) };
+        let Some(record) = self.meta.get(txn, MARKS).map_err(error_text)? else { return Ok(None) };
         let marks = match self.states {
             Some(_) => decode(MARKS, record),
             None => decode(MARKS, record).map(|marks: MarksOfFormat1| marks.into()),
         };
-        marks.map(Some).map_err(|why| format!("its marks: {why}"))
+        marks.map(Some).map_err(|why| format!("its metadata record (marks): {why}"))
     }
 
     /// The first undecided slot.
@@ -260,15 +285,17 @@ impl Tables {
         Ok(self.read_marks::<M>(txn)?.map_or(0, |marks| marks.decided))
     }
 
-    /// The settings in the snapshot, and in the one that is arriving.
+    /// Reads the cluster settings of the replica's snapshot and of the incoming snapshot.
     fn read_settings(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<SettingsRecord, String> {
-        let Some(record) = self.meta.get(txn, SETTINGS).map_err(text)? else { return Ok(SettingsRecord::default()) };
+        let Some(record) = self.meta.get(txn, SETTINGS).map_err(error_text)? else {
+            return Ok(SettingsRecord::default());
+        };
         decode(SETTINGS, record).map_err(|why| format!("its settings: {why}"))
     }
 
-    /// Whether the snapshot has settings, which name the members of the cluster.
+    /// Whether the snapshot has settings, which list the members of the cluster.
     pub(crate) fn names_members(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<bool, String> {
-        self.read_settings(txn).map(|[settings, _]| settings.is_some())
+        self.read_settings(txn).map(|settings| settings.own.is_some())
     }
 
     fn write_settings<M: Hosted>(&self, txn: &mut RwTxn<'_>, value: &Durable<M>) -> heed::Result<()> {
@@ -287,59 +314,65 @@ impl Tables {
         Ok(empty)
     }
 
-    /// Reads the committed value. An error says what is wrong with it.
+    /// Reads the committed durable state. Returns `None` if nothing was committed. An error says
+    /// what is wrong with the stored data.
     pub(crate) fn read<M: Hosted>(
         &self,
         txn: &RoTxn<'_, WithoutTls>,
-        fits: Fits<'_>,
+        check_memory: MemoryCheck<'_>,
     ) -> Result<Option<Loaded<M>>, String> {
         let Some(marks) = self.read_marks::<M>(txn)? else {
             let empty = self.is_empty(txn).unwrap_or(false);
-            return if empty { Ok(None) } else { Err("there are records and no marks".into()) };
+            return if empty { Ok(None) } else { Err("the tables have data, but there is no marks record".into()) };
         };
         let Marks { promised, promised_at, decided, incarnation, states: StateMarks { in_second, snapshot, arriving } } =
             marks;
-        let [settings, arriving_settings] = self.read_settings(txn)?;
-        let log = read_slots(txn, LOG, self.log, fits)?;
-        let accepted = read_slots(txn, VOTES, self.votes, fits)?;
+        let SettingsRecord { own: settings, arriving: arriving_settings } = self.read_settings(txn)?;
+        let log = read_slots(txn, LOG, self.log, check_memory)?;
+        let accepted = read_slots(txn, VOTES, self.votes, check_memory)?;
         let (snapshot, arriving) = match &self.states {
             None => (Executor::default(), None),
             Some(states) => {
                 let [active, other] = snapshot_first(states, in_second);
-                let mut read = |state: &StateTables, head| state.read(txn, head, fits);
+                let mut read = |state: &StateTables, header| state.read(txn, header, check_memory);
                 let snapshot = read(active, snapshot).map_err(|why| format!("its snapshot: {why}"))?;
                 let snapshot = Executor { settings, ..snapshot };
                 let arriving = match arriving {
-                    Some((head, after)) => {
-                        let executor = read(other, head).map_err(|why| format!("its arriving snapshot: {why}"))?;
+                    Some((header, after)) => {
+                        let executor = read(other, header).map_err(|why| format!("its arriving snapshot: {why}"))?;
                         Some(Arriving { executor: Executor { settings: arriving_settings, ..executor }, after })
                     }
-                    None if other.is_empty(txn).map_err(text)? => None,
-                    None => return Err("it has records of an arriving snapshot, and its marks have none".into()),
+                    None if other.is_empty(txn).map_err(error_text)? => None,
+                    None => {
+                        return Err(
+                            "it has records of an arriving snapshot, but its marks record lists no such snapshot"
+                                .into(),
+                        );
+                    }
                 };
                 (snapshot, arriving)
             }
         };
         let value = Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving };
         check_value(&value)?;
-        Ok(Some((value, in_second)))
+        Ok(Some(Loaded { value, in_second }))
     }
 
     /// Updates the tables from the durable state `before` to `value`, writing only the differences.
     ///
     /// There are two pairs of snapshot tables, and this write may change which pair holds the
     /// replica's snapshot. `in_second` is true if the second pair holds it before the write.
-    /// Returns whether the second pair holds it afterwards, and the number of bytes written.
     pub(crate) fn write<M: Hosted>(
         &self,
         txn: &mut RwTxn<'_>,
-        (before, in_second): (&Durable<M>, bool),
+        before: &Durable<M>,
+        in_second: bool,
         value: &Durable<M>,
-    ) -> heed::Result<(bool, u64)> {
-        let switches = arrived_becomes_snapshot(before, value);
+    ) -> heed::Result<Written> {
+        let swaps_pairs = arrived_becomes_snapshot(before, value);
         let Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving } = value;
         let states = StateMarks::<M> {
-            in_second: in_second != switches,
+            in_second: in_second != swaps_pairs,
             snapshot: StateHeader::of(snapshot),
             arriving: arriving.as_ref().map(|arriving| (StateHeader::of(&arriving.executor), arriving.after.clone())),
         };
@@ -357,18 +390,18 @@ impl Tables {
         let states = self.states.as_ref().expect("a store is upgraded before it is written");
         let [active, other] = snapshot_first(states, marks.states.in_second);
         let arrived = before.arriving.as_ref().map(|arriving| &arriving.executor);
-        let (held, left) = match arrived {
-            Some(arrived) if switches => (arrived, Some(&before.snapshot)),
+        let (in_active, in_other) = match arrived {
+            Some(arrived) if swaps_pairs => (arrived, Some(&before.snapshot)),
             arrived => (&before.snapshot, arrived),
         };
-        bytes += active.write(txn, held, snapshot)?;
+        bytes += active.write(txn, in_active, snapshot)?;
         let arriving = arriving.as_ref().map(|arriving| &arriving.executor);
-        match (left, arriving) {
-            (Some(left), Some(arriving)) if left.applied == arriving.applied => {
-                bytes += other.write(txn, left, arriving)?;
+        match (in_other, arriving) {
+            (Some(in_other), Some(arriving)) if in_other.applied == arriving.applied => {
+                bytes += other.write(txn, in_other, arriving)?;
             }
-            (left, arriving) => {
-                if left.is_some() {
+            (in_other, arriving) => {
+                if in_other.is_some() {
                     other.clear(txn)?;
                 }
                 if let Some(arriving) = arriving {
@@ -376,25 +409,30 @@ impl Tables {
                 }
             }
         }
-        Ok((marks.states.in_second, bytes))
+        Ok(Written { in_second: marks.states.in_second, bytes })
     }
 }
 
-/// The settings in a snapshot, and in one that is arriving.
-type SettingsRecord = [Option<Arc<Settings>>; 2];
+/// The cluster settings of the replica's own snapshot, and of the one arriving from a peer.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct SettingsRecord {
+    own: Option<Arc<Settings>>,
+    arriving: Option<Arc<Settings>>,
+}
 
 fn settings_of<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
     let arriving = value.arriving.as_ref().and_then(|arriving| arriving.executor.settings.clone());
-    [value.snapshot.settings.clone(), arriving]
+    SettingsRecord { own: value.snapshot.settings.clone(), arriving }
 }
 
-/// The highest feature level of what a change from `before` to `value` stores: of the new log
-/// entries, and of both snapshots. An arriving one has the items of its level before its settings.
+/// The highest feature level of the data that a commit from `before` to `value` stores: the new log
+/// entries and both snapshots. The items of a snapshot are checked too, because they arrive from a
+/// peer before its settings do.
 pub(crate) fn level_of_change<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> u32 {
     let snapshots = [&value.snapshot].into_iter().chain(value.arriving.as_ref().map(|arriving| &arriving.executor));
     let levels = snapshots.map(|snapshot| snapshot.level().max(snapshot.machine.level()));
-    let of_log = level_of::<M>(changes(&before.log, &value.log).iter().filter_map(|(_, entry)| entry.as_ref()));
-    levels.fold(of_log, u32::max).min(M::highest_level())
+    let log_level = level_of::<M>(changes(&before.log, &value.log).iter().filter_map(|(_, entry)| entry.as_ref()));
+    levels.fold(log_level, u32::max).min(M::highest_level())
 }
 
 /// The highest feature level of `entries`.
@@ -402,7 +440,7 @@ pub(crate) fn level_of<'a, M: Hosted>(entries: impl Iterator<Item = &'a Entry<M:
     entries.map(entry_level::<M>).max().unwrap_or(0).min(M::highest_level())
 }
 
-/// The two pairs of state tables, the one with the snapshot first.
+/// Orders the two pairs of state tables so that the pair with the replica's snapshot comes first.
 fn snapshot_first(states: &[StateTables; 2], in_second: bool) -> [&StateTables; 2] {
     let [first, last] = states;
     if in_second { [last, first] } else { [first, last] }
@@ -422,19 +460,19 @@ fn arrived_becomes_snapshot<M: Hosted>(before: &Durable<M>, value: &Durable<M>) 
     if value.snapshot.applied < arrived.applied {
         return false;
     }
-    let mut own = value.snapshot.machine.changes(&before.snapshot.machine);
-    let mut others = value.snapshot.machine.changes(&arrived.machine);
+    let mut changes_from_own = value.snapshot.machine.changes(&before.snapshot.machine);
+    let mut changes_from_received = value.snapshot.machine.changes(&arrived.machine);
     loop {
-        if own.next().is_none() {
+        if changes_from_own.next().is_none() {
             return false;
         }
-        if others.next().is_none() {
+        if changes_from_received.next().is_none() {
             return true;
         }
     }
 }
 
-fn text(error: heed::Error) -> String {
+fn error_text(error: heed::Error) -> String {
     error.to_string()
 }
 
@@ -442,13 +480,13 @@ fn read_slots<T: DeserializeOwned + Clone>(
     txn: &RoTxn<'_, WithoutTls>,
     name: &str,
     from: SplitTable,
-    fits: Fits<'_>,
+    check_memory: MemoryCheck<'_>,
 ) -> Result<OrdMap<Slot, T>, String> {
     let mut values = OrdMap::new();
-    for record in from.iter(txn).map_err(text)? {
-        let (key, record) = record.map_err(text)?;
-        fits(record.len())?;
-        let slot: [u8; 8] = key.try_into().map_err(|_| format!("table {name} has a key that is no slot"))?;
+    for record in from.iter(txn).map_err(error_text)? {
+        let (key, record) = record.map_err(error_text)?;
+        check_memory(record.len())?;
+        let slot: [u8; 8] = key.try_into().map_err(|_| format!("table {name} has a key that is not a slot number"))?;
         let slot = Slot::from_be_bytes(slot);
         let value = decode(key, &record).map_err(|why| format!("slot {slot} in {name}: {why}"))?;
         values.insert(slot, value);

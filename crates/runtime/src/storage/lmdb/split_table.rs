@@ -17,13 +17,13 @@ use imbl::ordmap::DiffItem;
 use std::borrow::Cow;
 
 pub(crate) type Table = Database<Bytes, Bytes>;
-/// A key and its record.
-type Record<'t> = (&'t [u8], Cow<'t, [u8]>);
+/// A key and its record, with both parts joined.
+type KeyAndRecord<'t> = (&'t [u8], Cow<'t, [u8]>);
 
 #[derive(Clone, Copy)]
 pub(crate) struct SplitTable {
     pub(crate) records: Table,
-    /// The ends of long records. None if this table does not split any.
+    /// The table for the rests of long records. `None` if this table does not split records.
     pub(crate) rests: Option<Table>,
 }
 
@@ -33,19 +33,19 @@ fn bytes_on_last_page(bytes: usize) -> Option<usize> {
     (bytes + PAGE_HEADER >= PAGE).then_some((bytes + PAGE_HEADER) % PAGE)
 }
 
-/// Whether a stored record fills its last page exactly, as one does whose rest was cut off.
+/// Whether a stored record may have been split. After a split, it fills its last page exactly.
 pub(crate) fn may_have_rest(record: &[u8]) -> bool {
     bytes_on_last_page(record.len()) == Some(0)
 }
 
-/// Splits a record into the part that stays, and the rest.
+/// Splits a record into its main part and its rest. The rest is empty if no split is needed.
 fn split(record: &[u8]) -> (&[u8], &[u8]) {
     let rest = bytes_on_last_page(record.len()).filter(|bytes| *bytes <= PAGE / 4);
     record.split_at(record.len() - rest.unwrap_or(0))
 }
 
 impl SplitTable {
-    /// The tables of LMDB that hold the records and their rests.
+    /// The underlying LMDB tables: one for the records, and possibly one for their rests.
     pub(crate) fn parts(self) -> impl Iterator<Item = Table> {
         [Some(self.records), self.rests].into_iter().flatten()
     }
@@ -58,10 +58,10 @@ impl SplitTable {
         self.parts().try_for_each(|part| part.clear(txn))
     }
 
-    /// Writes a record. Returns how many bytes the key and the record have.
+    /// Writes a record. Returns the total size of the key and the record in bytes.
     pub(crate) fn put(&self, txn: &mut RwTxn<'_>, key: &[u8], record: &[u8]) -> heed::Result<u64> {
-        let (stays, rest) = if self.rests.is_some() { split(record) } else { (record, &[][..]) };
-        self.records.put(txn, key, stays)?;
+        let (main_part, rest) = if self.rests.is_some() { split(record) } else { (record, &[][..]) };
+        self.records.put(txn, key, main_part)?;
         match self.rests {
             Some(rests) if rest.is_empty() => drop(rests.delete(txn, key)?),
             Some(rests) => rests.put(txn, key, rest)?,
@@ -74,27 +74,27 @@ impl SplitTable {
         self.parts().try_for_each(|part| part.delete(txn, key).map(drop))
     }
 
-    /// All keys in order, each with its whole record.
+    /// Iterates over all keys in order, each with its reassembled record.
     pub(crate) fn iter<'t>(
         &self,
         txn: &'t RoTxn<'_, WithoutTls>,
-    ) -> heed::Result<impl Iterator<Item = heed::Result<Record<'t>>>> {
+    ) -> heed::Result<impl Iterator<Item = heed::Result<KeyAndRecord<'t>>>> {
         let rests = self.rests;
-        let whole = move |(key, record): (&'t [u8], &'t [u8])| {
+        let reassemble = move |(key, record): (&'t [u8], &'t [u8])| {
             let rest = match rests {
                 Some(rests) if may_have_rest(record) => rests.get(txn, key)?,
                 _ => None,
             };
             Ok((key, rest.map_or(Cow::Borrowed(record), |rest| [record, rest].concat().into())))
         };
-        Ok(self.records.iter(txn)?.map(move |found| found.and_then(whole)))
+        Ok(self.records.iter(txn)?.map(move |found| found.and_then(reassemble)))
     }
 }
 
 /// Writes the differences between `before` and `after`. Returns the number of bytes written.
 pub(crate) fn write_changes<K: Ord + Clone, V: Clone + PartialEq, B: AsRef<[u8]>>(
     txn: &mut RwTxn<'_>,
-    to: SplitTable,
+    table: SplitTable,
     before: &OrdMap<K, V>,
     after: &OrdMap<K, V>,
     key: impl Fn(&K) -> B,
@@ -105,10 +105,10 @@ pub(crate) fn write_changes<K: Ord + Clone, V: Clone + PartialEq, B: AsRef<[u8]>
         match change {
             DiffItem::Add(name, value) | DiffItem::Update { new: (name, value), .. } => {
                 let key = key(name);
-                bytes += to.put(txn, key.as_ref(), &encode(key.as_ref(), value))?;
+                bytes += table.put(txn, key.as_ref(), &encode(key.as_ref(), value))?;
             }
             DiffItem::Remove(name, _) => {
-                to.delete(txn, key(name).as_ref())?;
+                table.delete(txn, key(name).as_ref())?;
             }
         }
     }

@@ -16,8 +16,8 @@
 //! Two numbers are stored elsewhere, in the `marks` record of the `meta` table: the snapshot's
 //! slot, and the version that is reported for keys that do not exist. See [`StateHeader`].
 
-use super::codec::Fits;
-use super::codec::{decode, encode, encode_by, value_in};
+use super::codec::MemoryCheck;
+use super::codec::{checked_value, decode, encode, encode_with};
 use super::split_table::{SplitTable, write_changes};
 use crate::machine::Hosted;
 use heed::{RoTxn, RwTxn, WithoutTls};
@@ -59,12 +59,13 @@ impl StateTables {
         self.sessions.clear(txn)
     }
 
-    /// Reads the applied state with this `header`. An error says what is wrong with it.
+    /// Reads the snapshot that `header` describes. An error says what is wrong with the stored
+    /// data.
     pub(crate) fn read<M: Hosted>(
         &self,
         txn: &RoTxn<'_, WithoutTls>,
         header: StateHeader,
-        fits: Fits<'_>,
+        check_memory: MemoryCheck<'_>,
     ) -> Result<Executor<M>, String> {
         let mut state = Executor::<M> { applied: header.applied, ..Executor::default() };
         if header.floor > 0 {
@@ -72,14 +73,14 @@ impl StateTables {
         }
         for record in self.items.iter(txn).map_err(|error| error.to_string())? {
             let (key, record) = record.map_err(|error| error.to_string())?;
-            fits(record.len())?;
-            let item = value_in(key, &record).and_then(|value| M::read_item(key, value));
+            check_memory(record.len())?;
+            let item = checked_value(key, &record).and_then(|value| M::read_item(key, value));
             let (place, item) = item.map_err(|why| format!("the item {:?}: {why}", String::from_utf8_lossy(key)))?;
             state.machine.put(place, item);
         }
         for record in self.sessions.iter(txn).map_err(|error| error.to_string())? {
             let (key, record) = record.map_err(|error| error.to_string())?;
-            fits(record.len())?;
+            check_memory(record.len())?;
             let place = snapshot_key::<M>(key).ok_or("the key of a session has a wrong length")?;
             let item = decode(key, &record).map_err(|why| format!("{place:?}: {why}"))?;
             match (&place, &item) {
@@ -111,7 +112,7 @@ impl StateTables {
             let Some(key) = M::key(&place) else { continue };
             match item {
                 Some(item) => {
-                    record = encode_by(&key, record, |record| M::write_item(&place, &item, record));
+                    record = encode_with(&key, record, |record| M::write_item(&place, &item, record));
                     bytes += self.items.put(txn, &key, &record)?;
                 }
                 None => self.items.delete(txn, &key)?,
@@ -145,8 +146,8 @@ impl StateTables {
                 0
             }
         };
-        let nothing = OrdMap::new();
-        let done = |session: Option<&Session<M>>| session.map_or(nothing.clone(), |session| session.done.clone());
+        let no_results = OrdMap::new();
+        let done = |session: Option<&Session<M>>| session.map_or(no_results.clone(), |session| session.done.clone());
         let key = |sequence: &u64| done_key(OperationId { session: id, sequence: *sequence });
         let done = write_changes(txn, self.sessions, &done(before), &done(after), key, |key, done: &Done<_>| {
             encode(key, &SnapshotItemOf::<M>::Done(done.clone()))
@@ -155,7 +156,7 @@ impl StateTables {
     }
 }
 
-/// A session without the results of its operations.
+/// The snapshot item for a session, without the results of its operations.
 fn session_item<M: Hosted>(session: &Session<M>) -> SnapshotItemOf<M> {
     let Session { owner, used, acknowledged_below, done: _ } = session;
     SnapshotItem::Session { owner: *owner, used: *used, acknowledged_below: *acknowledged_below }

@@ -1,8 +1,8 @@
-//! One write transaction of LMDB. It owns all that it needs, so any thread can commit it.
+//! One LMDB write transaction. It owns all of its inputs, so any thread can commit it.
 
 use super::file_names::FILE;
 use super::map::commit_durably;
-use super::schema::{Tables, Used};
+use super::schema::{TableSizes, Tables, Written};
 use crate::StoredOf;
 use crate::machine::Hosted;
 use crate::storage::SpaceClass;
@@ -16,11 +16,11 @@ use paxos_model::storage::{Format, Start};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Locked during each write transaction. It holds the number of the last one, or `None` if a write
-/// to the file has failed since.
-pub(crate) type Writer = Arc<Mutex<Option<u64>>>;
+/// The mutex that each write transaction holds. It contains the number of the last transaction, or
+/// `None` if a write to the file has failed since.
+pub(crate) type WriterLock = Arc<Mutex<Option<u64>>>;
 
-/// Changes the tables from `before` to `value`.
+/// A transaction that changes the stored durable state from `before` to `value`.
 pub(crate) struct Transaction<M: Hosted> {
     pub(crate) path: PathBuf,
     pub(crate) env: Env<WithoutTls>,
@@ -29,25 +29,25 @@ pub(crate) struct Transaction<M: Hosted> {
     /// Whether the snapshot of `before` is in the second pair of state tables.
     pub(crate) in_second: bool,
     pub(crate) value: StoredOf<M>,
-    /// The identity of the store, if its format rises.
-    pub(crate) raised: Option<Identity>,
-    /// The format of the store afterwards.
+    /// The store's new identity, if this transaction raises the disk format.
+    pub(crate) raised_identity: Option<Identity>,
+    /// The disk format after the transaction.
     pub(crate) format: u32,
-    pub(crate) journal: JournalAfter,
+    pub(crate) journal: JournalRetention,
     pub(crate) class: SpaceClass,
-    /// The most bytes that the tables may take afterwards.
+    /// The maximum size of the tables after the transaction, in bytes.
     pub(crate) limit: u64,
-    /// The bytes that they took after the last transaction.
+    /// The size of the tables after the previous transaction, in bytes.
     pub(crate) used: u64,
-    pub(crate) writer: Writer,
+    pub(crate) writer: WriterLock,
 }
 
-/// What becomes of the journal.
+/// Which journal records are still needed after a transaction.
 #[derive(Clone, Copy)]
-pub(crate) enum JournalAfter {
-    /// No record counts any more. The journal begins again, with this many sectors.
+pub(crate) enum JournalRetention {
+    /// All records are obsolete. The journal restarts with this many sectors.
     Empty(usize),
-    /// The records from here on still count.
+    /// The records from this position on are still needed.
     From(Start),
 }
 
@@ -57,75 +57,99 @@ pub(crate) struct Committed<M: Hosted> {
     pub(crate) in_second: bool,
     pub(crate) format: u32,
     pub(crate) journal: Start,
-    pub(crate) used: Used,
+    pub(crate) used: TableSizes,
+}
+
+/// The space that a commit would need.
+pub(crate) struct DryRun {
+    /// The size of the tables after the commit.
+    pub(crate) used_bytes: u64,
+    /// The total size of the keys and records that the commit would write.
+    pub(crate) written_bytes: u64,
 }
 
 /// Why a transaction was not committed.
-pub(crate) enum Failure {
-    /// The store would have exceeded its limit for this class.
+pub(crate) enum TransactionFailure {
+    /// The store would have exceeded its size limit for this class of commit.
     Limit(SpaceClass, String),
-    /// With the number of bytes that the transaction has written.
+    /// An I/O error, with the number of bytes that the transaction wrote.
     Disk(Fault, u64),
     Other(Fault),
 }
 
-impl Failure {
-    /// This may probe whether the disk is full, so it must follow the `error` at once.
-    pub(crate) fn of(path: &Path, error: heed::Error, bytes: u64) -> Failure {
-        let is_of_disk = matches!(error, heed::Error::Io(_));
+impl TransactionFailure {
+    /// Classifies an LMDB `error`. Call this immediately after the error, because it may probe
+    /// whether the disk is full.
+    pub(crate) fn classify(path: &Path, error: heed::Error, bytes: u64) -> TransactionFailure {
+        let is_io_error = matches!(error, heed::Error::Io(_));
         let error = fault_of_commit(path, error, bytes);
-        if is_of_disk { Failure::Disk(error, bytes) } else { Failure::Other(error) }
+        if is_io_error { TransactionFailure::Disk(error, bytes) } else { TransactionFailure::Other(error) }
     }
 }
 
 impl<M: Hosted> Transaction<M> {
-    pub(crate) fn commit(self) -> Result<Committed<M>, Failure> {
+    pub(crate) fn commit(self) -> Result<Committed<M>, TransactionFailure> {
         self.write(true).map(|(committed, _)| committed)
     }
 
-    /// The bytes that the tables would take after a commit, and those that it would write.
-    pub(crate) fn try_out(self) -> Result<(u64, u64), Failure> {
-        self.write(false).map(|(committed, bytes)| (committed.used.all, bytes))
+    /// Writes the changes and aborts the transaction, to measure how much space a commit would
+    /// need.
+    pub(crate) fn dry_run(self) -> Result<DryRun, TransactionFailure> {
+        self.write(false).map(|(committed, written_bytes)| DryRun { used_bytes: committed.used.all, written_bytes })
     }
 
-    fn write(self, commits: bool) -> Result<(Committed<M>, u64), Failure> {
-        let Transaction { path, env, tables, before, in_second, value, raised, format, journal, class, limit, .. } =
-            self;
-        let mut last = self.writer.lock();
-        let failed = |error| Failure::of(&path, error, 0);
+    fn write(self, should_commit: bool) -> Result<(Committed<M>, u64), TransactionFailure> {
+        let Transaction {
+            path,
+            env,
+            tables,
+            before,
+            in_second,
+            value,
+            raised_identity,
+            format,
+            journal,
+            class,
+            limit,
+            ..
+        } = self;
+        let mut last_number = self.writer.lock();
+        let failed = |error| TransactionFailure::classify(&path, error, 0);
         // LMDB does not reuse pages that a registered reader may still need. Unregister readers
         // whose process has died, so that their pages can be reused.
         env.clear_stale_readers().map_err(failed)?;
         let mut txn = env.write_txn().map_err(failed)?;
-        // LMDB trusts its file. Wrong counts would look like a full store, and a wrong number would
-        // lose a commit.
+        // LMDB does not check its file, so compare it with the last commit. Corrupt page counts
+        // would look like a full store, and a corrupt transaction number would lose a commit.
         let number = txn.id() as u64;
-        if tables.used(&txn).map_err(failed)?.all != self.used || last.is_some_and(|last| last + 1 != number) {
+        if tables.used(&txn).map_err(failed)?.all != self.used
+            || last_number.is_some_and(|last_number| last_number + 1 != number)
+        {
             let why = format!("{FILE}: its last commit has changed since it was written");
-            return Err(Failure::Other(Fault::Damaged(why)));
+            return Err(TransactionFailure::Other(Fault::Damaged(why)));
         }
-        if let Some(identity) = &raised {
+        if let Some(identity) = &raised_identity {
             tables.write_identity(&mut txn, identity).map_err(failed)?;
         }
         let is_ring = journal::format_of(format) >= Format::Ring;
         let journal = match journal {
-            JournalAfter::Empty(sectors) => Start::after(number, if is_ring { sectors } else { journal::SECTORS }),
-            JournalAfter::From(start) => start,
+            JournalRetention::Empty(sectors) => Start::after(number, if is_ring { sectors } else { journal::SECTORS }),
+            JournalRetention::From(start) => start,
         };
         if is_ring {
             tables.write_journal_start(&mut txn, journal).map_err(failed)?;
         }
-        let (in_second, bytes) = tables.write(&mut txn, (&before, in_second), &value).map_err(failed)?;
+        let Written { in_second, bytes } = tables.write(&mut txn, &before, in_second, &value).map_err(failed)?;
         let used = tables.used(&txn).map_err(failed)?;
         if used.all > limit {
             let used = used.all;
-            let why = format!("the store would hold {used} bytes, and a commit of this kind may fill it up to {limit}");
-            return Err(Failure::Limit(class, why));
+            let why = format!("the store would hold {used} bytes, but the limit for this kind of commit is {limit}");
+            return Err(TransactionFailure::Limit(class, why));
         }
-        if commits {
-            *last = None;
-            commit_durably(&env, txn).map_err(|error| Failure::of(&path, error, bytes))?;
-            *last = Some(number);
+        if should_commit {
+            *last_number = None;
+            commit_durably(&env, txn).map_err(|error| TransactionFailure::classify(&path, error, bytes))?;
+            *last_number = Some(number);
         }
         Ok((Committed { value, in_second, format, journal, used }, bytes))
     }

@@ -16,8 +16,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Changes a store of format `from` to the format in `identity`. `newest` is the number of its last
-/// transaction.
+/// Upgrades a store from format `from` to the format in `identity`. `newest` is the number of its
+/// last transaction.
 pub(crate) fn upgrade<M: Hosted>(
     path: &Path,
     env: &Env<WithoutTls>,
@@ -39,27 +39,28 @@ pub(crate) fn upgrade<M: Hosted>(
         // has committed a newer transaction. So write their changes into LMDB as part of the
         // upgrade.
         let tables = Tables::open(env, &txn, from).map_err(damaged)?;
-        let (stored, in_second) = tables.read::<M>(&txn, &mut |_| Ok(())).map_err(damaged)?.unzip();
+        let loaded = tables.read::<M>(&txn, &mut |_| Ok(())).map_err(damaged)?;
+        let (stored, in_second) = loaded.map(|loaded| (loaded.value, loaded.in_second)).unzip();
         let before = stored.map(Arc::new);
         let records = journal::records(path, identity, Start::after(newest, journal::SECTORS), false)?;
         if let Some(value) = journal::replay(path, before.clone(), &records)? {
             let before = before.unwrap_or_default();
-            tables.write(&mut txn, (&before, in_second.unwrap_or_default()), &value).map_err(failed)?;
+            tables.write(&mut txn, &before, in_second.unwrap_or_default(), &value).map_err(failed)?;
         }
     }
     Tables::upgrade::<M>(env, &mut txn, identity, from).map_err(damaged)?;
     commit_durably(env, txn).map_err(failed)
 }
 
-/// Creates the journal of a store that had none. The store gets its new format only afterwards.
+/// Creates the journal for a store whose format had none. Call this before raising the format.
 fn create_journal(path: &Path) -> Result<(), OpenError> {
-    // An upgrade that was interrupted leaves a journal without records.
+    // An interrupted upgrade may have left a journal, but only an empty one.
     if !journal::is_unused(path).map_err(|error| OpenError::from_io(path, &error))? {
         let why = format!("it has a {}, which belongs to a later store", journal::FILE);
         return Err(OpenError::Damaged(path.into(), why));
     }
     journal::create(path).and_then(|()| sync(path)).map_err(|error| {
-        // The unused journal would take the room that is lacking.
+        // The disk may be full, so free the space of the unused journal.
         let _ = fs::remove_file(path.join(journal::FILE));
         OpenError::from_io(path, &error)
     })

@@ -29,13 +29,13 @@ use super::schema::META;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-/// No tree with 64-bit page numbers can be deeper.
+/// The maximum depth of a B-tree. No tree with 64-bit page numbers can be deeper.
 const DEPTH_MAX: u16 = 32;
 
-/// The facts about one commit that the data file tells.
+/// The metadata of one commit, as read from the data file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CommitSummary {
-    /// The number of its transaction.
+    /// The commit's transaction number.
     pub(crate) transaction: u64,
     /// The names of its tables, in order. LMDB keeps each table as a tree.
     pub(crate) trees: Vec<String>,
@@ -43,51 +43,58 @@ pub(crate) struct CommitSummary {
     pub(crate) meta: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-/// Verifies all pages of the newest commit. Returns this commit and the one before it.
-pub(crate) fn verify(file: &dyn Source) -> Checked<[CommitSummary; 2]> {
+/// The two commits that the meta pages describe.
+#[derive(Debug)]
+pub(crate) struct LastCommits {
+    pub(crate) newest: CommitSummary,
+    pub(crate) previous: CommitSummary,
+}
+
+/// Verifies all pages of the newest commit. Returns the summaries of the last two commits.
+pub(crate) fn verify(file: &dyn Source) -> Checked<LastCommits> {
     let [newest, older] = meta_pages(file)?;
-    let mut walk = Walk::new(file, &newest)?;
-    let whole = walk.summary(&newest, true)?;
+    let mut walk = TreeWalk::new(file, &newest)?;
+    let verified = walk.summary(&newest, true)?;
     walk.check_disjoint(&newest)?;
-    let before = Walk::new(file, &older)?.summary(&older, false)?;
-    Ok([whole, before])
+    let before = TreeWalk::new(file, &older)?.summary(&older, false)?;
+    Ok(LastCommits { newest: verified, previous: before })
 }
 
 /// Like [`verify`], but reads only the list of tables and the table `meta` of both commits.
-pub(crate) fn heads(file: &dyn Source) -> Checked<[CommitSummary; 2]> {
-    let [newest, older] = meta_pages(file)?.map(|meta| Walk::new(file, &meta)?.summary(&meta, false));
-    Ok([newest?, older?])
+pub(crate) fn commit_headers(file: &dyn Source) -> Checked<LastCommits> {
+    let [newest, older] = meta_pages(file)?.map(|meta| TreeWalk::new(file, &meta)?.summary(&meta, false));
+    Ok(LastCommits { newest: newest?, previous: older? })
 }
 
-/// Verifies the lists of free pages of the newest commit. They take eight bytes for each free page.
-pub(crate) fn free_lists(file: &dyn Source) -> Checked<()> {
+/// Verifies the free lists of the newest commit. They take eight bytes for each free page.
+pub(crate) fn verify_free_lists(file: &dyn Source) -> Checked<()> {
     let [newest, _] = meta_pages(file)?;
-    Walk::new(file, &newest)?.check_disjoint(&newest)
+    TreeWalk::new(file, &newest)?.check_disjoint(&newest)
 }
 
-/// Gets a key and its record, and returns whether to go on.
-type Reader<'r> = &'r mut dyn FnMut(&[u8], Vec<u8>) -> Checked<bool>;
+/// A callback that receives a key and its record, and returns whether to continue.
+type RecordVisitor<'r> = &'r mut dyn FnMut(&[u8], Vec<u8>) -> Checked<bool>;
 
-/// Gives `reader` the records of `table` in the newest commit, from the key `from` on. Verifies the
-/// pages on the way.
-pub(crate) fn records_from(file: &dyn Source, table: &str, from: &[u8], reader: Reader<'_>) -> Checked<()> {
+/// Passes the records of `table` in the newest commit to `reader`, starting at the key `from`.
+/// Verifies each page that it reads.
+pub(crate) fn records_from(file: &dyn Source, table: &str, from: &[u8], reader: RecordVisitor<'_>) -> Checked<()> {
     let [newest, _] = meta_pages(file)?;
-    let mut walk = Walk::new(file, &newest)?;
-    let mut has_ended = false;
+    let mut walk = TreeWalk::new(file, &newest)?;
+    let mut is_stopped = false;
     let tree = walk.tables(&newest)?.remove(table).ok_or_else(|| format!("it lacks the table {table}"))?;
     walk.from = from;
     let walked = walk.tree(table, &tree, Ord::cmp, &mut |key, value| {
-        has_ended = !reader(key, value.bytes(file, newest.page_size)?)?;
-        if has_ended { Err(String::new()) } else { Ok(()) }
+        is_stopped = !reader(key, value.bytes(file, newest.page_size)?)?;
+        if is_stopped { Err(String::new()) } else { Ok(()) }
     });
-    if has_ended { Ok(()) } else { walked }
+    if is_stopped { Ok(()) } else { walked }
 }
 
 /// A commit that is complete except for its transaction number.
 #[derive(Debug)]
 pub(crate) struct UnnumberedCommit {
-    /// This commit as it will be with its number, and the commit before it.
-    pub(crate) summaries: [CommitSummary; 2],
+    /// The summaries of this commit, with its repaired number, and of the previous one.
+    pub(crate) summaries: LastCommits,
     /// The file offset at which to write `bytes` to repair the meta page. `bytes` holds two fields
     /// of that page: the number of the data file's last used page, then the transaction number.
     pub(crate) at: u64,
@@ -112,83 +119,97 @@ pub(crate) fn find_unnumbered(file: &dyn Source) -> Checked<UnnumberedCommit> {
     if older.last_page > newest.last_page {
         return Err("its older commit has more pages than the one after it".into());
     }
-    // The last page of the commit is unknown, but no page lies beyond the end of the map.
-    let mut meant = MetaPage {
+    // The commit's last page is unknown, so start with an upper bound: the end of the map.
+    let mut repaired = MetaPage {
         transaction: newest.transaction + 1,
         last_page: older.map_bytes / older.page_size as u64 - 1,
         ..older
     };
-    let mut walk = Walk::new(file, &meant)?;
-    let whole = walk.summary(&meant, true)?;
-    walk.check_disjoint(&meant)?;
-    let end = walk.taken.last().map_or(0, |(first, count)| first + count);
-    meant.last_page = newest.last_page.max(end.saturating_sub(1));
-    let before = Walk::new(file, &newest)?.summary(&newest, false)?;
+    let mut walk = TreeWalk::new(file, &repaired)?;
+    let verified = walk.summary(&repaired, true)?;
+    walk.check_disjoint(&repaired)?;
+    let end = walk.page_ranges.last().map_or(0, |(first, count)| first + count);
+    repaired.last_page = newest.last_page.max(end.saturating_sub(1));
+    let before = TreeWalk::new(file, &newest)?.summary(&newest, false)?;
     let mut bytes = [0; 16];
-    bytes[..8].copy_from_slice(&meant.last_page.to_ne_bytes());
-    bytes[8..].copy_from_slice(&meant.transaction.to_ne_bytes());
-    let page = meant.transaction % 2 * meant.page_size as u64;
-    Ok(UnnumberedCommit { summaries: [whole, before], at: page + (PAGE_HEADER + LAST_PAGE) as u64, bytes })
+    bytes[..8].copy_from_slice(&repaired.last_page.to_ne_bytes());
+    bytes[8..].copy_from_slice(&repaired.transaction.to_ne_bytes());
+    let page = repaired.transaction % 2 * repaired.page_size as u64;
+    Ok(UnnumberedCommit {
+        summaries: LastCommits { newest: verified, previous: before },
+        at: page + (PAGE_HEADER + LAST_PAGE) as u64,
+        bytes,
+    })
 }
 
 /// The value of a key in a leaf page.
-enum Value<'a> {
+enum LeafValue<'a> {
     Inline(&'a [u8]),
     Tree(TreeInfo),
     Overflow { page: u64, length: usize },
 }
 
-impl Value<'_> {
-    /// The bytes of a record. LMDB may put any record on overflow pages, in any table.
+impl LeafValue<'_> {
+    /// Reads the record's bytes. LMDB may put any record on overflow pages, in any table.
     fn bytes(self, file: &dyn Source, page_size: usize) -> Checked<Vec<u8>> {
         match self {
-            Value::Inline(bytes) => Ok(bytes.to_vec()),
-            Value::Overflow { page, length } => {
+            LeafValue::Inline(bytes) => Ok(bytes.to_vec()),
+            LeafValue::Overflow { page, length } => {
                 let mut bytes = vec![0; length];
                 read(file, &mut bytes, page, page * page_size as u64 + PAGE_HEADER as u64)?;
                 Ok(bytes)
             }
-            Value::Tree(_) => Err("a tree lies among the records".into()),
+            LeafValue::Tree(_) => Err("found a tree where a record was expected".into()),
         }
     }
 }
 
-type Visit<'v> = &'v mut dyn FnMut(&[u8], Value<'_>) -> Checked<()>;
+type LeafVisitor<'v> = &'v mut dyn FnMut(&[u8], LeafValue<'_>) -> Checked<()>;
 
-struct Walk<'f> {
+/// A traversal of the B-trees of one commit.
+struct TreeWalk<'f> {
     file: &'f dyn Source,
     page_size: usize,
     pages_in_file: u64,
     last_page: u64,
-    /// Runs of pages that are in use or free, each as its first page and the number of pages.
-    taken: Vec<(u64, u64)>,
-    /// Lower keys are skipped.
+    /// The page ranges found so far, used or free, each as its first page and its length in pages.
+    page_ranges: Vec<(u64, u64)>,
+    /// The walk skips keys below this one.
     from: &'f [u8],
 }
 
-impl<'f> Walk<'f> {
-    fn new(file: &'f dyn Source, meta: &MetaPage) -> Checked<Walk<'f>> {
+impl<'f> TreeWalk<'f> {
+    fn new(file: &'f dyn Source, meta: &MetaPage) -> Checked<TreeWalk<'f>> {
         let length = file.length().map_err(|error| format!("its length cannot be read: {error}"))?;
         let page_size = meta.page_size;
         let last_page = meta.last_page;
-        Ok(Walk { file, page_size, pages_in_file: length / page_size as u64, last_page, taken: Vec::new(), from: &[] })
+        Ok(TreeWalk {
+            file,
+            page_size,
+            pages_in_file: length / page_size as u64,
+            last_page,
+            page_ranges: Vec::new(),
+            from: &[],
+        })
     }
 
     fn tables(&mut self, from: &MetaPage) -> Checked<BTreeMap<String, TreeInfo>> {
         let mut trees = BTreeMap::new();
         self.tree("main", &from.tables, Ord::cmp, &mut |key, value| match value {
-            Value::Tree(tree) => {
+            LeafValue::Tree(tree) => {
                 trees.insert(String::from_utf8_lossy(key).into_owned(), tree);
                 Ok(())
             }
-            Value::Inline(_) | Value::Overflow { .. } => Err("a record lies among the tables".into()),
+            LeafValue::Inline(_) | LeafValue::Overflow { .. } => {
+                Err("found a record where a table was expected".into())
+            }
         })?;
         Ok(trees)
     }
 
-    /// Walks the trees of the commit in meta page `from`. Unless `whole` is set, it walks only the
+    /// Walks the trees of the commit in meta page `from`. Unless `all_tables` is set, it walks only the
     /// list of tables and the table named `meta`.
-    fn summary(&mut self, from: &MetaPage, whole: bool) -> Checked<CommitSummary> {
+    fn summary(&mut self, from: &MetaPage, all_tables: bool) -> Checked<CommitSummary> {
         let trees = self.tables(from)?;
         let mut meta = BTreeMap::new();
         let file = self.file;
@@ -202,11 +223,12 @@ impl<'f> Walk<'f> {
                     meta.insert(key.to_vec(), value.bytes(file, page_size)?);
                     Ok(())
                 })?;
-            } else if whole {
+            } else if all_tables {
                 self.tree(name, tree, Ord::cmp, &mut |_, value| match value {
-                    Value::Inline(_) => Ok(()),
-                    // In LMDB's map, an unreadable page of a long record would cause SIGBUS.
-                    Value::Overflow { .. } | Value::Tree(_) => value.bytes(file, page_size).map(drop),
+                    LeafValue::Inline(_) => Ok(()),
+                    // Read every overflow page now, because an unreadable one would cause SIGBUS in
+                    // LMDB's memory map.
+                    LeafValue::Overflow { .. } | LeafValue::Tree(_) => value.bytes(file, page_size).map(drop),
                 })?;
             }
         }
@@ -218,7 +240,7 @@ impl<'f> Walk<'f> {
         let mut lists = Vec::new();
         let file = self.file;
         let page_size = self.page_size;
-        self.tree("free", &meta.free, by_number, &mut |key, value| {
+        self.tree("free", &meta.free, compare_as_integers, &mut |key, value| {
             if key.len() != 8 || !(1..=meta.transaction).contains(&u64_at(key, 0)) {
                 return Err("a list of free pages belongs to no transaction".into());
             }
@@ -235,11 +257,11 @@ impl<'f> Walk<'f> {
             if !free.is_sorted_by(|a, b| a > b) || free.first().is_some_and(|page| *page > self.last_page) {
                 return Err("a list of free pages is not in order".into());
             }
-            self.taken.extend(free.iter().map(|page| (*page, 1)));
+            self.page_ranges.extend(free.iter().map(|page| (*page, 1)));
         }
-        self.taken.sort_unstable();
+        self.page_ranges.sort_unstable();
         let mut next = 2;
-        for (first, count) in &self.taken {
+        for (first, count) in &self.page_ranges {
             if *first < next {
                 return Err(format!("page {first} is used twice, or used and free"));
             }
@@ -248,13 +270,13 @@ impl<'f> Walk<'f> {
         Ok(())
     }
 
-    fn tree(&mut self, name: &str, tree: &TreeInfo, order: Order, visit: Visit<'_>) -> Checked<()> {
+    fn tree(&mut self, name: &str, tree: &TreeInfo, order: KeyOrder, visit: LeafVisitor<'_>) -> Checked<()> {
         let mut counted = TreeInfo { branches: 0, leaves: 0, overflows: 0, entries: 0, ..*tree };
         let walked = match (tree.root, tree.depth) {
             (NO_PAGE, 0) => Ok(()),
             (NO_PAGE, _) | (_, 0) => Err("its root and its depth do not agree".into()),
             (root, depth) if depth <= DEPTH_MAX => self
-                .page(root, depth, (None, None), order, &mut counted, visit)
+                .page(root, depth, KeyBounds { low: None, high: None }, order, &mut counted, visit)
                 .map_err(|why| format!("{why}, below page {root}")),
             (_, depth) => Err(format!("a depth of {depth} is impossible")),
         };
@@ -266,7 +288,8 @@ impl<'f> Walk<'f> {
         }
     }
 
-    fn take(&mut self, page: u64, count: u64) -> Checked<()> {
+    /// Marks `count` pages from `page` on as used. Fails if they are outside the file.
+    fn mark_used(&mut self, page: u64, count: u64) -> Checked<()> {
         let end = page.checked_add(count).ok_or("a page number is too large")?;
         if page < 2 || end > self.last_page + 1 {
             return Err(format!("page {page} is not between page 2 and the last page, {}", self.last_page));
@@ -278,23 +301,23 @@ impl<'f> Walk<'f> {
                 end - 1
             ));
         }
-        self.taken.push((page, count));
-        // Without this limit a page that points back to its parent would be walked for ever.
-        if self.taken.len() as u64 > self.last_page.min(self.pages_in_file) {
+        self.page_ranges.push((page, count));
+        // Without this limit, a page that points back to its parent would cause an endless loop.
+        if self.page_ranges.len() as u64 > self.last_page.min(self.pages_in_file) {
             return Err(format!("page {page} is used twice"));
         }
         Ok(())
     }
 
-    /// Takes the overflow pages of a record of `length` bytes in the page `leaf`. They begin at
-    /// page `first`. Returns their number.
+    /// Marks the overflow pages of a record as used, and returns their count. The record has
+    /// `length` bytes, begins at page `first`, and is referenced from the page `leaf`.
     ///
-    /// They may be more than the record needs: LMDB keeps them all if a transaction writes a record
-    /// and then a shorter one under the same key, as it does itself with lists of free pages. The
-    /// tree's count of overflow pages confirms the number in the header.
+    /// There may be more pages than the record needs: LMDB keeps them all if a transaction writes a
+    /// record and then a shorter one under the same key, as it does itself with free lists. The
+    /// tree's count of overflow pages confirms the count in the page header.
     fn overflow_pages(&mut self, first: u64, length: usize, leaf: u64) -> Checked<u64> {
         let needed = (PAGE_HEADER + length).div_ceil(self.page_size) as u64;
-        self.take(first, needed)?;
+        self.mark_used(first, needed)?;
         let mut header = [0; PAGE_HEADER];
         read(self.file, &mut header, first, first * self.page_size as u64)?;
         let count = u64::from(u32_at(&header, 12));
@@ -302,47 +325,47 @@ impl<'f> Walk<'f> {
             return Err(format!("page {first} does not hold the long record to which page {leaf} refers"));
         }
         if count > needed {
-            self.take(first + needed, count - needed)?;
+            self.mark_used(first + needed, count - needed)?;
         }
         Ok(count)
     }
 
-    /// Walks one page and all pages below it. Each key must be at least `bounds.0` and less than
-    /// `bounds.1`.
+    /// Walks one page and all pages below it. Each key must be within `bounds`.
     fn page(
         &mut self,
         number: u64,
         depth: u16,
-        bounds: (Option<&[u8]>, Option<&[u8]>),
-        order: Order,
+        bounds: KeyBounds<'_>,
+        order: KeyOrder,
         counted: &mut TreeInfo,
-        visit: Visit<'_>,
+        visit: LeafVisitor<'_>,
     ) -> Checked<()> {
-        self.take(number, 1)?;
+        self.mark_used(number, 1)?;
         let mut bytes = vec![0; self.page_size];
         read(self.file, &mut bytes, number, number * self.page_size as u64)?;
         let page = Page::parse(&bytes, number, if depth == 1 { PAGE_IS_LEAF } else { PAGE_IS_BRANCH })?;
-        let bad = |why: &str| Err(format!("page {number}: {why}"));
+        let page_error = |why: &str| Err(format!("page {number}: {why}"));
         for (at, node) in page.nodes.iter().enumerate() {
             // LMDB ignores the first key of a branch page, because the first child has the same
             // lower bound as the page itself.
             if at > 0 || depth == 1 {
-                let below = if at > usize::from(depth > 1) { Some(page.nodes[at - 1].key) } else { None };
-                let out_of_order = below.is_some_and(|below| order(below, node.key) != Ordering::Less);
-                let too_low = bounds.0.is_some_and(|low| order(node.key, low) == Ordering::Less);
-                let too_high = bounds.1.is_some_and(|high| order(node.key, high) != Ordering::Less);
+                let previous_key = if at > usize::from(depth > 1) { Some(page.nodes[at - 1].key) } else { None };
+                let out_of_order =
+                    previous_key.is_some_and(|previous_key| order(previous_key, node.key) != Ordering::Less);
+                let too_low = bounds.low.is_some_and(|low| order(node.key, low) == Ordering::Less);
+                let too_high = bounds.high.is_some_and(|high| order(node.key, high) != Ordering::Less);
                 if out_of_order || too_low || too_high {
-                    return bad("its keys are not in order");
+                    return page_error("its keys are not in order");
                 }
             }
         }
         if depth > 1 {
             counted.branches += 1;
             for (at, node) in page.nodes.iter().enumerate() {
-                let low = if at == 0 { bounds.0 } else { Some(node.key) };
-                let high = page.nodes.get(at + 1).map(|next| next.key).or(bounds.1);
+                let low = if at == 0 { bounds.low } else { Some(node.key) };
+                let high = page.nodes.get(at + 1).map(|next| next.key).or(bounds.high);
                 if high.is_none_or(|high| high >= self.from) {
-                    self.page(node.child(), depth - 1, (low, high), order, counted, visit)?;
+                    self.page(node.child(), depth - 1, KeyBounds { low, high }, order, counted, visit)?;
                 }
             }
             return Ok(());
@@ -352,15 +375,15 @@ impl<'f> Walk<'f> {
         let from = self.from;
         for node in page.nodes.iter().filter(|node| node.key >= from) {
             let value = match node.flags {
-                0 => Value::Inline(node.data),
-                NODE_IS_TREE => Value::Tree(TreeInfo::read(node.data)?),
+                0 => LeafValue::Inline(node.data),
+                NODE_IS_TREE => LeafValue::Tree(TreeInfo::read(node.data)?),
                 NODE_ON_OVERFLOW => {
                     let page = u64_at(node.data, 0);
                     let length = node.length;
                     counted.overflows += self.overflow_pages(page, length, number)?;
-                    Value::Overflow { page, length }
+                    LeafValue::Overflow { page, length }
                 }
-                _ => return bad("a record has unknown flags"),
+                _ => return page_error("a record has unknown flags"),
             };
             visit(node.key, value)?;
         }
@@ -368,9 +391,16 @@ impl<'f> Walk<'f> {
     }
 }
 
-type Order = fn(&[u8], &[u8]) -> Ordering;
+/// The keys that a page may hold: at least `low`, and less than `high`. `None` means unbounded.
+#[derive(Clone, Copy)]
+struct KeyBounds<'k> {
+    low: Option<&'k [u8]>,
+    high: Option<&'k [u8]>,
+}
 
-fn by_number(a: &[u8], b: &[u8]) -> Ordering {
+type KeyOrder = fn(&[u8], &[u8]) -> Ordering;
+
+fn compare_as_integers(a: &[u8], b: &[u8]) -> Ordering {
     let number = |key: &[u8]| <[u8; 8]>::try_from(key).map(u64::from_ne_bytes).unwrap_or(u64::MAX);
     number(a).cmp(&number(b))
 }

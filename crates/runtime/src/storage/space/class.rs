@@ -11,8 +11,9 @@ use paxos_model::replica::room::Credit;
 use paxos_model::storage::SpaceClass;
 use paxos_model::storage::delta::changes_arriving;
 
-/// The class of a commit of `value` to a store that holds `before`. Values for which the node has
-/// granted the credit `owed` count as mere entries, since deletes may wait behind them.
+/// Classifies a commit of `value` to a store that holds `before`. Values within `owed`, the credit
+/// that the node has granted, count as `Entries`. They must not be refused, because deletes may be
+/// waiting behind them in the log.
 ///
 /// After compaction, `value` may have log entries that the store has
 /// already dropped, and an older snapshot than the stored one. The store writes neither, so
@@ -70,7 +71,7 @@ mod tests {
     use paxos_model::replica::snapshot::Arriving;
 
     #[test]
-    fn what_a_compacted_store_has_dropped_does_not_count() {
+    fn entries_dropped_by_compaction_do_not_affect_the_class() {
         let mut value = Durable::<Kv> { decided: 9, ..Durable::default() };
         value.log.extend((0..9u64).map(|slot| (slot, Entry::Noop)));
         let mut compacted = Durable { log: value.log.clone().skip(5), ..value.clone() };
@@ -97,7 +98,8 @@ mod tests {
             assert_eq!(space_class(&value, &value, Credit::default()), SpaceClass::Marks);
         };
         expect(SpaceClass::Marks, &|value| value.incarnation += 1);
-        // Entries that were read again from the disk lie elsewhere in memory, and are equal.
+        // Entries that were reloaded from the disk have other addresses in memory, but are still
+        // equal.
         expect(SpaceClass::Marks, &|value| {
             value.log = value.log.iter().map(|(slot, entry)| (*slot, entry.clone())).collect()
         });

@@ -1,4 +1,4 @@
-//! Estimates the space of a store that does not exist yet.
+//! Estimates how much disk space a store will need, before it is created.
 
 use super::budget::MARGIN_MAX;
 use super::reserve;
@@ -6,23 +6,28 @@ use crate::storage::journal;
 use crate::storage::lmdb::layout::PAGE;
 use std::ops::RangeInclusive;
 
-/// The least and the most that a store keeps with each key beside its value.
-const RECORD_BYTES: [usize; 2] = [32, 64];
+/// The minimum overhead of a record in bytes, in addition to its key and value.
+const RECORD_OVERHEAD_MIN: usize = 32;
+/// The maximum overhead of a record in bytes.
+const RECORD_OVERHEAD_MAX: usize = 64;
 
-/// The space that a key and its value of so many `bytes` take. A record of more than half a page
-/// takes whole pages. Smaller ones share pages, which a split leaves half empty.
+/// The range of disk space for a key and a value that have `bytes` bytes together. A record of more
+/// than half a page takes whole pages. Smaller ones share pages, which a page split leaves half
+/// empty.
 pub fn bytes_on_disk(bytes: usize) -> RangeInclusive<u64> {
-    let [least, most] = RECORD_BYTES.map(|more| bytes + more);
+    let least = bytes + RECORD_OVERHEAD_MIN;
+    let most = bytes + RECORD_OVERHEAD_MAX;
     let least = if least > PAGE / 2 { least.next_multiple_of(PAGE) } else { least };
     let most = if most > PAGE / 2 {
-        most.next_multiple_of(PAGE) + 2 * RECORD_BYTES[1]
+        most.next_multiple_of(PAGE) + 2 * RECORD_OVERHEAD_MAX
     } else {
         PAGE / (PAGE / most).div_ceil(2)
     };
     least as u64..=most as u64
 }
 
-/// The free space with which a new store of so many `bytes` still takes values.
+/// The free disk space that a new store needs in order to hold `bytes` bytes and still accept
+/// writes.
 pub fn required_free_bytes(bytes: u64) -> u64 {
     bytes + (bytes / 9).min(MARGIN_MAX) + (journal::BYTES + reserve::BYTES) as u64
 }

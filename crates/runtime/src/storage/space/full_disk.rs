@@ -1,15 +1,15 @@
 //! Finds out whether a disk is full: from an error, or by writing to the disk.
 //!
-//! The module [`super::reserve`] holds back room for small commits on a full disk. The module
-//! [`super::budget`] decides which commits a store still takes.
+//! The module [`super::reserve`] reserves space for small commits on a full disk. The module
+//! [`super::budget`] decides which commits a store still accepts.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
-/// More bytes than a file system holds back during a write.
-const SLACK: u64 = 8 << 20;
+/// An upper bound, in bytes, on the space that a file system reserves temporarily during a write.
+const SLACK_BYTES: u64 = 8 << 20;
 
 /// Whether `error` means that the disk is full, a quota is exceeded, or a file has reached its
 /// maximum size.
@@ -23,31 +23,32 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 /// LMDB reports an input/output error when only some of a transaction's pages could be written.
 /// That error does not name the cause. The disk may have space for a few more blocks even so: ext4
 /// and XFS hold some back during a write, and release them after it. So the disk counts as full
-/// unless it has space for the transaction and for [`SLACK`].
+/// unless it has space for the transaction and for [`SLACK_BYTES`].
 ///
 /// The store can continue after such an error: LMDB aborts a transaction whose pages were not all
 /// written and synced, and no committed data uses those pages. The exception is a failed write of a
 /// meta page, after which LMDB refuses every later transaction.
 pub(crate) fn is_disk_full(path: &Path, error: &io::Error, bytes: u64) -> bool {
     const INPUT_OUTPUT: i32 = 5;
-    let lacks_space = || free_bytes(path) < 2 * bytes + SLACK || probe(path, 1).is_err_and(|error| is_full(&error));
+    let lacks_space =
+        || free_bytes(path) < 2 * bytes + SLACK_BYTES || probe(path, 1).is_err_and(|error| is_full(&error));
     is_full(error) || error.raw_os_error() == Some(INPUT_OUTPUT) && lacks_space()
 }
 
-/// Fails if the disk of `path` has no room for `bytes` bytes.
+/// Fails if the disk of `path` has no space for `bytes` bytes.
 ///
 /// The function writes that many bytes to a temporary file, because no system call takes quotas,
 /// reserved blocks and thin volumes into account. If the file system already reports too little
 /// free space, the function fails without writing, so as not to take the remaining space from other
 /// programs.
 pub(crate) fn probe(path: &Path, bytes: u64) -> io::Result<()> {
-    const PIECE: usize = 16 << 10;
+    const CHUNK_BYTES: usize = 16 << 10;
     if free_bytes(path) < bytes {
         return Err(ErrorKind::StorageFull.into());
     }
     let mut file = tempfile::tempfile_in(path)?;
-    for _ in 0..bytes.div_ceil(PIECE as u64) {
-        file.write_all(&incompressible(PIECE))?;
+    for _ in 0..bytes.div_ceil(CHUNK_BYTES as u64) {
+        file.write_all(&incompressible(CHUNK_BYTES))?;
     }
     file.sync_all()
 }
@@ -58,7 +59,8 @@ pub fn free_bytes(path: &Path) -> u64 {
     rustix::fs::statvfs(path).map_or(u64::MAX, |status| status.f_bavail.saturating_mul(status.f_frsize))
 }
 
-/// Random bytes. A file system that compresses its files needs as much room for them as any other.
+/// Returns random bytes, which take their full size on disk even if the file system compresses
+/// files.
 pub(crate) fn incompressible(bytes: usize) -> Vec<u8> {
     let mut filled = vec![0; bytes];
     rand::fill(&mut filled[..]);

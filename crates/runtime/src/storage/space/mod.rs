@@ -1,4 +1,4 @@
-//! Disk space: how much a store may take, what it holds back, and how a full disk is detected.
+//! Disk space: how much a store may use, how much it reserves, and how a full disk is detected.
 
 pub(crate) mod budget;
 pub(crate) mod class;

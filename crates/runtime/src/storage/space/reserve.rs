@@ -1,10 +1,10 @@
-//! The reserve: a file that occupies room on the disk and is deleted when the disk is full.
+//! The reserve: a file that occupies disk space, and is deleted when the disk is full.
 //!
 //! Deleting it frees enough space for small commits: changes of ballots and counters, log entries
 //! that write no values (such as deletes), and moving an entry from the log into the snapshot
-//! (compaction). The last kind frees space for further commits. So the node still accepts
-//! deletes on a disk that other programs have filled. Another part is for the values that the
-//! leader has proposed by then, since the deletes wait behind them.
+//! (compaction). The last kind frees space for further commits. So the node still accepts deletes
+//! on a disk that other programs have filled. The reserve also covers the values that the leader
+//! has already proposed, because the deletes wait behind them in the log.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -18,28 +18,29 @@ use std::io::{self, Write};
 use std::path::Path;
 
 pub(crate) const FILE: &str = "reserve";
-/// A commit of a few pages takes no more room than this.
+/// An upper bound on the disk space for a commit that changes only a few pages.
 pub(crate) const SMALL_COMMIT_BYTES: usize = 256 << 10;
 /// How many bytes of the reserve file are filled with data, so that deleting the file frees space
 /// even on a thin-provisioned volume. The rest is only allocated with `fallocate`, which reserves
 /// nothing on such a volume. (Where `fallocate` is unsupported, the whole file is filled.)
 ///
-/// The filled part must make room for one small commit that also moves a full journal into LMDB.
-/// The journal's records may take twice as many bytes in LMDB, hence the factor 2.
+/// The filled part must cover one small commit that also moves a full journal into LMDB. The
+/// journal's records may take twice as many bytes in LMDB, hence the factor 2.
 const WRITTEN_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
-/// Room to move two log entries of the largest size into the snapshot. Moving an entry frees its
-/// pages in the log, but LMDB reuses them only two commits later. So the second move needs room of
+/// Space to move two log entries of the largest size into the snapshot. Moving an entry frees its
+/// pages in the log, but LMDB reuses them only two commits later. So the second move needs space of
 /// its own. Each entry takes 1 MiB in the snapshot, and another 1 MiB for its result, which the
 /// client's session caches.
 const ENTRIES_BYTES: usize = 4 << 20;
-/// The part that values must leave.
-pub(crate) const FOR_DELETES: usize = WRITTEN_BYTES + ENTRIES_BYTES;
-/// The least credit that a reserve backs: enough for the largest entry by default.
+/// The part of the reserve that is kept for deletes. Values may not use it.
+pub(crate) const BYTES_FOR_DELETES: usize = WRITTEN_BYTES + ENTRIES_BYTES;
+/// The minimum credit, in bytes, that the reserve covers: enough for the largest entry with the
+/// default limits.
 pub(crate) const CREDIT_MIN: usize = 2 << 20;
-pub(crate) const BYTES: usize = FOR_DELETES + 2 * CREDIT_MIN;
+pub(crate) const BYTES: usize = BYTES_FOR_DELETES + 2 * CREDIT_MIN;
 
-/// The bytes of entries in flight for which the reserve of a journal of `journal_bytes` has space.
-/// A journal grows under heavy writes, which need more credit, too.
+/// How many bytes of in-flight entries the reserve covers if the journal has `journal_bytes` bytes.
+/// The journal grows under heavy writes, which also need more credit.
 pub(crate) fn credit(journal_bytes: usize) -> usize {
     (journal_bytes / 2).max(CREDIT_MIN)
 }
@@ -50,8 +51,8 @@ pub(crate) fn bytes(path: &Path) -> u64 {
 }
 
 /// Creates the reserve file in the directory `path`, or extends it if it is too small. If the disk
-/// lacks the room, fails and restores the file's previous size.
-pub(crate) fn take(path: &Path) -> io::Result<()> {
+/// lacks the space, fails and restores the file's previous size.
+pub(crate) fn create(path: &Path) -> io::Result<()> {
     let file = path.join(FILE);
     let before = fs::metadata(&file).map_or(0, |metadata| metadata.len());
     if before >= BYTES as u64 {
@@ -59,17 +60,18 @@ pub(crate) fn take(path: &Path) -> io::Result<()> {
     }
     let mut options = fs::File::options();
     let mut opened = private_files::open(options.create(true).write(true).truncate(false), &file)?;
-    let taken = occupy(&mut opened);
-    if taken.is_err() {
+    let result = allocate_and_fill(&mut opened);
+    if result.is_err() {
         let _ = if before == 0 { fs::remove_file(&file) } else { opened.set_len(before) };
     }
-    taken
+    result
 }
 
-/// Extends the reserve by what a journal that has grown to `journal_bytes` may take in LMDB.
-/// Returns whether it has that size. On a disk without ample room it stays as it is.
+/// Extends the reserve to cover a journal that has grown to `journal_bytes`, unless free space is
+/// scarce. Returns whether the reserve is now large enough.
 pub(crate) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
-    let wanted = (FOR_DELETES + 2 * (journal_bytes.saturating_sub(journal::BYTES) + credit(journal_bytes))) as u64;
+    let wanted =
+        (BYTES_FOR_DELETES + 2 * (journal_bytes.saturating_sub(journal::BYTES) + credit(journal_bytes))) as u64;
     let file = fs::File::options().write(true).open(path.join(FILE))?;
     let before = file.metadata()?.len();
     if before >= wanted || free_bytes(path) < 4 * wanted {
@@ -81,7 +83,7 @@ pub(crate) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
     }
 }
 
-fn occupy(file: &mut fs::File) -> io::Result<()> {
+fn allocate_and_fill(file: &mut fs::File) -> io::Result<()> {
     let written = match platform::allocate(file, 0, BYTES as u64) {
         Err(Errno::OPNOTSUPP) => BYTES,
         allocated => allocated.map(|()| WRITTEN_BYTES)?,
@@ -91,17 +93,17 @@ fn occupy(file: &mut fs::File) -> io::Result<()> {
 }
 
 /// Deletes the reserve. Returns whether there was one.
-pub(crate) fn give_up(path: &Path) -> bool {
+pub(crate) fn delete(path: &Path) -> bool {
     fs::remove_file(path.join(FILE)).is_ok()
 }
 
-/// Does `work`. If it finds no room, deletes the reserve and does `work` once more.
+/// Runs `work`. If it runs out of space, deletes the reserve and runs `work` once more.
 pub(crate) fn with_reserve<T>(path: &Path, mut work: impl FnMut() -> Result<T, OpenError>) -> Result<T, OpenError> {
     match work() {
-        Err(OpenError::NoRoom(..)) if give_up(path) => {
+        Err(OpenError::NoRoom(..)) if delete(path) => {
             let done = work();
             if done.is_err() {
-                let _ = take(path);
+                let _ = create(path);
             }
             done
         }

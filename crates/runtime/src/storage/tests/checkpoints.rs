@@ -1,9 +1,9 @@
-//! Checkpoints and the journal as a ring: wherever a crash falls, a replica starts with all that
-//! it has committed.
+//! Tests of checkpoints, and of the journal as a ring buffer. After a crash at any point, a replica
+//! must start with everything that it has committed.
 
 #![allow(clippy::disallowed_types, reason = "a crash is a copy of the files")]
 
-use super::full_disk::Disk;
+use super::full_disk::MountedDisk;
 use super::mvcc::{entry, put};
 use crate::storage::disk::{DiskStore, peek_of};
 use crate::storage::journal::{self, SECTOR_BYTES};
@@ -19,10 +19,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// With this limit the journal stays at 1 MiB.
-const SMALL: usize = 48 << 20;
+/// A store size limit at which the journal stays at 1 MiB.
+const SMALL_LIMIT: usize = 48 << 20;
 
-struct Subject {
+/// The contents of a store's files at one moment, as a crash would leave them.
+struct FileCopies {
+    lmdb: Vec<u8>,
+    journal: Vec<u8>,
+}
+
+struct CheckpointFixture {
     store: DiskStore<Mvcc>,
     path: PathBuf,
     value: Durable<Mvcc>,
@@ -34,16 +40,16 @@ fn command(slot: usize, bytes: usize) -> paxos_model::mvcc::Command {
     put(&slot.to_be_bytes(), &vec![slot as u8; bytes])
 }
 
-impl Subject {
-    fn new(path: &Path, limit: usize) -> Subject {
+impl CheckpointFixture {
+    fn new(path: &Path, limit: usize) -> CheckpointFixture {
         let mut store = DiskStore::<Mvcc>::of_machine(path, "c", 1, limit).unwrap();
         store.load().unwrap();
         store.allow_compaction(Configurations::new(Configuration::of_voters(3)));
         store.set_tight(false);
-        let mut subject = Subject { store, path: path.into(), value: Durable::default(), sizes: Vec::new() };
-        subject.value.snapshot.machine.raise_level(2);
-        subject.vote(1);
-        subject
+        let mut fixture = CheckpointFixture { store, path: path.into(), value: Durable::default(), sizes: Vec::new() };
+        fixture.value.snapshot.machine.raise_level(2);
+        fixture.vote(1);
+        fixture
     }
 
     /// Decides the last vote, and commits one for the next slot.
@@ -53,7 +59,7 @@ impl Subject {
         self.value.decided = slot as u64;
         self.value.accepted = imbl::OrdMap::unit(slot as u64, self.value.promised);
         self.value.log.insert(slot as u64, entry(Act::Apply(command(slot, bytes))));
-        self.store.commit(&Arc::new(self.value.clone())).expect("there is room");
+        self.store.commit(&Arc::new(self.value.clone())).expect("the commit fits");
     }
 
     fn snapshot(&mut self, tail: u64) {
@@ -66,13 +72,15 @@ impl Subject {
         }
     }
 
-    fn files(&self) -> [Vec<u8>; 2] {
-        [LMDB, journal::FILE].map(|file| fs::read(self.path.join(file)).unwrap())
+    fn files(&self) -> FileCopies {
+        let read = |file: &str| fs::read(self.path.join(file)).unwrap();
+        FileCopies { lmdb: read(LMDB), journal: read(journal::FILE) }
     }
 
-    /// Checks that `files` hold the first `votes`, and returns the slot of their snapshot.
-    fn has(&self, files: &[Vec<u8>; 2], votes: usize) -> u64 {
-        let loaded = started_from(files).expect("the files are sound");
+    /// Checks that a store opened from `files` holds the first `votes` votes. Returns the slot of
+    /// its snapshot.
+    fn assert_holds(&self, files: &FileCopies, votes: usize) -> u64 {
+        let loaded = load_from_copies(files).expect("the files are intact");
         assert_eq!(loaded.accepted.keys().collect::<Vec<_>>(), [&(votes as u64 - 1)]);
         assert_eq!(loaded.snapshot.machine.revision() as u64, 1 + loaded.snapshot.applied);
         for slot in loaded.snapshot.applied as usize..votes {
@@ -82,165 +90,166 @@ impl Subject {
     }
 }
 
-fn started_from([lmdb, journal]: &[Vec<u8>; 2]) -> Result<Arc<Durable<Mvcc>>, OpenError> {
+fn load_from_copies(FileCopies { lmdb, journal }: &FileCopies) -> Result<Arc<Durable<Mvcc>>, OpenError> {
     let copy = tempfile::tempdir().unwrap();
     fs::write(copy.path().join(LMDB), lmdb).unwrap();
     fs::write(copy.path().join(journal::FILE), journal).unwrap();
-    let loaded = DiskStore::<Mvcc>::of_machine(copy.path(), "c", 1, SMALL)?.load()?;
+    let loaded = DiskStore::<Mvcc>::of_machine(copy.path(), "c", 1, SMALL_LIMIT)?.load()?;
     assert!(peek_of::<Mvcc>(copy.path())?.1 == loaded);
     Ok(loaded.expect("something was committed"))
 }
 
 #[test]
-fn commits_go_on_during_a_checkpoint_and_survive_a_crash_before_and_after_it() {
+fn commits_continue_during_a_checkpoint_and_survive_a_crash_before_and_after_it() {
     let directory = tempfile::tempdir().unwrap();
-    let mut subject = Subject::new(directory.path(), SMALL);
-    let env = subject.store.env();
-    // Several times around the ring.
+    let mut fixture = CheckpointFixture::new(directory.path(), SMALL_LIMIT);
+    let env = fixture.store.env();
+    // Wrap around the ring buffer several times.
     for round in 0..10 {
-        let old = subject.value.snapshot.applied;
+        let old = fixture.value.snapshot.applied;
         let blocks_checkpoint = env.write_txn().unwrap();
-        (0..3).for_each(|_| subject.vote(50_000 + 777 * round));
-        subject.snapshot(round as u64 % 3);
-        (0..3).for_each(|_| subject.vote(40_000));
-        assert_eq!(subject.has(&subject.files(), subject.sizes.len()), old);
+        (0..3).for_each(|_| fixture.vote(50_000 + 777 * round));
+        fixture.snapshot(round as u64 % 3);
+        (0..3).for_each(|_| fixture.vote(40_000));
+        assert_eq!(fixture.assert_holds(&fixture.files(), fixture.sizes.len()), old);
         drop(blocks_checkpoint);
-        subject.store.await_checkpoint();
-        assert_eq!(subject.has(&subject.files(), subject.sizes.len()), subject.value.snapshot.applied);
+        fixture.store.await_checkpoint();
+        assert_eq!(fixture.assert_holds(&fixture.files(), fixture.sizes.len()), fixture.value.snapshot.applied);
     }
 }
 
 #[test]
 fn a_record_that_is_torn_at_the_end_of_the_ring_is_dropped() {
     let directory = tempfile::tempdir().unwrap();
-    let mut subject = Subject::new(directory.path(), SMALL);
-    (0..3).for_each(|_| subject.vote(300_000));
-    subject.store.await_checkpoint();
-    let [lmdb, before] = subject.files();
-    subject.vote(300_000);
-    subject.store.await_checkpoint();
-    let [_, after] = subject.files();
-    subject.has(&[lmdb.clone(), after.clone()], 5);
+    let mut fixture = CheckpointFixture::new(directory.path(), SMALL_LIMIT);
+    (0..3).for_each(|_| fixture.vote(300_000));
+    fixture.store.await_checkpoint();
+    let FileCopies { lmdb, journal: before } = fixture.files();
+    fixture.vote(300_000);
+    fixture.store.await_checkpoint();
+    let after = fixture.files().journal;
+    fixture.assert_holds(&FileCopies { lmdb: lmdb.clone(), journal: after.clone() }, 5);
     for lost in [0..SECTOR_BYTES, journal::BYTES - SECTOR_BYTES..journal::BYTES] {
         let mut torn = after.clone();
         torn[lost.clone()].copy_from_slice(&before[lost]);
-        subject.has(&[lmdb.clone(), torn], 4);
+        fixture.assert_holds(&FileCopies { lmdb: lmdb.clone(), journal: torn }, 4);
     }
 }
 
 #[test]
 fn a_lost_checkpoint_whose_records_are_overwritten_is_damage() {
     let directory = tempfile::tempdir().unwrap();
-    let mut subject = Subject::new(directory.path(), SMALL);
-    let [old, _] = subject.files();
-    (0..12).for_each(|_| subject.vote(100_000));
-    subject.store.await_checkpoint();
-    let [_, journal] = subject.files();
-    assert!(matches!(started_from(&[old, journal]).err(), Some(OpenError::Damaged(..))));
+    let mut fixture = CheckpointFixture::new(directory.path(), SMALL_LIMIT);
+    let old = fixture.files().lmdb;
+    (0..12).for_each(|_| fixture.vote(100_000));
+    fixture.store.await_checkpoint();
+    let journal = fixture.files().journal;
+    assert!(matches!(load_from_copies(&FileCopies { lmdb: old, journal }).err(), Some(OpenError::Damaged(..))));
 }
 
 #[test]
 fn the_journal_grows_with_its_reserve_and_a_checkpoint_stores_a_short_tail() {
     let directory = tempfile::tempdir().unwrap();
-    let mut subject = Subject::new(directory.path(), 256 << 20);
-    let [lmdb, journal] = subject.files();
-    subject.has(&[lmdb, [journal, vec![7; 5000]].concat()], 1);
-    (0..10).for_each(|_| subject.vote(300_000));
-    subject.snapshot(100);
-    subject.vote(1);
-    subject.store.await_checkpoint();
-    let mut files = subject.files();
-    assert_eq!((files[1].len(), subject.has(&files, 12)), (8 << 20, 10));
-    assert_eq!(started_from(&files).unwrap().first(), 7);
+    let mut fixture = CheckpointFixture::new(directory.path(), 256 << 20);
+    let FileCopies { lmdb, journal } = fixture.files();
+    fixture.assert_holds(&FileCopies { lmdb, journal: [journal, vec![7; 5000]].concat() }, 1);
+    (0..10).for_each(|_| fixture.vote(300_000));
+    fixture.snapshot(100);
+    fixture.vote(1);
+    fixture.store.await_checkpoint();
+    let mut files = fixture.files();
+    assert_eq!((files.journal.len(), fixture.assert_holds(&files, 12)), (8 << 20, 10));
+    assert_eq!(load_from_copies(&files).unwrap().first(), 7);
     assert_eq!(fs::metadata(directory.path().join(reserve::FILE)).unwrap().len(), reserve::BYTES as u64 + (18 << 20));
-    files[1].truncate(journal::BYTES);
-    assert!(matches!(started_from(&files).err(), Some(OpenError::Damaged(..))));
+    files.journal.truncate(journal::BYTES);
+    assert!(matches!(load_from_copies(&files).err(), Some(OpenError::Damaged(..))));
 }
 
 #[test]
 fn the_applied_state_becomes_the_snapshot_only_once_its_slots_are_committed_as_decided() {
     let directory = tempfile::tempdir().unwrap();
-    let mut subject = Subject::new(directory.path(), 1 << 30);
-    assert!(!subject.store.wants_applied());
-    (0..8).for_each(|_| subject.vote(1 << 20));
-    assert!(subject.store.wants_applied());
-    let mut applied = subject.value.snapshot.clone();
-    for (slot, bytes) in subject.sizes.iter().chain(&[10]).enumerate() {
+    let mut fixture = CheckpointFixture::new(directory.path(), 1 << 30);
+    assert!(!fixture.store.wants_applied());
+    (0..8).for_each(|_| fixture.vote(1 << 20));
+    assert!(fixture.store.wants_applied());
+    let mut applied = fixture.value.snapshot.clone();
+    for (slot, bytes) in fixture.sizes.iter().chain(&[10]).enumerate() {
         applied.machine.apply(&command(slot, *bytes));
         applied.applied += 1;
     }
-    subject.store.offer_applied(applied);
+    fixture.store.offer_applied(applied);
     for snapshot in [0, 10, 10] {
-        subject.vote(10);
-        subject.store.await_checkpoint();
-        assert_eq!(subject.has(&subject.files(), subject.sizes.len()), snapshot);
+        fixture.vote(10);
+        fixture.store.await_checkpoint();
+        assert_eq!(fixture.assert_holds(&fixture.files(), fixture.sizes.len()), snapshot);
     }
-    assert!(!subject.store.wants_applied());
+    assert!(!fixture.store.wants_applied());
 }
 
 #[test]
 fn the_snapshot_of_a_peer_is_stored_before_its_commit_returns() {
     let directory = tempfile::tempdir().unwrap();
-    let mut subject = Subject::new(directory.path(), SMALL);
-    subject.sizes.extend([10; 5]);
-    subject.value.decided = 6;
-    subject.snapshot(0);
-    subject.vote(10);
-    assert!(!subject.store.await_checkpoint());
-    assert_eq!(subject.has(&subject.files(), 7), 6);
+    let mut fixture = CheckpointFixture::new(directory.path(), SMALL_LIMIT);
+    fixture.sizes.extend([10; 5]);
+    fixture.value.decided = 6;
+    fixture.snapshot(0);
+    fixture.vote(10);
+    assert!(!fixture.store.await_checkpoint());
+    assert_eq!(fixture.assert_holds(&fixture.files(), 7), 6);
 }
 
 #[test]
 fn a_checkpoint_that_finds_the_disk_full_loses_nothing() {
-    let Some(disk) = Disk::new(32 << 10) else { return };
-    let mut subject = Subject::new(&disk.path().join("store"), SMALL);
-    (0..3).for_each(|_| subject.vote(100_000));
+    let Some(disk) = MountedDisk::new(32 << 10) else { return };
+    let mut fixture = CheckpointFixture::new(&disk.path().join("store"), SMALL_LIMIT);
+    (0..3).for_each(|_| fixture.vote(100_000));
     disk.fill(0);
-    subject.snapshot(0);
-    subject.vote(10);
-    assert!(subject.store.await_checkpoint());
-    assert_eq!(subject.has(&subject.files(), 5), 0);
-    subject.value.promised.round += 1;
-    subject.store.commit(&Arc::new(subject.value.clone())).expect("the reserve has made room");
-    assert!(started_from(&subject.files()).unwrap().snapshot.applied >= 3);
+    fixture.snapshot(0);
+    fixture.vote(10);
+    assert!(fixture.store.await_checkpoint());
+    assert_eq!(fixture.assert_holds(&fixture.files(), 5), 0);
+    fixture.value.promised.round += 1;
+    fixture.store.commit(&Arc::new(fixture.value.clone())).expect("deleting the reserve has freed space");
+    assert!(load_from_copies(&fixture.files()).unwrap().snapshot.applied >= 3);
 }
 
 #[test]
-fn a_store_that_once_fails_to_open_lmdb_again_goes_on() {
+fn a_store_recovers_after_it_once_fails_to_reopen_lmdb() {
     let directory = tempfile::tempdir().unwrap();
-    let mut subject = Subject::new(directory.path(), SMALL);
-    // A process cannot open an environment twice.
-    let env = subject.store.env();
-    subject.store.renew_descriptors();
+    let mut fixture = CheckpointFixture::new(directory.path(), SMALL_LIMIT);
+    // Keep the environment open, so that reopening fails: a process cannot open it twice.
+    let env = fixture.store.env();
+    fixture.store.reopen_descriptors();
     drop(env);
-    let mut too_large_for_journal = subject.value.clone();
+    let mut too_large_for_journal = fixture.value.clone();
     too_large_for_journal.log.insert(0, entry(Act::Apply(command(0, 1_200_000))));
-    let refused = subject.store.commit(&Arc::new(too_large_for_journal));
+    let refused = fixture.store.commit(&Arc::new(too_large_for_journal));
     assert!(matches!(refused, Err(CommitError::Full(_))), "{refused:?}");
-    assert!(subject.store.load().unwrap().as_deref() == Some(&subject.value));
-    assert!(subject.store.has_room());
-    subject.vote(1_200_000);
-    subject.has(&subject.files(), 2);
+    assert!(fixture.store.load().unwrap().as_deref() == Some(&fixture.value));
+    assert!(fixture.store.has_room());
+    fixture.vote(1_200_000);
+    fixture.assert_holds(&fixture.files(), 2);
 }
 
 #[test]
-fn a_store_that_is_settled_knows_the_format_that_its_failed_commit_has_written() {
-    let [old, raised] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+fn a_reopened_store_knows_the_format_that_its_failed_commit_wrote() {
+    let old = tempfile::tempdir().unwrap();
+    let raised = tempfile::tempdir().unwrap();
     let mut lmdb =
-        crate::storage::lmdb::LmdbStore::<Mvcc>::open(old.path(), "c", 1, SMALL, Default::default()).unwrap();
-    drop(Subject::new(raised.path(), SMALL));
+        crate::storage::lmdb::LmdbStore::<Mvcc>::open(old.path(), "c", 1, SMALL_LIMIT, Default::default()).unwrap();
+    drop(CheckpointFixture::new(raised.path(), SMALL_LIMIT));
     fs::rename(raised.path().join(LMDB), old.path().join(LMDB)).unwrap();
     lmdb.reopen().unwrap();
     assert_eq!(lmdb.format(), 7);
 }
 
 #[test]
-fn on_a_tight_disk_a_grown_journal_holds_no_more_than_a_new_one() {
+fn with_low_disk_space_a_grown_journal_holds_no_more_than_a_new_one() {
     let directory = tempfile::tempdir().unwrap();
-    let mut subject = Subject::new(directory.path(), 256 << 20);
-    subject.vote(600_000);
-    subject.store.set_tight(true);
-    let [before, _] = subject.files();
-    (0..2).for_each(|_| subject.vote(600_000));
-    assert!(subject.files()[0] != before);
+    let mut fixture = CheckpointFixture::new(directory.path(), 256 << 20);
+    fixture.vote(600_000);
+    fixture.store.set_tight(true);
+    let before = fixture.files().lmdb;
+    (0..2).for_each(|_| fixture.vote(600_000));
+    assert!(fixture.files().lmdb != before);
 }

@@ -2,7 +2,7 @@
 //! snapshot. A replica that starts from the compacted store must reach the same state as one that
 //! starts from the durable state as it was committed.
 
-use super::snapshots::{Life, Step, one, step, stories};
+use super::snapshots::{ReplicaFixture, SnapshotStep, scenarios, step, write_one_key};
 use crate::storage::disk::DiskStore;
 use crate::storage::{Store, tests::open};
 use paxos_model::kv::Kv;
@@ -22,46 +22,46 @@ fn open_compacting(path: &Path) -> DiskStore {
     store
 }
 
-/// Checks that a replica which starts from `loaded` has everything that `life` has committed.
-fn continues(loaded: &Durable<Kv>, life: &Life) {
+/// Checks that a replica which starts from `loaded` has everything that `replica` has committed.
+fn assert_equivalent(loaded: &Durable<Kv>, replica: &ReplicaFixture) {
     assert_eq!(check_value(loaded), Ok(()));
-    let rules = Configuration::of_voters(3);
+    let configuration = Configuration::of_voters(3);
     let mut executor = loaded.snapshot.clone();
-    (executor.applied..loaded.decided).for_each(|slot| drop(executor.apply(slot, &loaded.log[&slot], &rules)));
-    assert!(executor == life.executor, "the applied state differs");
+    (executor.applied..loaded.decided).for_each(|slot| drop(executor.apply(slot, &loaded.log[&slot], &configuration)));
+    assert!(executor == replica.executor, "the applied state differs");
     let undecided = |value: &Durable<Kv>| -> Vec<(Slot, Entry<_>)> {
         value.log.range(value.decided..).map(|(slot, entry)| (*slot, entry.clone())).collect()
     };
-    assert!(undecided(loaded) == undecided(&life.value), "the undecided entries differ");
-    let saved = Durable { log: loaded.log.clone(), snapshot: loaded.snapshot.clone(), ..life.value.clone() };
+    assert!(undecided(loaded) == undecided(&replica.value), "the undecided entries differ");
+    let saved = Durable { log: loaded.log.clone(), snapshot: loaded.snapshot.clone(), ..replica.value.clone() };
     assert!(*loaded == saved, "more than the log and the snapshot differs");
 }
 
 /// Runs `steps` against a store that may compact itself, and checks every value that it loads. For
 /// each commit, three bits of `choices` say whether disk space is short, whether snapshots are
 /// written in parts, and whether the journal is full, which sends the commit to LMDB.
-fn compacts(steps: &[Step], mut choices: u64) {
+fn run_with_compaction(steps: &[SnapshotStep], mut choices: u64) {
     let directory = tempfile::tempdir().unwrap();
     let mut store = open_compacting(directory.path());
-    let mut life = Life::default();
-    for step in steps.iter().chain([&Step::Reopen]) {
-        life.step(step);
-        if matches!(step, Step::Commit | Step::Load | Step::Reopen) {
+    let mut replica = ReplicaFixture::default();
+    for step in steps.iter().chain([&SnapshotStep::Reopen]) {
+        replica.step(step);
+        if matches!(step, SnapshotStep::Commit | SnapshotStep::Load | SnapshotStep::Reopen) {
             choices = choices.rotate_left(3);
             store.set_tight(choices & 1 != 0);
             store.set_gradual(choices & 2 != 0);
             if choices & 4 != 0 {
                 store.fill_journal();
             }
-            store.commit(&Arc::new(life.value.clone())).expect("there is room");
-            if matches!(step, Step::Reopen) {
+            store.commit(&Arc::new(replica.value.clone())).expect("the commit fits");
+            if matches!(step, SnapshotStep::Reopen) {
                 drop(store);
                 store = open_compacting(directory.path());
             }
-            if !matches!(step, Step::Commit) {
+            if !matches!(step, SnapshotStep::Commit) {
                 let loaded = store.load().unwrap().expect("something was committed");
-                continues(&loaded, &life);
-                life.value = Durable::clone(&loaded);
+                assert_equivalent(&loaded, &replica);
+                replica.value = Durable::clone(&loaded);
             }
         }
     }
@@ -69,9 +69,9 @@ fn compacts(steps: &[Step], mut choices: u64) {
 
 #[test]
 fn a_compacted_store_leads_to_the_same_state() {
-    for end in [Step::Commit, Step::Load] {
+    for end in [SnapshotStep::Commit, SnapshotStep::Load] {
         for choices in [u64::MAX, 0o6_6666_6666_6666_6666_6666, 0o1_7061_5243_0716_2534_6071] {
-            stories(&end).iter().for_each(|steps| compacts(steps, choices));
+            scenarios(&end).iter().for_each(|steps| run_with_compaction(steps, choices));
         }
     }
 }
@@ -84,54 +84,54 @@ proptest! {
         steps in proptest::collection::vec(step(), 1..60),
         choices in any::<u64>(),
     ) {
-        compacts(&steps, choices);
+        run_with_compaction(&steps, choices);
     }
 }
 
 #[test]
-fn a_tight_disk_holds_no_entry_before_the_snapshot() {
+fn with_low_disk_space_no_entry_before_the_snapshot_is_kept() {
     let directory = tempfile::tempdir().unwrap();
     let mut store = open_compacting(directory.path());
-    let mut life = Life::default();
-    life.decide_some(90);
-    life.snapshot(50);
-    store.commit(&Arc::new(life.value.clone())).unwrap();
+    let mut replica = ReplicaFixture::default();
+    replica.decide_some(90);
+    replica.snapshot(50);
+    store.commit(&Arc::new(replica.value.clone())).unwrap();
     store.set_tight(true);
-    life.decide_some(5);
+    replica.decide_some(5);
     store.fill_journal();
-    store.commit(&Arc::new(life.value.clone())).unwrap();
-    life.decide_some(5);
-    store.commit(&Arc::new(life.value.clone())).unwrap();
+    store.commit(&Arc::new(replica.value.clone())).unwrap();
+    replica.decide_some(5);
+    store.commit(&Arc::new(replica.value.clone())).unwrap();
     let loaded = store.load().unwrap().unwrap();
     assert_eq!((loaded.snapshot.applied, loaded.first(), loaded.decided), (95, 95, 100));
-    continues(&loaded, &life);
+    assert_equivalent(&loaded, &replica);
 }
 
-/// The commit of a large snapshot would keep the node silent for long.
+/// Writing a large snapshot in one commit would block the node's messages for too long.
 #[test]
 fn a_large_snapshot_is_written_in_parts() {
     const PARTS: u64 = 8;
     let directory = tempfile::tempdir().unwrap();
     let mut store = open_compacting(directory.path());
     store.set_gradual(true);
-    let mut life = Life::default();
-    life.decide_some(1);
-    store.commit(&Arc::new(life.value.clone())).unwrap();
-    (1..=40).for_each(|number| life.decide(one(number, number as usize, 5000)));
-    store.commit(&Arc::new(life.value.clone())).unwrap();
-    life.snapshot(10);
+    let mut replica = ReplicaFixture::default();
+    replica.decide_some(1);
+    store.commit(&Arc::new(replica.value.clone())).unwrap();
+    (1..=40).for_each(|number| replica.decide(write_one_key(number, number as usize, 5000)));
+    store.commit(&Arc::new(replica.value.clone())).unwrap();
+    replica.snapshot(10);
     let mut parts = Vec::new();
     loop {
         store.fill_journal();
-        store.commit(&Arc::new(life.value.clone())).unwrap();
+        store.commit(&Arc::new(replica.value.clone())).unwrap();
         let stored = store.committed();
-        continues(stored, &life);
+        assert_equivalent(stored, &replica);
         parts.push(stored.snapshot.applied);
-        if stored.snapshot.applied == life.value.snapshot.applied {
+        if stored.snapshot.applied == replica.value.snapshot.applied {
             break;
         }
     }
     assert!(parts.is_sorted() && (PARTS - 2..=PARTS + 2).contains(&(parts.len() as u64)), "{parts:?}");
-    store.commit(&Arc::new(life.value.clone())).unwrap();
-    assert!(store.load() == Ok(Some(Arc::new(life.value))), "in the end it is as the replica saved it");
+    store.commit(&Arc::new(replica.value.clone())).unwrap();
+    assert!(store.load() == Ok(Some(Arc::new(replica.value))), "the store finally equals the saved state");
 }

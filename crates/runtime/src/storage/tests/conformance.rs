@@ -1,4 +1,4 @@
-//! One suite of tests for every store.
+//! Conformance tests that every implementation of [`Store`] must pass.
 
 use super::{entry, open, open_lmdb, value};
 use crate::Stored;
@@ -15,8 +15,8 @@ fn conforms<S: Store>(mut store: S, reopen: impl Fn(S) -> S) {
     let mut latest: Option<Stored> = None;
     for (decided, round) in [(0, 1), (3, 1), (200, 2), (200, 3)] {
         let saved = Arc::new(value(decided, round));
-        store.commit(&saved).expect("there is room");
-        assert_eq!(store.load(), Ok(Some(saved.clone())), "as it was committed");
+        store.commit(&saved).expect("the commit fits");
+        assert_eq!(store.load(), Ok(Some(saved.clone())), "the store loads what was committed");
         latest = Some(saved);
     }
     let mut replaced = Durable::clone(&latest.expect("something was committed"));
@@ -24,10 +24,10 @@ fn conforms<S: Store>(mut store: S, reopen: impl Fn(S) -> S) {
     replaced.accepted.remove(&200);
     replaced.decided = 201;
     let replaced = Arc::new(replaced);
-    store.commit(&replaced).expect("there is room");
+    store.commit(&replaced).expect("the commit fits");
     let mut store = reopen(store);
-    assert_eq!(store.identity(), identity, "it stays the same store");
-    assert_eq!(store.load(), Ok(Some(replaced)), "as it was committed, after it was closed");
+    assert_eq!(store.identity(), identity, "reopening keeps the identity");
+    assert_eq!(store.load(), Ok(Some(replaced)), "the reopened store loads what was committed");
 }
 
 #[test]

@@ -5,7 +5,7 @@
 #![allow(clippy::disallowed_types, reason = "files are what crashes leave")]
 
 use super::other_process::OtherProcess;
-use super::{ROOM, entry, open, value};
+use super::{STORE_LIMIT, entry, open, value};
 use crate::Stored;
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::journal::{self, SECTOR_BYTES};
@@ -35,27 +35,28 @@ pub(super) fn read(path: &Path, file: &str) -> Vec<u8> {
     fs::read(path.join(file)).unwrap()
 }
 
-/// `before`, with those changed sectors of `after` that `picks` selects.
-fn mixed(before: &[u8], after: &[u8], mut picks: impl FnMut() -> bool) -> Vec<u8> {
-    let mut mixed = before.to_vec();
-    for (sector, after) in mixed.chunks_mut(SECTOR_BYTES).zip(after.chunks(SECTOR_BYTES)) {
+/// Returns `before` with some sectors replaced by those of `after`. `picks` is called once for each
+/// sector that differs, and says whether to replace it.
+fn partly_written(before: &[u8], after: &[u8], mut picks: impl FnMut() -> bool) -> Vec<u8> {
+    let mut partly_written = before.to_vec();
+    for (sector, after) in partly_written.chunks_mut(SECTOR_BYTES).zip(after.chunks(SECTOR_BYTES)) {
         if sector != after && picks() {
             sector.copy_from_slice(after);
         }
     }
-    mixed
+    partly_written
 }
 
 /// The number of sectors that differ.
-pub(super) fn differing(before: &[u8], after: &[u8]) -> usize {
+pub(super) fn differing_sectors(before: &[u8], after: &[u8]) -> usize {
     before.chunks(SECTOR_BYTES).zip(after.chunks(SECTOR_BYTES)).filter(|(before, after)| before != after).count()
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Step {
+pub(super) enum CrashStep {
     /// Commits a vote with a value of this many bytes.
     Commit(usize),
-    /// Commits a new snapshot, so that everything goes to LMDB.
+    /// Commits a new snapshot, which moves all data to LMDB.
     Snapshot,
     /// Commits this many votes with large values, which may fill the journal.
     Fill(usize),
@@ -69,41 +70,41 @@ pub(super) enum Step {
     TornAgain(usize, u64, u64),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = CrashStep> {
     let length = || prop_oneof![0..60usize, 400..6000usize];
     prop_oneof![
-        4 => length().prop_map(Step::Commit),
-        1 => Just(Step::Snapshot),
-        1 => (1..12usize).prop_map(Step::Fill),
-        1 => Just(Step::Reopen),
-        4 => (length(), any::<u64>()).prop_map(|(length, picks)| Step::Torn(length, picks)),
-        2 => (length(), any::<u64>(), any::<u64>()).prop_map(|(length, first, then)| Step::TornAgain(length, first, then)),
+        4 => length().prop_map(CrashStep::Commit),
+        1 => Just(CrashStep::Snapshot),
+        1 => (1..12usize).prop_map(CrashStep::Fill),
+        1 => Just(CrashStep::Reopen),
+        4 => (length(), any::<u64>()).prop_map(|(length, picks)| CrashStep::Torn(length, picks)),
+        2 => (length(), any::<u64>(), any::<u64>()).prop_map(|(length, first, then)| CrashStep::TornAgain(length, first, then)),
     ]
 }
 
-/// The bits of a number, over and over again.
-fn bits(of: u64) -> impl FnMut() -> bool {
+/// Returns a function that cycles through the bits of `pattern`.
+fn bits(pattern: u64) -> impl FnMut() -> bool {
     let mut at = 0;
     move || {
         at += 1;
-        of >> (at % 64) & 1 == 1
+        pattern >> (at % 64) & 1 == 1
     }
 }
 
-pub(super) struct Subject {
+pub(super) struct CrashFixture {
     pub(super) directory: tempfile::TempDir,
     pub(super) store: Option<DiskStore>,
     pub(super) committed: Stored,
 }
 
-impl Subject {
-    pub(super) fn new() -> Subject {
+impl CrashFixture {
+    pub(super) fn new() -> CrashFixture {
         let directory = tempfile::tempdir().unwrap();
         let mut store = open(directory.path());
         store.load().unwrap();
         let committed = Arc::new(value(3, 1));
         store.commit(&committed).unwrap();
-        Subject { directory, store: Some(store), committed }
+        CrashFixture { directory, store: Some(store), committed }
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -119,12 +120,12 @@ impl Subject {
     /// the disk. The bits of `picks` select the sectors. Returns the value that was committed.
     pub(super) fn tear(&mut self, length: usize, picks: u64) -> Stored {
         let before = read(self.path(), journal::FILE);
-        let tried = Arc::new(vote(&self.committed, length));
-        self.store.as_mut().unwrap().commit(&tried).unwrap();
+        let attempted = Arc::new(vote(&self.committed, length));
+        self.store.as_mut().unwrap().commit(&attempted).unwrap();
         self.store = None;
         let after = read(self.path(), journal::FILE);
-        fs::write(self.path().join(journal::FILE), mixed(&before, &after, bits(picks))).unwrap();
-        tried
+        fs::write(self.path().join(journal::FILE), partly_written(&before, &after, bits(picks))).unwrap();
+        attempted
     }
 
     pub(super) fn reopen(&mut self) {
@@ -132,10 +133,10 @@ impl Subject {
         self.store = Some(open(self.path()));
     }
 
-    pub(super) fn step(&mut self, step: &Step) {
+    pub(super) fn step(&mut self, step: &CrashStep) {
         match *step {
-            Step::Commit(length) => self.commit(vote(&self.committed, length)),
-            Step::Snapshot => {
+            CrashStep::Commit(length) => self.commit(vote(&self.committed, length)),
+            CrashStep::Snapshot => {
                 let mut value = Durable::clone(&self.committed);
                 value.snapshot.applied += 1;
                 value.decided += 1;
@@ -147,38 +148,38 @@ impl Subject {
                 });
                 self.commit(value);
             }
-            Step::Fill(count) => (0..count).for_each(|_| self.commit(vote(&self.committed, 200_000))),
-            Step::Reopen => self.reopen(),
-            Step::Torn(length, picks) => {
-                let tried = self.tear(length, picks);
-                self.found(&tried);
+            CrashStep::Fill(count) => (0..count).for_each(|_| self.commit(vote(&self.committed, 200_000))),
+            CrashStep::Reopen => self.reopen(),
+            CrashStep::Torn(length, picks) => {
+                let attempted = self.tear(length, picks);
+                self.recover(&attempted);
             }
-            Step::TornAgain(length, first, then) => {
-                let tried = self.tear(length, first);
+            CrashStep::TornAgain(length, first, then) => {
+                let attempted = self.tear(length, first);
                 let before = read(self.path(), journal::FILE);
                 self.reopen();
                 self.store = None;
                 let after = read(self.path(), journal::FILE);
-                fs::write(self.path().join(journal::FILE), mixed(&before, &after, bits(then))).unwrap();
-                self.found(&tried);
+                fs::write(self.path().join(journal::FILE), partly_written(&before, &after, bits(then))).unwrap();
+                self.recover(&attempted);
             }
         }
     }
 
-    /// Opens the store after a crash. It must hold either `tried` or the value committed before.
-    pub(super) fn found(&mut self, tried: &Stored) {
-        let looked = disk::peek(self.path()).unwrap();
+    /// Opens the store after a crash. It must hold either `attempted` or the value committed before.
+    pub(super) fn recover(&mut self, attempted: &Stored) {
+        let peeked = disk::peek(self.path()).unwrap();
         self.reopen();
         let store = self.store.as_mut().unwrap();
         let found = store.load().unwrap();
-        assert_eq!(looked, (store.identity(), found.clone()));
-        if found.as_ref() == Some(tried) {
-            self.committed = tried.clone();
+        assert_eq!(peeked, (store.identity(), found.clone()));
+        if found.as_ref() == Some(attempted) {
+            self.committed = attempted.clone();
         }
-        self.holds();
+        self.assert_committed();
     }
 
-    pub(super) fn holds(&mut self) {
+    pub(super) fn assert_committed(&mut self) {
         assert!(self.store.as_mut().unwrap().load() == Ok(Some(self.committed.clone())), "not what was committed");
     }
 }
@@ -188,10 +189,10 @@ proptest! {
 
     #[test]
     fn a_store_holds_a_committed_value_after_any_crash(steps in proptest::collection::vec(step(), 1..30)) {
-        let mut subject = Subject::new();
+        let mut fixture = CrashFixture::new();
         for step in &steps {
-            subject.step(step);
-            subject.holds();
+            fixture.step(step);
+            fixture.assert_committed();
         }
     }
 }
@@ -199,17 +200,17 @@ proptest! {
 #[test]
 fn a_torn_record_is_dropped_whichever_sectors_are_left() {
     for picks in 0..1 << 5 {
-        let mut subject = Subject::new();
-        subject.commit(vote(&subject.committed, 1));
-        let before = read(subject.path(), journal::FILE);
-        let tried = subject.tear(2000, picks << 1);
-        let sectors = differing(&before, &read(subject.path(), journal::FILE));
-        assert_eq!(sectors, picks.count_ones() as usize, "the record takes as many sectors as are picked from");
-        subject.found(&tried);
-        assert_eq!(subject.committed == tried, sectors == 5);
-        subject.commit(vote(&subject.committed, 1));
-        subject.reopen();
-        subject.holds();
+        let mut fixture = CrashFixture::new();
+        fixture.commit(vote(&fixture.committed, 1));
+        let before = read(fixture.path(), journal::FILE);
+        let attempted = fixture.tear(2000, picks << 1);
+        let sectors = differing_sectors(&before, &read(fixture.path(), journal::FILE));
+        assert_eq!(sectors, picks.count_ones() as usize, "exactly the selected sectors were written");
+        fixture.recover(&attempted);
+        assert_eq!(fixture.committed == attempted, sectors == 5);
+        fixture.commit(vote(&fixture.committed, 1));
+        fixture.reopen();
+        fixture.assert_committed();
     }
 }
 
@@ -220,66 +221,78 @@ fn unnumbered(before: &[u8], after: &[u8]) -> Vec<u8> {
     const PAGE: usize = 4096;
     const NUMBERS: std::ops::Range<usize> = 136..152;
     let differs = |page: &usize| before[page * PAGE + 144..][..8] != after[page * PAGE + 144..][..8];
-    let [page] = (0..2).filter(differs).collect::<Vec<_>>()[..] else { panic!("one commit") };
-    let mut left = after.to_vec();
-    left[page * PAGE..][NUMBERS].copy_from_slice(&before[page * PAGE..][NUMBERS]);
-    assert!(left != after);
-    left
+    let [page] = (0..2).filter(differs).collect::<Vec<_>>()[..] else { panic!("exactly one meta page must differ") };
+    let mut after_failure = after.to_vec();
+    after_failure[page * PAGE..][NUMBERS].copy_from_slice(&before[page * PAGE..][NUMBERS]);
+    assert!(after_failure != after);
+    after_failure
 }
 
 /// Builds a store in the state that a failed write of LMDB's meta page leaves: the data of the last
 /// commit is in the file, but the meta page still has its old transaction number. The journal holds
 /// votes saved since the previous LMDB commit. `bytes` is the size of the entry that the failed
 /// commit adds.
-///
-/// Returns the store, the last value reported as durable (the previous commit plus the journal),
-/// and two copies of LMDB's file: before the last commit, and after it with the meta page intact.
-fn with_an_unnumbered_commit(bytes: usize) -> (Subject, Stored, [Vec<u8>; 2]) {
-    let mut subject = Subject::new();
+fn with_an_unnumbered_commit(bytes: usize) -> FailedMetaWrite {
+    let mut fixture = CrashFixture::new();
     // These commits leave free pages in the file.
     for length in [50_000, 10] {
-        let mut value = Durable::clone(&subject.committed);
+        let mut value = Durable::clone(&fixture.committed);
         value.log.insert(value.decided, entry(7, length));
-        subject.committed = Arc::new(value);
-        subject.step(&Step::Snapshot);
+        fixture.committed = Arc::new(value);
+        fixture.step(&CrashStep::Snapshot);
     }
-    (0..2).for_each(|_| subject.step(&Step::Snapshot));
-    (0..3).for_each(|_| subject.commit(vote(&subject.committed, 100)));
-    let before = read(subject.path(), LMDB);
-    let told = subject.committed.clone();
-    let mut value = Durable::clone(&told);
+    (0..2).for_each(|_| fixture.step(&CrashStep::Snapshot));
+    (0..3).for_each(|_| fixture.commit(vote(&fixture.committed, 100)));
+    let before = read(fixture.path(), LMDB);
+    let acknowledged = fixture.committed.clone();
+    let mut value = Durable::clone(&acknowledged);
     value.snapshot.applied += 1;
     value.log.insert(value.decided, entry(7, bytes));
     value.accepted.insert(value.decided, value.promised);
-    subject.commit(value);
-    subject.store = None;
-    let after = read(subject.path(), LMDB);
-    fs::write(subject.path().join(LMDB), unnumbered(&before, &after)).unwrap();
-    (subject, told, [before, after])
+    fixture.commit(value);
+    fixture.store = None;
+    let after = read(fixture.path(), LMDB);
+    fs::write(fixture.path().join(LMDB), unnumbered(&before, &after)).unwrap();
+    FailedMetaWrite { fixture, acknowledged, before, after }
+}
+
+struct FailedMetaWrite {
+    fixture: CrashFixture,
+    /// The last state that was reported as durable: the previous commit plus the journal.
+    acknowledged: Stored,
+    /// LMDB's file before the last commit.
+    before: Vec<u8>,
+    /// LMDB's file after the last commit, with the meta page intact.
+    after: Vec<u8>,
 }
 
 #[test]
 fn a_commit_whose_meta_page_could_not_be_written_is_completed() {
     // The first commit fits into the file as it is, and the second makes the file longer.
     for (bytes, grows) in [(1, false), (100_000, true)] {
-        let (mut subject, told, [before, after]) = with_an_unnumbered_commit(bytes);
+        let FailedMetaWrite { mut fixture, acknowledged, before, after } = with_an_unnumbered_commit(bytes);
         assert_eq!(after.len() > before.len(), grows, "{} and {} bytes", before.len(), after.len());
-        let left = read(subject.path(), LMDB);
+        let after_failure = read(fixture.path(), LMDB);
         for _ in 0..2 {
-            assert!(disk::peek(subject.path()).unwrap().1 == Some(told.clone()), "what was told to be durable");
+            assert!(
+                disk::peek(fixture.path()).unwrap().1 == Some(acknowledged.clone()),
+                "peek returns the acknowledged state"
+            );
         }
-        let foreign = DiskStore::open(subject.path(), "c", 2, ROOM).err();
+        let foreign = DiskStore::open(fixture.path(), "c", 2, STORE_LIMIT).err();
         assert!(matches!(foreign, Some(OpenError::Foreign { .. })), "{foreign:?}");
-        assert!(read(subject.path(), LMDB) == left, "nothing of that changed it");
-        subject.reopen();
-        subject.holds();
-        subject.store = None;
-        assert!(read(subject.path(), LMDB) == after, "as if the page had been written");
-        subject.reopen();
-        subject.holds();
-        for step in [Step::Commit(10), Step::Snapshot, Step::Snapshot, Step::Commit(10), Step::Reopen] {
-            subject.step(&step);
-            subject.holds();
+        assert!(read(fixture.path(), LMDB) == after_failure, "peeks and a refused open leave the file unchanged");
+        fixture.reopen();
+        fixture.assert_committed();
+        fixture.store = None;
+        assert!(read(fixture.path(), LMDB) == after, "as if the page had been written");
+        fixture.reopen();
+        fixture.assert_committed();
+        for step in
+            [CrashStep::Commit(10), CrashStep::Snapshot, CrashStep::Snapshot, CrashStep::Commit(10), CrashStep::Reopen]
+        {
+            fixture.step(&step);
+            fixture.assert_committed();
         }
     }
 }
@@ -290,17 +303,17 @@ fn a_commit_whose_meta_page_could_not_be_written_is_completed() {
 /// one. So the store must refuse to open.
 #[test]
 fn a_store_whose_last_commit_was_completed_is_refused_while_another_process_reads_it() {
-    let (mut subject, _, [_, after]) = with_an_unnumbered_commit(10);
-    let mut looks_on = OtherProcess::new("looks on", subject.path());
-    assert_eq!(looks_on.hear(), "here");
+    let FailedMetaWrite { mut fixture, after, .. } = with_an_unnumbered_commit(10);
+    let mut reader = OtherProcess::new("maps", fixture.path());
+    assert_eq!(reader.read_report(), "here");
     for _ in 0..2 {
-        let opened = DiskStore::open(subject.path(), "c", 1, ROOM).err();
-        assert_eq!(opened, Some(OpenError::InUse(subject.path().into())));
-        assert!(read(subject.path(), LMDB) == after);
+        let opened = DiskStore::open(fixture.path(), "c", 1, STORE_LIMIT).err();
+        assert_eq!(opened, Some(OpenError::InUse(fixture.path().into())));
+        assert!(read(fixture.path(), LMDB) == after);
     }
-    drop(looks_on);
-    subject.reopen();
-    subject.holds();
+    drop(reader);
+    fixture.reopen();
+    fixture.assert_committed();
 }
 
 /// Whether `work` writes the journal of the store in `path`. If it does, it must write all of it.
@@ -322,7 +335,7 @@ fn writes_the_journal(path: &Path, work: impl FnOnce()) -> bool {
     let whole = bytes.len() as u64;
     let is_written = now.modified().unwrap() > long_ago;
     let has_holes = now.blocks() * 512 < whole;
-    assert!(!is_written || !has_holes, "it is written in part: {} of {whole} bytes", now.blocks() * 512);
+    assert!(!is_written || !has_holes, "the journal was written only in part: {} of {whole} bytes", now.blocks() * 512);
     is_written
 }
 
@@ -330,17 +343,17 @@ fn writes_the_journal(path: &Path, work: impl FnOnce()) -> bool {
 /// Loading the store right afterwards must not write them a second time.
 #[test]
 fn opening_a_store_writes_its_journal_again_and_loading_it_does_not() {
-    let mut subject = with_records();
-    let path = subject.path().to_owned();
-    assert!(writes_the_journal(&path, || subject.reopen()));
-    let opened = subject.store.as_ref().unwrap().usage();
-    assert!(!writes_the_journal(&path, || subject.holds()));
-    assert_eq!(subject.store.as_ref().unwrap().usage(), opened, "its records are counted from the beginning");
-    assert!(writes_the_journal(&path, || subject.holds()), "a commit may have failed meanwhile");
+    let mut fixture = with_records();
+    let path = fixture.path().to_owned();
+    assert!(writes_the_journal(&path, || fixture.reopen()));
+    let opened = fixture.store.as_ref().unwrap().usage();
+    assert!(!writes_the_journal(&path, || fixture.assert_committed()));
+    assert_eq!(fixture.store.as_ref().unwrap().usage(), opened, "its records are counted from the beginning");
+    assert!(writes_the_journal(&path, || fixture.assert_committed()), "a commit may have failed meanwhile");
     // A commit to a store that was not loaded replaces its content.
-    subject.reopen();
-    subject.commit(Durable::clone(&subject.committed));
-    subject.holds();
+    fixture.reopen();
+    fixture.commit(Durable::clone(&fixture.committed));
+    fixture.assert_committed();
 }
 
 /// The write of the meta page failed in LMDB's last commit, so that page still has the old
@@ -348,33 +361,33 @@ fn opening_a_store_writes_its_journal_again_and_loading_it_does_not() {
 /// it would after any other commit.
 #[test]
 fn a_commit_without_its_number_is_damage_if_a_page_is_missing() {
-    let (subject, _, [before, after]) = with_an_unnumbered_commit(10);
-    let left = read(subject.path(), LMDB);
-    let mut missed = 0;
+    let FailedMetaWrite { fixture, before, after, .. } = with_an_unnumbered_commit(10);
+    let after_failure = read(fixture.path(), LMDB);
+    let mut damaged_cases = 0;
     for at in (8192..after.len()).step_by(4096) {
         if before.get(at..at + 4096) == Some(&after[at..at + 4096]) {
             continue;
         }
-        for instead in [&[0; 4096], &after[4096..8192]] {
-            let mut bytes = left.clone();
-            bytes[at..at + 4096].copy_from_slice(instead);
-            fs::write(subject.path().join(LMDB), &bytes).unwrap();
-            let opened = DiskStore::open(subject.path(), "c", 1, ROOM).err();
+        for replacement in [&[0; 4096], &after[4096..8192]] {
+            let mut bytes = after_failure.clone();
+            bytes[at..at + 4096].copy_from_slice(replacement);
+            fs::write(fixture.path().join(LMDB), &bytes).unwrap();
+            let opened = DiskStore::open(fixture.path(), "c", 1, STORE_LIMIT).err();
             assert!(matches!(opened, Some(OpenError::Damaged(..))), "page {}: {opened:?}", at / 4096);
-            assert!(read(subject.path(), LMDB) == bytes, "it is left as it is");
-            missed += 1;
+            assert!(read(fixture.path(), LMDB) == bytes, "the damaged file is unchanged");
+            damaged_cases += 1;
         }
     }
-    assert!(missed > 4, "{missed}");
+    assert!(damaged_cases > 4, "{damaged_cases}");
 }
 
 /// A store whose journal has several records, some longer than one sector. They were written over
 /// obsolete records from before the last LMDB commit.
-pub(super) fn with_records() -> Subject {
-    let mut subject = Subject::new();
-    (0..20).for_each(|_| subject.commit(vote(&subject.committed, 3000)));
-    subject.step(&Step::Snapshot);
-    [10, 3000, 10, 1000, 10].into_iter().for_each(|length| subject.commit(vote(&subject.committed, length)));
-    subject.store = None;
-    subject
+pub(super) fn with_records() -> CrashFixture {
+    let mut fixture = CrashFixture::new();
+    (0..20).for_each(|_| fixture.commit(vote(&fixture.committed, 3000)));
+    fixture.step(&CrashStep::Snapshot);
+    [10, 3000, 10, 1000, 10].into_iter().for_each(|length| fixture.commit(vote(&fixture.committed, length)));
+    fixture.store = None;
+    fixture
 }

@@ -1,11 +1,10 @@
-//! A store whose LMDB file was damaged loads exactly the durable state that was committed last, or
-//! says clearly what is wrong. It never panics, never ends the process, and never brings back an
-//! earlier state.
+//! Tests that a store with a damaged LMDB file either loads exactly the last committed state, or
+//! returns a clear error. It must never panic, crash the process, or roll back to an earlier state.
 
 #![allow(clippy::disallowed_types, reason = "files are what is damaged")]
 
-use super::snapshots::{Life, Step};
-use super::{ROOM, change_tables, entry, open, open_lmdb, table, value};
+use super::snapshots::{ReplicaFixture, SnapshotStep};
+use super::{STORE_LIMIT, change_tables, entry, open, open_lmdb, table, value};
 use crate::Stored;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::codec::encode;
@@ -27,26 +26,26 @@ const PAGE: usize = 4096;
 
 /// The store to be damaged. It has B-trees of several levels, records that need pages of their own,
 /// and free pages. Its last commit contains a vote.
-struct Subject {
+struct DamageFixture {
     directory: TempDir,
     stored: Stored,
     bytes: Vec<u8>,
 }
 
-impl Subject {
-    fn new() -> Subject {
+impl DamageFixture {
+    fn new() -> DamageFixture {
         let directory = tempfile::tempdir().unwrap();
         let mut store = open_lmdb(directory.path());
         store.load().unwrap();
-        // A snapshot of a few pages, and the larger part of an arriving one.
-        let mut life = Life::default();
-        life.decide_some(400);
-        life.snapshot(400);
-        life.decide_some(1);
-        life.other(200);
-        life.part(200);
-        assert!(life.value.arriving.is_some());
-        let mut stored = Durable { promised: value(0, 1).promised, ..life.value };
+        // Build a snapshot of a few pages, and most of a snapshot that is arriving from a peer.
+        let mut replica = ReplicaFixture::default();
+        replica.decide_some(400);
+        replica.snapshot(400);
+        replica.decide_some(1);
+        replica.peer_snapshot(200);
+        replica.receive_items(200);
+        assert!(replica.value.arriving.is_some());
+        let mut stored = Durable { promised: value(0, 1).promised, ..replica.value };
         stored.log.insert(7, entry(7, 3 * PAGE));
         stored.log.insert(9, entry(9, 9 * PAGE));
         store.commit(&Arc::new(stored.clone())).unwrap();
@@ -61,7 +60,7 @@ impl Subject {
         }
         drop(store);
         let bytes = fs::read(directory.path().join("data.mdb")).unwrap();
-        Subject { directory, stored: Arc::new(stored), bytes }
+        DamageFixture { directory, stored: Arc::new(stored), bytes }
     }
 
     fn path(&self) -> &Path {
@@ -72,21 +71,23 @@ impl Subject {
         fs::File::options().write(true).open(self.path().join("data.mdb")).unwrap()
     }
 
-    /// Whether the store still loads the committed value. If not, its error must be clear.
-    fn holds(&self, what: &str) -> bool {
-        let loaded = LmdbStore::open(self.path(), "c", 1, ROOM, Default::default()).and_then(|mut store| store.load());
-        let looked = peek::<Kv, _>((self.path(), None), |_, _, _| Ok(())).map(|(_, stored, ())| stored);
-        assert_eq!(loaded.is_ok(), looked.is_ok(), "{what}: {:?}, {:?}", loaded.err(), looked.err());
+    /// Whether the store still loads the committed state. If not, asserts that the error reports
+    /// damage and names the path. `what` names the damage in failure messages.
+    fn loads_committed_state(&self, what: &str) -> bool {
+        let loaded =
+            LmdbStore::open(self.path(), "c", 1, STORE_LIMIT, Default::default()).and_then(|mut store| store.load());
+        let peek_result = peek::<Kv, _>(self.path(), None, |_, _, _| Ok(())).map(|peeked| peeked.stored);
+        assert_eq!(loaded.is_ok(), peek_result.is_ok(), "{what}: {:?}, {:?}", loaded.err(), peek_result.err());
         match loaded {
             Ok(loaded) => {
-                assert!(loaded.as_ref() == Some(&self.stored), "{what}: another value");
+                assert!(loaded.as_ref() == Some(&self.stored), "{what}: a different state was loaded");
                 true
             }
             Err(error) => {
                 let text = error.to_string();
-                let clear =
+                let is_clear =
                     matches!(error, OpenError::Damaged(..) | OpenError::Newer { .. } | OpenError::Foreign { .. });
-                assert!(clear && text.contains(&self.path().display().to_string()), "{what}: {text}");
+                assert!(is_clear && text.contains(&self.path().display().to_string()), "{what}: {text}");
                 false
             }
         }
@@ -95,21 +96,21 @@ impl Subject {
     /// Writes `bytes` at offset `at` of LMDB's file, checks the store, and restores the original
     /// bytes. `what` names the damage in failure messages. Returns whether the store still loaded
     /// the committed value.
-    fn with(&self, at: usize, bytes: &[u8], what: &str) -> bool {
+    fn survives_overwrite(&self, at: usize, bytes: &[u8], what: &str) -> bool {
         let file = self.file();
         file.write_all_at(bytes, at as u64).unwrap();
-        let held = self.holds(what);
+        let has_survived = self.loads_committed_state(what);
         file.write_all_at(&self.bytes[at..at + bytes.len()], at as u64).unwrap();
-        held
+        has_survived
     }
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_flipped_bit_anywhere_is_found_or_does_no_harm() {
-    let subject = Subject::new();
-    let pages = subject.bytes.len() / PAGE;
-    assert!(pages > 20 && subject.holds("untouched"));
+    let fixture = DamageFixture::new();
+    let pages = fixture.bytes.len() / PAGE;
+    assert!(pages > 20 && fixture.loads_committed_state("untouched"));
     let mut found = 0;
     for page in 0..pages {
         // Tests every byte that LMDB reads first in a page, and a sample of the rest.
@@ -118,63 +119,73 @@ fn a_flipped_bit_anywhere_is_found_or_does_no_harm() {
         for at in (0..dense).chain((dense..PAGE).step_by(step)) {
             let at = page * PAGE + at;
             let flip = 1 << ((at + page) % 8);
-            found += usize::from(!subject.with(at, &[subject.bytes[at] ^ flip], &format!("bit {flip:#x} at {at}")));
+            found += usize::from(!fixture.survives_overwrite(
+                at,
+                &[fixture.bytes[at] ^ flip],
+                &format!("bit {flip:#x} at {at}"),
+            ));
         }
     }
     assert!(found > 10 * pages, "only {found} flips were found");
-    assert!(subject.holds("put back"));
+    assert!(fixture.loads_committed_state("put back"));
 }
 
-/// A node locks its store before it verifies it. Another process must find the damage meanwhile.
+/// A starting node locks its store before it verifies it. A reader in another process must still
+/// detect damage meanwhile.
 #[test]
 fn damage_is_found_while_a_node_starts() {
-    let subject = Subject::new();
-    let starts = directory::lock(subject.path()).unwrap();
-    assert!(peek::<Kv, _>((subject.path(), None), |_, _, _| Ok(())).is_ok());
-    subject.file().set_len(subject.bytes.len() as u64 / 2).unwrap();
-    let refused = peek::<Kv, _>((subject.path(), None), |_, _, _| Ok(())).err();
+    let fixture = DamageFixture::new();
+    let node_lock = directory::lock(fixture.path()).unwrap();
+    assert!(peek::<Kv, _>(fixture.path(), None, |_, _, _| Ok(())).is_ok());
+    fixture.file().set_len(fixture.bytes.len() as u64 / 2).unwrap();
+    let refused = peek::<Kv, _>(fixture.path(), None, |_, _, _| Ok(())).err();
     assert!(matches!(refused, Some(OpenError::Damaged(..))), "{refused:?}");
-    fs::write(subject.path().join("data.mdb"), &subject.bytes).unwrap();
-    // A wrong checksum in a sector must not pass for a sector that is being written.
-    let journal = subject.path().join("journal");
+    fs::write(fixture.path().join("data.mdb"), &fixture.bytes).unwrap();
+    // While there is a writer, a wrong checksum may be a sector that is being written. Without one,
+    // it must be reported as damage.
+    let journal = fixture.path().join("journal");
     let mut bytes = fs::read(&journal).unwrap();
     bytes[0] ^= 1;
     fs::write(&journal, bytes).unwrap();
-    assert_eq!(disk::peek(subject.path()).err(), Some(OpenError::InUse(subject.path().into())));
-    drop(starts);
-    let refused = disk::peek(subject.path()).err();
+    assert_eq!(disk::peek(fixture.path()).err(), Some(OpenError::InUse(fixture.path().into())));
+    drop(node_lock);
+    let refused = disk::peek(fixture.path()).err();
     assert!(matches!(refused, Some(OpenError::Damaged(..))), "{refused:?}");
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn no_change_of_a_meta_page_brings_back_an_earlier_value() {
-    let subject = Subject::new();
+    let fixture = DamageFixture::new();
     for page in 0..2 {
         for (first, bytes) in [(144, 8), (136, 8), (40, 96)] {
             for at in (0..bytes).map(|byte| page * PAGE + first + byte) {
                 for flip in (0..8).map(|bit| 1 << bit) {
-                    subject.with(at, &[subject.bytes[at] ^ flip], &format!("bit {flip:#x} at {at}"));
+                    fixture.survives_overwrite(at, &[fixture.bytes[at] ^ flip], &format!("bit {flip:#x} at {at}"));
                 }
             }
         }
         let at = page * PAGE + 144;
         for transaction in 0..12u64 {
-            subject.with(at, &transaction.to_ne_bytes(), &format!("transaction {transaction} in page {page}"));
+            fixture.survives_overwrite(
+                at,
+                &transaction.to_ne_bytes(),
+                &format!("transaction {transaction} in page {page}"),
+            );
         }
-        let other = &subject.bytes[(1 - page) * PAGE + 16..][..136];
-        assert!(!subject.with(page * PAGE + 16, other, "one meta page over the other"));
+        let other_meta_page = &fixture.bytes[(1 - page) * PAGE + 16..][..136];
+        assert!(!fixture.survives_overwrite(page * PAGE + 16, other_meta_page, "one meta page over the other"));
     }
 }
 
 #[test]
 fn a_page_that_was_lost_is_found() {
-    let subject = Subject::new();
+    let fixture = DamageFixture::new();
     let mut found = 0;
-    for page in 0..subject.bytes.len() / PAGE {
-        let another = &subject.bytes[(page + 1) * PAGE % subject.bytes.len()..][..PAGE];
+    for page in 0..fixture.bytes.len() / PAGE {
+        let another = &fixture.bytes[(page + 1) * PAGE % fixture.bytes.len()..][..PAGE];
         for bytes in [&[0; PAGE], &[0xff; PAGE], another] {
-            found += usize::from(!subject.with(page * PAGE, bytes, &format!("page {page} replaced")));
+            found += usize::from(!fixture.survives_overwrite(page * PAGE, bytes, &format!("page {page} replaced")));
         }
     }
     assert!(found > 30);
@@ -182,54 +193,55 @@ fn a_page_that_was_lost_is_found() {
 
 #[test]
 fn a_truncated_file_is_found() {
-    let subject = Subject::new();
-    let whole = subject.bytes.len();
-    let lengths = (0..whole).step_by(PAGE).flat_map(|at| [at, at + 1, at + PAGE / 2 + 8]);
+    let fixture = DamageFixture::new();
+    let file_bytes = fixture.bytes.len();
+    let lengths = (0..file_bytes).step_by(PAGE).flat_map(|at| [at, at + 1, at + PAGE / 2 + 8]);
     let mut lost = 0;
-    for length in lengths.filter(|length| *length < whole) {
-        subject.file().set_len(length as u64).unwrap();
-        lost += usize::from(!subject.holds(&format!("{length} of {whole} bytes")));
-        fs::write(subject.path().join("data.mdb"), &subject.bytes).unwrap();
+    for length in lengths.filter(|length| *length < file_bytes) {
+        fixture.file().set_len(length as u64).unwrap();
+        lost += usize::from(!fixture.loads_committed_state(&format!("{length} of {file_bytes} bytes")));
+        fs::write(fixture.path().join("data.mdb"), &fixture.bytes).unwrap();
     }
     assert!(lost > 60, "{lost}");
-    subject.file().set_len(whole as u64 + 3 * PAGE as u64 + 5).unwrap();
-    assert!(subject.holds("a longer file, as a crash may leave it"));
+    fixture.file().set_len(file_bytes as u64 + 3 * PAGE as u64 + 5).unwrap();
+    assert!(fixture.loads_committed_state("a longer file, as a crash may leave it"));
 }
 
 #[test]
 fn a_record_under_another_key_is_found() {
-    let subject = Subject::new();
+    let fixture = DamageFixture::new();
     let key = 13u64.to_be_bytes();
-    let places = (0..subject.bytes.len() - 8).filter(|at| subject.bytes[*at..at + 8] == key);
-    let found = places.filter(|at| !subject.with(at + 7, &[14], "slot 13 is now 14")).count();
+    let offsets = (0..fixture.bytes.len() - 8).filter(|at| fixture.bytes[*at..at + 8] == key);
+    let found = offsets.filter(|at| !fixture.survives_overwrite(at + 7, &[14], "slot 13 is now 14")).count();
     assert!(found > 0);
 }
 
 #[test]
-fn a_missing_table_is_not_created_anew() {
-    let subject = Subject::new();
+fn a_missing_table_is_not_recreated() {
+    let fixture = DamageFixture::new();
     let rests = ["items0-rests", "items1-rests", "log-rests"];
     let trees = ["items0", "items1", "log", "meta", "sessions0", "sessions1", "votes"];
     for name in trees.into_iter().chain(rests).chain(["identity", "marks", "stamp"]) {
         let needle = name.as_bytes();
-        let end = subject.bytes.len() - needle.len();
-        let places = (0..end).filter(|at| &subject.bytes[*at..at + needle.len()] == needle);
-        let found = places.filter(|at| !subject.with(*at, &[needle[0] ^ 1], &format!("{name} at {at}"))).count();
+        let end = fixture.bytes.len() - needle.len();
+        let offsets = (0..end).filter(|at| &fixture.bytes[*at..at + needle.len()] == needle);
+        let found =
+            offsets.filter(|at| !fixture.survives_overwrite(*at, &[needle[0] ^ 1], &format!("{name} at {at}"))).count();
         assert!(found > 0, "{name}");
     }
-    let durable = Durable::clone(&subject.stored);
+    let durable = Durable::clone(&fixture.stored);
     assert!(!durable.accepted.is_empty(), "there were votes to lose");
 }
 
 /// The verification must accept every file that LMDB wrote by itself.
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_store_that_lives_long_is_never_called_damaged() {
+fn a_store_with_many_commits_is_never_reported_as_damaged() {
     let directory = tempfile::tempdir().unwrap();
     let mut store = open_lmdb(directory.path());
     store.load().unwrap();
     let mut stored = Durable::clone(&value(300, 1));
-    // A generator of pseudo-random numbers, so that each run does the same.
+    // A seeded pseudo-random generator, so that the test is deterministic.
     let mut state = 1u64;
     let mut next = |below: u64| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -257,15 +269,20 @@ fn a_store_that_lives_long_is_never_called_damaged() {
         let committed = Arc::new(stored.clone());
         store.commit(&committed).unwrap();
         if next(20) == 0 {
-            let mut much = stored.clone();
-            much.log.insert(1000, entry(1000, 2 * ROOM));
-            assert!(store.commit(&Arc::new(much)).is_err(), "there is not so much room");
+            let mut too_large = stored.clone();
+            too_large.log.insert(1000, entry(1000, 2 * STORE_LIMIT));
+            assert!(store.commit(&Arc::new(too_large)).is_err(), "the entry exceeds the size limit");
         }
         if round % 7 == 0 {
             drop(store);
-            store =
-                LmdbStore::open(directory.path(), "c", 1, ROOM + (next(4) as usize) * PAGE * 100, Default::default())
-                    .unwrap();
+            store = LmdbStore::open(
+                directory.path(),
+                "c",
+                1,
+                STORE_LIMIT + (next(4) as usize) * PAGE * 100,
+                Default::default(),
+            )
+            .unwrap();
             assert!(store.load() == Ok(Some(committed)), "round {round}");
         }
     }
@@ -281,9 +298,9 @@ fn a_flipped_bit_in_a_record_is_found() {
     let file = directory.path().join("data.mdb");
     let mut bytes = fs::read(&file).unwrap();
     let needle = b"k13";
-    let places: Vec<usize> = (0..bytes.len() - 3).filter(|at| &bytes[*at..at + 3] == needle).collect();
-    assert!(!places.is_empty());
-    for at in places {
+    let offsets: Vec<usize> = (0..bytes.len() - 3).filter(|at| &bytes[*at..at + 3] == needle).collect();
+    assert!(!offsets.is_empty());
+    for at in offsets {
         bytes[at + 1] ^= 1;
     }
     fs::write(&file, bytes).unwrap();
@@ -292,16 +309,17 @@ fn a_flipped_bit_in_a_record_is_found() {
     assert!(error.to_string().contains("slot 13"), "{error}");
 }
 
-/// A value with a snapshot, a log that reaches back before it, votes, and an arriving snapshot.
-fn whole() -> Life {
-    let mut life = Life::default();
-    life.decide_some(60);
-    life.snapshot(20);
-    life.decide_some(20);
-    life.other(100);
-    life.part(90);
-    life.step(&Step::Vote);
-    life
+/// A durable state with a snapshot, log entries from before the snapshot, a vote, and a snapshot
+/// that is arriving from a peer.
+fn state_with_all_parts() -> ReplicaFixture {
+    let mut replica = ReplicaFixture::default();
+    replica.decide_some(60);
+    replica.snapshot(20);
+    replica.decide_some(20);
+    replica.peer_snapshot(100);
+    replica.receive_items(90);
+    replica.step(&SnapshotStep::Vote);
+    replica
 }
 
 #[test]
@@ -316,19 +334,19 @@ fn a_value_that_no_replica_saves_is_refused() {
         ("slot 79", |value| value.accepted.insert(79, value.promised).map_or((), drop)),
         ("slot 80 arrives", |value| value.arriving.as_mut().unwrap().executor.applied = 80),
     ];
-    for (words, change) in changes {
+    for (expected, change) in changes {
         let directory = tempfile::tempdir().unwrap();
         let mut store = open(directory.path());
-        let mut value = whole().value;
+        let mut value = state_with_all_parts().value;
         change(&mut value);
         store.commit(&Arc::new(value)).unwrap();
         let why = store.load().unwrap_err();
-        assert!(matches!(&why, OpenError::Damaged(_, why) if why.contains(words)), "{words}: {why}");
+        assert!(matches!(&why, OpenError::Damaged(_, why) if why.contains(expected)), "{expected}: {why}");
     }
 }
 
 #[test]
-fn records_that_belong_nowhere_are_found() {
+fn orphaned_and_malformed_records_are_found() {
     type Change = fn(&Env<WithoutTls>, &mut RwTxn<'_>);
     let changes: [(&str, Change); 6] = [
         ("belongs to no session", |env, txn| {
@@ -341,20 +359,20 @@ fn records_that_belong_nowhere_are_found() {
             table(env, txn, "sessions0").put(txn, &[7; 12], &encode(&[7; 12], &item)).unwrap();
         }),
         ("wrong length", |env, txn| table(env, txn, "sessions0").put(txn, b"key", b"record").unwrap()),
-        ("no text", |env, txn| {
+        ("not UTF-8", |env, txn| {
             let item = Versioned { val: "v".into(), ver: 1 };
             table(env, txn, "items0").put(txn, &[0xff], &encode(&[0xff], &item)).unwrap();
         }),
         ("its arriving snapshot", |env, txn| table(env, txn, "items1").put(txn, b"key", b"record").unwrap()),
         ("no marks", |env, txn| assert!(table(env, txn, "meta").delete(txn, MARKS).unwrap())),
     ];
-    for (words, change) in changes {
+    for (expected, change) in changes {
         let directory = tempfile::tempdir().unwrap();
         let mut store = open_lmdb(directory.path());
-        store.commit(&Arc::new(whole().value)).unwrap();
+        store.commit(&Arc::new(state_with_all_parts().value)).unwrap();
         drop(store);
         change_tables(directory.path(), change);
         let why = open_lmdb(directory.path()).load().unwrap_err();
-        assert!(matches!(&why, OpenError::Damaged(_, why) if why.contains(words)), "{words}: {why}");
+        assert!(matches!(&why, OpenError::Damaged(_, why) if why.contains(expected)), "{expected}: {why}");
     }
 }

@@ -1,10 +1,10 @@
-//! Stores of earlier formats: they can be read as they are, and a node upgrades them when it opens
-//! them.
+//! Tests that stores of earlier disk formats can be read unchanged, and that a node upgrades them
+//! when it opens them.
 
-use super::full_disk::Disk;
+use super::full_disk::MountedDisk;
 use super::other_process::OtherProcess;
-use super::snapshots::{Life, apply};
-use super::{ROOM, change_tables, entry, open, table, value};
+use super::snapshots::{ReplicaFixture, apply};
+use super::{STORE_LIMIT, change_tables, entry, open, table, value};
 use crate::Command;
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::identity::{FORMAT_AT_LEVEL_0, Identity};
@@ -12,7 +12,7 @@ use crate::storage::journal;
 use crate::storage::lmdb::codec::encode;
 use crate::storage::lmdb::create::create;
 use crate::storage::lmdb::map::allocate_reader_table;
-use crate::storage::lmdb::peek::peek;
+use crate::storage::lmdb::peek::{Peeked, peek};
 use crate::storage::lmdb::schema::{IDENTITY, MARKS, MarksOfFormat1, Tables};
 use crate::storage::space::reserve;
 use crate::storage::{OpenError, Store, directory};
@@ -23,8 +23,8 @@ use paxos_model::storage::delta::Delta;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Creates a store as a program of format 1 leaves it.
-fn make_old(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
+/// Creates a store in format 1, as the versions with that format wrote it.
+fn create_format_1(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
     change_tables(path, |env, txn| {
         let [log, meta, votes] = ["log", "meta", "votes"].map(|name| table(env, txn, name));
         meta.put(txn, IDENTITY, &encode(IDENTITY, identity)).unwrap();
@@ -42,10 +42,10 @@ fn make_old(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
     change_tables(path, |_, _| {});
 }
 
-/// Creates a store in format 2 or 3, as an earlier version of the program would leave it. In format
-/// 3 the last vote is in the journal.
-fn make_before(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
-    create(path, identity, ROOM).unwrap();
+/// Creates a store in format 2 or 3, as an earlier version would leave it. In format 3 the last
+/// vote is in the journal.
+fn create_format_2_or_3(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
+    create(path, identity, STORE_LIMIT).unwrap();
     let has_journal = identity.format >= journal::SINCE_FORMAT;
     if !has_journal {
         std::fs::remove_file(path.join(journal::FILE)).unwrap();
@@ -60,10 +60,10 @@ fn make_before(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
     change_tables(path, |env, txn| {
         base = txn.id() as u64;
         let trees = Tables::open(env, txn, identity.format).unwrap();
-        trees.write(txn, (&Durable::default(), false), &before).unwrap();
+        trees.write(txn, &Durable::default(), false, &before).unwrap();
     });
     if has_journal {
-        // As the releases write it: unused sectors are zeros.
+        // Encode the journal as earlier releases did: unused sectors are all zeros.
         let record = journal::encode(&Delta::of(&before, value).unwrap());
         let mut file = Vec::new();
         for (index, part) in record.chunks(484).enumerate() {
@@ -89,36 +89,42 @@ fn a_store_of_an_earlier_format_can_be_read_and_is_upgraded_when_it_is_opened() 
         let path = directory.path();
         let old = Identity { format, ..Identity::new("c", 1) };
         if format == 1 {
-            make_old(path, &old, stored.as_ref());
+            create_format_1(path, &old, stored.as_ref());
         } else {
-            make_before(path, &old, stored.as_ref());
+            create_format_2_or_3(path, &old, stored.as_ref());
         }
         let stored = stored.map(Arc::new);
         for _ in 0..2 {
-            assert_eq!(disk::peek(path), Ok((old.clone(), stored.clone())), "to look at it changes nothing");
+            assert_eq!(disk::peek(path), Ok((old.clone(), stored.clone())), "peeking changes nothing");
         }
-        assert!(matches!(DiskStore::open(path, "c", 2, ROOM).err(), Some(OpenError::Foreign { .. })));
-        assert_eq!(disk::peek(path), Ok((old.clone(), stored.clone())), "nor does another node");
+        assert!(matches!(DiskStore::open(path, "c", 2, STORE_LIMIT).err(), Some(OpenError::Foreign { .. })));
+        assert_eq!(disk::peek(path), Ok((old.clone(), stored.clone())), "a refused open changes nothing");
         let mut store = open(path);
-        assert_eq!(store.identity(), Identity { format: FORMAT_AT_LEVEL_0, ..old.clone() }, "it stays the same store");
+        assert_eq!(
+            store.identity(),
+            Identity { format: FORMAT_AT_LEVEL_0, ..old.clone() },
+            "the upgrade keeps the disk ID"
+        );
         drop(store);
         store = open(path);
         assert_eq!(store.load(), Ok(stored.clone()));
-        let mut life =
-            Life { value: stored.map(|stored| Durable::clone(&stored)).unwrap_or_default(), ..Life::default() };
-        for slot in 0..life.value.decided {
-            apply(&mut life.executor, &life.value.log[&slot].clone());
+        let mut replica = ReplicaFixture {
+            value: stored.map(|stored| Durable::clone(&stored)).unwrap_or_default(),
+            ..ReplicaFixture::default()
+        };
+        for slot in 0..replica.value.decided {
+            apply(&mut replica.executor, &replica.value.log[&slot].clone());
         }
-        life.decide_some(30);
-        life.snapshot(9);
-        let committed = Arc::new(life.value);
+        replica.decide_some(30);
+        replica.snapshot(9);
+        let committed = Arc::new(replica.value);
         store.commit(&committed).unwrap();
         drop(store);
         assert_eq!(open(path).load(), Ok(Some(committed)));
     }
 }
 
-/// The reader sees the store before or after its upgrade, and no damage.
+/// A concurrent reader sees the store either before or after its upgrade, and reports no damage.
 #[test]
 fn a_store_can_be_read_while_a_node_upgrades_it() {
     for format in 1..FORMAT_AT_LEVEL_0 {
@@ -127,50 +133,49 @@ fn a_store_can_be_read_while_a_node_upgrades_it() {
         let old = Identity { format, ..Identity::new("c", 1) };
         let stored = value(40, 2);
         if format == 1 {
-            make_old(path, &old, Some(&stored))
+            create_format_1(path, &old, Some(&stored))
         } else {
-            make_before(path, &old, Some(&stored))
+            create_format_2_or_3(path, &old, Some(&stored))
         }
         let mut node = None;
-        let looked = peek((path, None), |identity, _, _| {
+        let peeked = peek(path, None, |identity, _, _| {
             if node.is_some() {
                 return Ok(identity.format);
             }
-            let mut starts = OtherProcess::new("opens", path);
-            assert_eq!(starts.hear(), "here");
-            node = Some(starts);
-            Err(OpenError::Damaged(path.into(), "what was found is not what is there".into()))
+            let mut node_process = OtherProcess::new("opens", path);
+            assert_eq!(node_process.read_report(), "here");
+            node = Some(node_process);
+            Err(OpenError::Damaged(path.into(), "simulated: the journal changed during the read".into()))
         });
-        let (identity, found, seen) = looked.unwrap();
-        assert_eq!((identity.format, seen), (FORMAT_AT_LEVEL_0, FORMAT_AT_LEVEL_0));
+        let Peeked { identity, stored: found, journal: format_seen_by_reader } = peeked.unwrap();
+        assert_eq!((identity.format, format_seen_by_reader), (FORMAT_AT_LEVEL_0, FORMAT_AT_LEVEL_0));
         assert_eq!(found, Some(Arc::new(stored)));
     }
 }
 
-/// An upgrade writes the journal's records to LMDB. On a full disk it takes the room from the
-/// reserve, the disk space that a node sets aside in advance. Without a reserve, opening fails and
-/// the store stays unchanged.
+/// An upgrade writes the journal's records to LMDB. On a full disk it takes the space from the
+/// reserve file. Without a reserve, opening fails and the store stays unchanged.
 #[test]
 fn on_a_full_disk_an_upgrade_needs_the_reserve() {
     let mut long = value(40, 2);
     (0..40).for_each(|slot| drop(long.log.insert(slot, entry(slot, 20_000))));
     long.log.insert(40, entry(40, 400_000));
     for has_reserve in [true, false] {
-        let Some(disk) = Disk::new(24 << 10) else { return };
+        let Some(disk) = MountedDisk::new(24 << 10) else { return };
         let path = &disk.path().join("node");
         std::fs::create_dir(path).unwrap();
         let old = Identity { format: 3, ..Identity::new("c", 1) };
-        make_before(path, &old, Some(&long));
-        // The node that used the store left these files.
+        create_format_2_or_3(path, &old, Some(&long));
+        // Create the other files that a node would have left in the directory.
         directory::lock(path).unwrap();
         allocate_reader_table(path).unwrap();
         if has_reserve {
-            reserve::take(path).unwrap();
+            reserve::create(path).unwrap();
         }
         disk.fill(0);
         let stored = Some(Arc::new(long.clone()));
         if !has_reserve {
-            let refused = DiskStore::open(path, "c", 1, ROOM).err();
+            let refused = DiskStore::open(path, "c", 1, STORE_LIMIT).err();
             assert!(matches!(refused, Some(OpenError::NoRoom(..))), "{refused:?}");
             assert_eq!(disk::peek(path), Ok((old, stored.clone())), "nothing was changed");
             disk.free();
@@ -180,32 +185,32 @@ fn on_a_full_disk_an_upgrade_needs_the_reserve() {
     }
 }
 
-/// One commit writes a whole snapshot, and removes all of the log.
+/// The first snapshot is one commit that writes the whole state and removes the whole log.
 #[test]
-fn a_nearly_full_store_of_format_1_has_room_for_its_first_snapshot() {
+fn a_nearly_full_store_of_format_1_has_space_for_its_first_snapshot() {
     const LIMIT: usize = 8 << 20;
     for keys in [2, 80] {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
-        let mut life = Life::default();
-        life.decide_some(1);
+        let mut replica = ReplicaFixture::default();
+        replica.decide_some(1);
         let mut bytes = 0;
         while bytes < LIMIT - (100 << 10) {
-            let sequence = life.value.decided;
+            let sequence = replica.value.decided;
             let put = Put { key: format!("k{}", sequence % keys).into(), val: "v".repeat(80_000).into(), ver: None };
             let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };
             let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
             let operation = Operation::InSession { id, by_node: true, acknowledged_below: sequence, act };
-            life.decide(Entry::Batch([operation].into()));
+            replica.decide(Entry::Batch([operation].into()));
             bytes += 20 * 4096;
         }
-        make_old(path, &Identity { format: 1, ..Identity::new("c", 1) }, Some(&life.value));
+        create_format_1(path, &Identity { format: 1, ..Identity::new("c", 1) }, Some(&replica.value));
         let mut store = DiskStore::open(path, "c", 1, LIMIT).unwrap();
         let usage = store.usage();
         assert!(usage.is_nearly_full() && usage.used <= usage.limit, "{usage:?}");
-        assert_eq!(store.load(), Ok(Some(Arc::new(life.value.clone()))));
-        life.snapshot(0);
-        let committed = Arc::new(life.value);
+        assert_eq!(store.load(), Ok(Some(Arc::new(replica.value.clone()))));
+        replica.snapshot(0);
+        let committed = Arc::new(replica.value);
         store.commit(&committed).unwrap();
         assert!(!store.usage().is_nearly_full(), "{:?}", store.usage());
         drop(store);
@@ -217,10 +222,10 @@ fn a_nearly_full_store_of_format_1_has_room_for_its_first_snapshot() {
 fn a_damaged_store_of_an_earlier_format_is_not_changed() {
     let directory = tempfile::tempdir().unwrap();
     let old = Identity { format: 1, ..Identity::new("c", 1) };
-    make_old(directory.path(), &old, Some(&value(4, 2)));
+    create_format_1(directory.path(), &old, Some(&value(4, 2)));
     change_tables(directory.path(), |env, txn| table(env, txn, "meta").put(txn, MARKS, b"marks").unwrap());
     let before = std::fs::read(directory.path().join("data.mdb")).unwrap();
-    let refused = DiskStore::open(directory.path(), "c", 1, ROOM).err();
+    let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("marks")), "{refused:?}");
     assert!(std::fs::read(directory.path().join("data.mdb")).unwrap() == before);
 }

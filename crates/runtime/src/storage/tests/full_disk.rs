@@ -1,8 +1,8 @@
-//! A store that has reached its limit, and a store on a full disk.
+//! Tests of a store that has reached its size limit, and of a store on a full disk.
 
 #![allow(clippy::disallowed_types, reason = "files are what fills the disk")]
 
-use super::{ROOM, entry, open, value};
+use super::{STORE_LIMIT, entry, open, value};
 use crate::storage::disk::{DiskStore, peek};
 use crate::storage::{CommitError, OpenError, Store};
 use paxos_model::replica::durable::Durable;
@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 #[test]
-fn a_full_store_goes_on_when_it_is_opened_with_a_higher_limit() {
+fn a_full_store_accepts_values_when_reopened_with_a_higher_limit() {
     let directory = tempfile::tempdir().unwrap();
     let small = 1 << 20;
     let mut store = DiskStore::open(directory.path(), "c", 1, small).unwrap();
@@ -27,7 +27,7 @@ fn a_full_store_goes_on_when_it_is_opened_with_a_higher_limit() {
     assert_eq!(store.load(), Ok(Some(saved.clone())));
     let mut smaller = Durable::clone(&saved);
     smaller.incarnation += 1;
-    store.commit(&Arc::new(smaller)).expect("there is room for a little");
+    store.commit(&Arc::new(smaller)).expect("a small commit fits");
     drop(store);
     let mut store = open(directory.path());
     store.load().unwrap();
@@ -36,7 +36,7 @@ fn a_full_store_goes_on_when_it_is_opened_with_a_higher_limit() {
 }
 
 #[test]
-fn a_store_without_room_for_values_takes_other_entries_and_snapshots() {
+fn a_store_without_space_for_values_accepts_other_entries_and_snapshots() {
     let directory = tempfile::tempdir().unwrap();
     let mut store = DiskStore::open(directory.path(), "c", 1, 1 << 20).unwrap();
     store.load().unwrap();
@@ -52,46 +52,53 @@ fn a_store_without_room_for_values_takes_other_entries_and_snapshots() {
     let end = values - 1 + 5000;
     value.log.extend((values - 1..end).map(|slot| (slot, Entry::Noop)));
     value.decided = end;
-    store.commit(&Arc::new(value.clone())).expect("what brings no values has room");
+    store.commit(&Arc::new(value.clone())).expect("entries without values fit");
     let usage = store.usage();
     assert!(usage.used > usage.limit && !store.has_room(), "{usage:?}");
     value.snapshot.applied = end;
     value.log = value.log.split(&(end - 1)).1;
-    store.commit(&Arc::new(value.clone())).expect("and so has the snapshot");
+    store.commit(&Arc::new(value.clone())).expect("the snapshot fits");
     assert!(store.has_room());
     value.log.insert(end, entry(end, 20_000));
-    store.commit(&Arc::new(value)).expect("and then values have it again");
+    store.commit(&Arc::new(value)).expect("values fit again after the snapshot");
 }
 
-/// A file system of its own. It lies in memory, or in a file of the second directory.
-pub(super) struct Disk(tempfile::TempDir, Option<tempfile::TempDir>);
+/// A small file system that a test mounts for itself.
+pub(super) struct MountedDisk {
+    mount_point: tempfile::TempDir,
+    /// Holds the image file. `None` for a file system in memory.
+    image_directory: Option<tempfile::TempDir>,
+}
 
-impl Disk {
+impl MountedDisk {
     pub(super) fn path(&self) -> &Path {
-        self.0.path()
+        self.mount_point.path()
     }
 
     /// Mounts a file system of `kib` KiB. Returns `None`, and prints the reason, if this machine
     /// does not allow it.
-    pub(super) fn new(kib: usize) -> Option<Disk> {
-        let disk = Disk(tempfile::tempdir().unwrap(), None);
+    pub(super) fn new(kib: usize) -> Option<MountedDisk> {
+        let disk = MountedDisk { mount_point: tempfile::tempdir().unwrap(), image_directory: None };
         let mounted = disk.run("mount", &["-t", "tmpfs", "-o", &format!("size={kib}k"), "tmpfs"]);
-        disk.if_made(mounted)
+        disk.or_skip(mounted)
     }
 
-    /// Mounts a small file system that writes each changed block to a new place.
-    fn copy_on_write() -> Option<Disk> {
+    /// Mounts a small copy-on-write file system (Btrfs).
+    fn copy_on_write() -> Option<MountedDisk> {
         const BYTES: u64 = 160 << 20;
-        let disk = Disk(tempfile::tempdir().unwrap(), Some(tempfile::tempdir().unwrap()));
-        let image = disk.1.as_ref().unwrap().path().join("image");
+        let disk = MountedDisk {
+            mount_point: tempfile::tempdir().unwrap(),
+            image_directory: Some(tempfile::tempdir().unwrap()),
+        };
+        let image = disk.image_directory.as_ref().unwrap().path().join("image");
         fs::File::create(&image).unwrap().set_len(BYTES).unwrap();
         let image = image.to_str().unwrap();
         let made = run(std::process::Command::new("mkfs.btrfs").args(["--quiet", image]));
         let mounted = made.and_then(|()| disk.run("mount", &["-o", "loop", image]));
-        disk.if_made(mounted)
+        disk.or_skip(mounted)
     }
 
-    fn if_made(self, made: Result<(), String>) -> Option<Disk> {
+    fn or_skip(self, made: Result<(), String>) -> Option<MountedDisk> {
         match made {
             Ok(()) => Some(self),
             Err(why) => {
@@ -103,27 +110,28 @@ impl Disk {
     }
 
     pub(super) fn run(&self, program: &str, arguments: &[&str]) -> Result<(), String> {
-        run(std::process::Command::new(program).args(arguments).arg(self.0.path()))
+        run(std::process::Command::new(program).args(arguments).arg(self.mount_point.path()))
     }
 
-    /// Fills the file system, except for this many KiB.
-    pub(super) fn fill(&self, but_kib: usize) {
-        let mut filler = vec![0; but_kib << 10];
-        let spare = self.0.path().join("spare");
+    /// Fills the file system, leaving `free_kib` KiB free.
+    pub(super) fn fill(&self, free_kib: usize) {
+        let mut filler = vec![0; free_kib << 10];
+        let spare = self.mount_point.path().join("spare");
         fs::write(&spare, &filler).unwrap();
         filler.resize(4096, 0);
-        let mut file = fs::OpenOptions::new().create(true).append(true).open(self.0.path().join("filler")).unwrap();
+        let mut file =
+            fs::OpenOptions::new().create(true).append(true).open(self.mount_point.path().join("filler")).unwrap();
         while file.write_all(&filler).is_ok() {}
         release(&spare);
     }
 
     pub(super) fn free(&self) {
-        release(&self.0.path().join("filler"));
+        release(&self.mount_point.path().join("filler"));
     }
 }
 
-/// Truncates the file first. A child that another test is starting may still have it open, and then
-/// removing it would free nothing.
+/// Truncates and removes a file. Removing alone might free nothing, because a child process that
+/// another test is starting may still have the file open.
 fn release(file: &Path) {
     fs::File::create(file).unwrap();
     fs::remove_file(file).unwrap();
@@ -134,7 +142,7 @@ fn run(command: &mut std::process::Command) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
 }
 
-impl Drop for Disk {
+impl Drop for MountedDisk {
     fn drop(&mut self) {
         let _ = self.run("umount", &["-l"]);
     }
@@ -142,7 +150,7 @@ impl Drop for Disk {
 
 #[test]
 fn on_a_full_disk_large_commits_fail_and_nothing_is_lost() {
-    let Some(disk) = Disk::new(28 << 10) else { return };
+    let Some(disk) = MountedDisk::new(28 << 10) else { return };
     let path = disk.path().join("node");
     let mut store = open(&path);
     store.load().unwrap();
@@ -150,7 +158,7 @@ fn on_a_full_disk_large_commits_fail_and_nothing_is_lost() {
     store.commit(&saved).unwrap();
     disk.fill(64);
     let mut large = Durable::clone(&saved);
-    // This value needs more room than the journal and the reserve have together.
+    // This value is larger than the journal and the reserve together.
     large.log.insert(11, entry(11, 8 << 20));
     let large = Arc::new(large);
     for _ in 0..3 {
@@ -161,12 +169,12 @@ fn on_a_full_disk_large_commits_fail_and_nothing_is_lost() {
     let mut marks = Durable::clone(&saved);
     marks.incarnation += 1;
     let marks = Arc::new(marks);
-    store.commit(&marks).expect("there is room for a little");
+    store.commit(&marks).expect("a small commit fits");
     let mut marks = Durable::clone(&marks);
-    // These records need more room than the journal has.
+    // These commits overflow the journal.
     for _ in 0..3000 {
         marks.incarnation += 1;
-        store.commit(&Arc::new(marks.clone())).expect("there is room for a little, again and again");
+        store.commit(&Arc::new(marks.clone())).expect("small commits keep succeeding");
     }
     drop(store);
     let mut store = open(&path);
@@ -176,10 +184,10 @@ fn on_a_full_disk_large_commits_fail_and_nothing_is_lost() {
     assert_eq!(store.load(), Ok(Some(large)));
 }
 
-/// On such a file system a write to a memory map ends the process if the disk is full.
+/// On a full copy-on-write file system, a write to a memory map would kill the process.
 #[test]
-fn a_full_disk_that_copies_on_write_ends_no_process() {
-    let Some(disk) = Disk::copy_on_write() else { return };
+fn a_full_copy_on_write_disk_does_not_kill_the_process() {
+    let Some(disk) = MountedDisk::copy_on_write() else { return };
     let path = disk.path().join("node");
     let mut store = open(&path);
     store.load().unwrap();
@@ -189,7 +197,7 @@ fn a_full_disk_that_copies_on_write_ends_no_process() {
     large.log.insert(11, entry(11, 4 << 20));
     disk.fill(0);
     for file in fs::read_dir(&path).unwrap() {
-        // Only a page that was written to the disk needs a new place when it changes.
+        // Sync every file, because only pages that are already on the disk are copied on write.
         fs::File::open(file.unwrap().path()).unwrap().sync_all().unwrap();
     }
     for round in 0..2 {
@@ -202,7 +210,7 @@ fn a_full_disk_that_copies_on_write_ends_no_process() {
         match store.commit(&marks) {
             Ok(()) => saved = marks,
             Err(CommitError::Full(_)) => {
-                // If only the last page of the commit found no room, the commit counts.
+                // If only the last page of the commit did not fit, the commit has taken effect.
                 let loaded = store.load().unwrap().unwrap();
                 assert!(loaded == saved || loaded == marks);
                 saved = loaded;
@@ -225,12 +233,11 @@ fn a_full_disk_that_copies_on_write_ends_no_process() {
 }
 
 /// When the journal is full, the next commit moves all its records to LMDB, even if that commit
-/// changes only metadata. The records take more room there, because each entry fills a page of its
-/// own. The commit must succeed even on a full disk, with the space that the store has reserved in
-/// advance.
+/// changes only metadata. The records take more space there, because each entry fills a page of its
+/// own. The commit must succeed even on a full disk, in the space of the reserve file.
 #[test]
-fn a_full_disk_has_room_for_all_records_of_a_full_journal() {
-    let Some(disk) = Disk::new(24 << 10) else { return };
+fn a_full_journal_can_move_to_lmdb_on_a_full_disk() {
+    let Some(disk) = MountedDisk::new(24 << 10) else { return };
     let path = disk.path().join("node");
     let mut store = open(&path);
     store.load().unwrap();
@@ -243,24 +250,24 @@ fn a_full_disk_has_room_for_all_records_of_a_full_journal() {
         value.log.insert(slot, entry(slot, 2040));
         store.commit(&Arc::new(value.clone())).unwrap();
     }
-    assert!(fs::read(&file).unwrap() == lmdb, "all of it is in the journal");
+    assert!(fs::read(&file).unwrap() == lmdb, "all commits are still in the journal");
     disk.fill(0);
     for _ in 0..2000 {
         value.incarnation += 1;
-        store.commit(&Arc::new(value.clone())).expect("the room of the reserve is enough");
+        store.commit(&Arc::new(value.clone())).expect("the reserve frees enough space");
     }
-    assert!(fs::read(&file).unwrap() != lmdb, "it went to LMDB");
+    assert!(fs::read(&file).unwrap() != lmdb, "the journal was moved to LMDB");
     drop(store);
     assert!(open(&path).load().unwrap().as_deref() == Some(&value));
 }
 
 #[test]
-fn a_store_is_created_once_its_full_disk_has_room() {
-    let Some(disk) = Disk::new(4 << 10) else { return };
+fn a_store_is_created_once_its_full_disk_has_free_space() {
+    let Some(disk) = MountedDisk::new(4 << 10) else { return };
     let path = disk.path().join("node");
-    for room in [0, 4, 8, 12, 16, 20, 28, 500, 1024, 1024 + 16, 2000] {
-        disk.fill(room);
-        if let Some(refused) = DiskStore::open(&path, "c", 1, ROOM).err() {
+    for free_kib in [0, 4, 8, 12, 16, 20, 28, 500, 1024, 1024 + 16, 2000] {
+        disk.fill(free_kib);
+        if let Some(refused) = DiskStore::open(&path, "c", 1, STORE_LIMIT).err() {
             assert!(matches!(refused, OpenError::NoRoom(..)), "{refused:?}");
         }
         disk.free();

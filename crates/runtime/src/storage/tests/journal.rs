@@ -1,7 +1,7 @@
-//! The journal takes small commits, and damage to it is found.
+//! Tests that small commits go to the journal, and that damage to the journal is detected.
 
-use super::crashes::{LMDB, Step, Subject, differing, read, vote, with_records};
-use super::{ROOM, entry, open, open_lmdb};
+use super::crashes::{CrashFixture, CrashStep, LMDB, differing_sectors, read, vote, with_records};
+use super::{STORE_LIMIT, entry, open, open_lmdb};
 use crate::Command;
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::identity::Identity;
@@ -17,122 +17,123 @@ use std::sync::Arc;
 
 /// Writes `bytes` over a file of the store. The store must then be refused, whether it is opened or
 /// only read. Returns the reason.
-fn refused(subject: &Subject, file: &str, bytes: &[u8], what: &str) -> String {
-    fs::write(subject.path().join(file), bytes).unwrap();
-    refused_as_it_is(subject, what)
+fn refused(fixture: &CrashFixture, file: &str, bytes: &[u8], what: &str) -> String {
+    fs::write(fixture.path().join(file), bytes).unwrap();
+    assert_refused(fixture, what)
 }
 
-fn refused_as_it_is(subject: &Subject, what: &str) -> String {
-    let opened = DiskStore::open(subject.path(), "c", 1, ROOM).err();
+fn assert_refused(fixture: &CrashFixture, what: &str) -> String {
+    let opened = DiskStore::open(fixture.path(), "c", 1, STORE_LIMIT).err();
     let Some(OpenError::Damaged(_, why)) = opened else { panic!("{what}: {opened:?}") };
     assert!(why.contains(journal::FILE), "{what}: {why}");
-    let looked = disk::peek(subject.path()).err();
-    assert_eq!(looked, Some(OpenError::Damaged(subject.path().into(), why.clone())), "{what}");
+    let peeked = disk::peek(fixture.path()).err();
+    assert_eq!(peeked, Some(OpenError::Damaged(fixture.path().into(), why.clone())), "{what}");
     why
 }
 
 #[test]
 fn damage_to_the_journal_is_found() {
-    let mut subject = with_records();
-    let whole = read(subject.path(), journal::FILE);
+    let mut fixture = with_records();
+    let intact = read(fixture.path(), journal::FILE);
     let base = |sector: &[u8]| sector[4..12].to_vec();
-    let live = whole.chunks(SECTOR_BYTES).take_while(|sector| base(sector) == base(&whole)).count();
+    let live = intact.chunks(SECTOR_BYTES).take_while(|sector| base(sector) == base(&intact)).count();
     assert!(live > 10, "{live} sectors");
-    // The sector after the last record might have held another.
+    // Include the sector after the last record, because it could have held another record.
     for sector in 0..=live {
         for at in [0, 5, 13, 17, 21, 25, 28, 100, SECTOR_BYTES - 1] {
-            let mut bytes = whole.clone();
+            let mut bytes = intact.clone();
             bytes[sector * SECTOR_BYTES + at] ^= 1 << (sector % 8);
-            refused(&subject, journal::FILE, &bytes, &format!("byte {at} of sector {sector}"));
+            refused(&fixture, journal::FILE, &bytes, &format!("byte {at} of sector {sector}"));
         }
     }
     // These are the sectors of all records except the last one, which has one sector.
     for sector in 0..12 {
-        let mut bytes = whole.clone();
+        let mut bytes = intact.clone();
         bytes[sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES].fill(0);
-        let why = refused(&subject, journal::FILE, &bytes, &format!("sector {sector} is lost"));
+        let why = refused(&fixture, journal::FILE, &bytes, &format!("sector {sector} is lost"));
         assert!(why.contains("not whole"), "{why}");
     }
-    let mut swapped = whole.clone();
+    let mut swapped = intact.clone();
     swapped[..2 * SECTOR_BYTES].rotate_left(SECTOR_BYTES);
-    refused(&subject, journal::FILE, &swapped, "two sectors in each other's place");
-    for length in [0, SECTOR_BYTES, whole.len() - 1] {
-        refused(&subject, journal::FILE, &whole[..length], "truncated");
+    refused(&fixture, journal::FILE, &swapped, "two sectors in each other's place");
+    for length in [0, SECTOR_BYTES, intact.len() - 1] {
+        refused(&fixture, journal::FILE, &intact[..length], "truncated");
     }
-    refused(&subject, journal::FILE, &[whole.clone(), vec![0]].concat(), "too long");
-    fs::remove_file(subject.path().join(journal::FILE)).unwrap();
-    assert!(refused_as_it_is(&subject, "removed").contains("missing"));
-    let mut dead = whole;
-    (live + 1..journal::SECTORS).for_each(|sector| dead[sector * SECTOR_BYTES + sector % SECTOR_BYTES] ^= 1);
-    fs::write(subject.path().join(journal::FILE), &dead).unwrap();
-    subject.reopen();
-    subject.holds();
+    refused(&fixture, journal::FILE, &[intact.clone(), vec![0]].concat(), "too long");
+    fs::remove_file(fixture.path().join(journal::FILE)).unwrap();
+    assert!(assert_refused(&fixture, "removed").contains("missing"));
+    let mut with_unused_sectors_damaged = intact;
+    (live + 1..journal::SECTORS)
+        .for_each(|sector| with_unused_sectors_damaged[sector * SECTOR_BYTES + sector % SECTOR_BYTES] ^= 1);
+    fs::write(fixture.path().join(journal::FILE), &with_unused_sectors_damaged).unwrap();
+    fixture.reopen();
+    fixture.assert_committed();
 }
 
 #[test]
 fn a_journal_of_another_store_or_of_a_later_commit_is_found() {
-    let mut subject = with_records();
-    let [lmdb, whole] = [LMDB, journal::FILE].map(|file| read(subject.path(), file));
+    let mut fixture = with_records();
+    let [lmdb, intact] = [LMDB, journal::FILE].map(|file| read(fixture.path(), file));
     let other = with_records();
-    refused(&subject, journal::FILE, &read(other.path(), journal::FILE), "that of another store");
-    fs::write(subject.path().join(journal::FILE), &whole).unwrap();
-    subject.reopen();
-    subject.holds();
-    subject.step(&Step::Snapshot);
-    subject.commit(vote(&subject.committed, 10));
-    subject.store = None;
-    let why = refused(&subject, LMDB, &lmdb, "an earlier store under a later journal");
+    refused(&fixture, journal::FILE, &read(other.path(), journal::FILE), "the journal of another store");
+    fs::write(fixture.path().join(journal::FILE), &intact).unwrap();
+    fixture.reopen();
+    fixture.assert_committed();
+    fixture.step(&CrashStep::Snapshot);
+    fixture.commit(vote(&fixture.committed, 10));
+    fixture.store = None;
+    let why = refused(&fixture, LMDB, &lmdb, "an earlier store under a later journal");
     assert!(why.contains("continues commit"), "{why}");
 }
 
 #[test]
 fn votes_go_to_the_journal_until_it_is_full() {
-    let mut subject = Subject::new();
-    let lmdb = read(subject.path(), LMDB);
-    let mut journal = read(subject.path(), journal::FILE);
+    let mut fixture = CrashFixture::new();
+    let lmdb = read(fixture.path(), LMDB);
+    let mut journal = read(fixture.path(), journal::FILE);
     let mut commits = 0;
-    while read(subject.path(), LMDB) == lmdb {
-        subject.commit(vote(&subject.committed, 60_000));
+    while read(fixture.path(), LMDB) == lmdb {
+        fixture.commit(vote(&fixture.committed, 60_000));
         commits += 1;
-        let now = read(subject.path(), journal::FILE);
-        assert!(differing(&journal, &now) < 130);
+        let now = read(fixture.path(), journal::FILE);
+        assert!(differing_sectors(&journal, &now) < 130);
         journal = now;
     }
     assert!((13..18).contains(&commits), "{commits}");
-    // Records without entries have room of their own in the journal, because LMDB may have none.
-    let mut subject = Subject::new();
-    let lmdb = read(subject.path(), LMDB);
-    (0..commits - 1).for_each(|_| subject.commit(vote(&subject.committed, 60_000)));
+    // The journal reserves space for records without entries, because LMDB may be full.
+    let mut fixture = CrashFixture::new();
+    let lmdb = read(fixture.path(), LMDB);
+    (0..commits - 1).for_each(|_| fixture.commit(vote(&fixture.committed, 60_000)));
     for _ in 0..60 {
-        let mut marks = Durable::clone(&subject.committed);
+        let mut marks = Durable::clone(&fixture.committed);
         marks.promised.round += 1;
-        subject.commit(marks);
+        fixture.commit(marks);
     }
-    assert!(read(subject.path(), LMDB) == lmdb, "marks have room");
-    subject.reopen();
-    subject.holds();
+    assert!(read(fixture.path(), LMDB) == lmdb, "metadata still fits");
+    fixture.reopen();
+    fixture.assert_committed();
 }
 
 /// A store above its size limit must still accept promises and snapshots. Such a commit may move
 /// the journal's records to LMDB. Those records must not be refused as new data, because they were
 /// within the limit when they were committed.
 #[test]
-fn a_store_above_its_limit_takes_marks_and_snapshots() {
-    let mut subject = Subject::new();
-    subject.store = None;
+fn a_store_above_its_limit_accepts_metadata_and_snapshots() {
+    let mut fixture = CrashFixture::new();
+    fixture.store = None;
     let open = |limit| {
-        let mut store = DiskStore::open(subject.directory.path(), "c", 1, limit).unwrap();
+        let mut store = DiskStore::open(fixture.directory.path(), "c", 1, limit).unwrap();
         store.load().unwrap();
         store
     };
-    let mut store = open(ROOM);
-    let mut value = Durable::clone(&subject.committed);
+    let mut store = open(STORE_LIMIT);
+    let mut value = Durable::clone(&fixture.committed);
     for slot in 4..44 {
         value.log.insert(slot, entry(slot, 20_000));
         value.accepted.insert(slot, value.promised);
         store.commit(&Arc::new(value.clone())).unwrap();
     }
-    assert!(read(subject.path(), LMDB).len() < 400_000, "most is in the journal");
+    assert!(read(fixture.path(), LMDB).len() < 400_000, "most is in the journal");
     drop(store);
     let mut store = open(512 << 10);
     assert!(store.usage().is_nearly_full(), "{:?}", store.usage());
@@ -143,53 +144,53 @@ fn a_store_above_its_limit_takes_marks_and_snapshots() {
     more.log.insert(44, entry(44, 20_000));
     assert!(full(&more, &mut store), "no more values");
     assert_eq!(store.load(), Ok(Some(Arc::new(value.clone()))), "and nothing was lost");
-    let lmdb = read(subject.path(), LMDB);
+    let lmdb = read(fixture.path(), LMDB);
     for _ in 0..3 {
         value.promised.round += 1;
-        assert!(!full(&value, &mut store), "marks have room");
+        assert!(!full(&value, &mut store), "metadata still fits");
     }
-    assert!(read(subject.path(), LMDB) != lmdb, "where what is taken is known");
+    assert!(read(fixture.path(), LMDB) != lmdb, "a nearly full store commits to LMDB, where the size is exact");
     value.accepted = imbl::OrdMap::new();
     value.decided = 44;
     value.snapshot.applied = 44;
     value.log = value.log.split(&43).1;
-    assert!(!full(&value, &mut store), "and so has what lets go of the log");
-    assert!(store.has_room() && !full(&more, &mut open_again(store, subject.path())));
+    assert!(!full(&value, &mut store), "a snapshot that truncates the log fits");
+    assert!(store.has_room() && !full(&more, &mut open_again(store, fixture.path())));
 }
 
-/// When LMDB has no room for deletes and no-ops, the journal still has.
+/// When LMDB is too full for deletes and no-ops, the journal still accepts them.
 #[test]
 fn entries_without_values_go_to_the_journal_while_lmdb_is_full() {
-    let mut subject = Subject::new();
-    let mut value = Durable::clone(&subject.committed);
+    let mut fixture = CrashFixture::new();
+    let mut value = Durable::clone(&fixture.committed);
     (4..64).for_each(|slot| drop(value.log.insert(slot, entry(slot, 20_000))));
-    subject.commit(value.clone());
-    assert!(read(subject.path(), LMDB).len() > 1 << 20, "it is larger than the journal");
-    subject.store = None;
+    fixture.commit(value.clone());
+    assert!(read(fixture.path(), LMDB).len() > 1 << 20, "the store is larger than the journal");
+    fixture.store = None;
     // The store holds more than the size limit given here (400 KiB), so LMDB accepts no log
     // entries. It still accepts metadata, such as a promise.
-    let mut store = DiskStore::open(subject.path(), "c", 1, 400 << 10).unwrap();
+    let mut store = DiskStore::open(fixture.path(), "c", 1, 400 << 10).unwrap();
     store.enforce_limit();
     store.load().unwrap();
-    let files = || [LMDB, journal::FILE].map(|file| read(subject.path(), file));
+    let files = || [LMDB, journal::FILE].map(|file| read(fixture.path(), file));
     let mut with_entry = |entry: Entry<Command>| {
         let before = files();
-        let mut tried = value.clone();
-        tried.incarnation += 1;
-        tried.log.insert(64 + tried.incarnation, entry);
-        let done = store.commit(&Arc::new(tried.clone()));
+        let mut attempted = value.clone();
+        attempted.incarnation += 1;
+        attempted.log.insert(64 + attempted.incarnation, entry);
+        let done = store.commit(&Arc::new(attempted.clone()));
         let [lmdb, journal] = files();
-        assert!(lmdb == before[0], "LMDB has no room for it");
+        assert!(lmdb == before[0], "LMDB is too full for the entry");
         assert_eq!(journal != before[1], done.is_ok());
-        done.inspect(|()| value = tried)
+        done.inspect(|()| value = attempted)
     };
     assert!(matches!(with_entry(entry(64, 10)), Err(CommitError::Full(_))), "no more values");
-    (0..5).for_each(|_| with_entry(Entry::Noop).expect("what brings none has room"));
+    (0..5).for_each(|_| with_entry(Entry::Noop).expect("entries without values fit"));
     assert!(matches!(with_entry(entry(64, 10)), Err(CommitError::Full(_))), "still no more values");
     drop(store);
-    subject.committed = Arc::new(value);
-    subject.reopen();
-    subject.holds();
+    fixture.committed = Arc::new(value);
+    fixture.reopen();
+    fixture.assert_committed();
 }
 
 fn open_again(store: DiskStore, path: &Path) -> DiskStore {
@@ -199,14 +200,14 @@ fn open_again(store: DiskStore, path: &Path) -> DiskStore {
 
 #[test]
 fn an_upgrade_does_not_replace_a_journal_with_records() {
-    let subject = with_records();
-    let file = subject.path().join(journal::FILE);
+    let fixture = with_records();
+    let file = fixture.path().join(journal::FILE);
     let used = fs::read(&file).unwrap();
     let directory = tempfile::tempdir().unwrap();
     let identity = Identity { format: 2, ..Identity::new("c", 1) };
-    create(directory.path(), &identity, ROOM).unwrap();
+    create(directory.path(), &identity, STORE_LIMIT).unwrap();
     fs::write(directory.path().join(journal::FILE), &used).unwrap();
-    let refused = DiskStore::open(directory.path(), "c", 1, ROOM).err();
+    let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("later store")), "{refused:?}");
     assert!(fs::read(directory.path().join(journal::FILE)).unwrap() == used);
     fs::remove_file(directory.path().join(journal::FILE)).unwrap();
@@ -221,21 +222,21 @@ fn a_store_is_created_beside_an_unused_journal_and_not_beside_a_used_one() {
     let with_records = with_records();
     fs::copy(with_records.path().join(journal::FILE), directory.path().join(journal::FILE)).unwrap();
     fs::remove_file(directory.path().join(LMDB)).unwrap();
-    let refused = DiskStore::open(directory.path(), "c", 1, ROOM).err();
+    let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("without the store")), "{refused:?}");
 }
 
 #[test]
 fn the_usage_of_a_store_counts_the_records_of_its_journal() {
-    let mut subject = Subject::new();
-    let before = subject.store.as_ref().unwrap().usage();
-    (0..30).for_each(|_| subject.commit(vote(&subject.committed, 3000)));
-    let ahead = subject.store.as_ref().unwrap().usage();
+    let mut fixture = CrashFixture::new();
+    let before = fixture.store.as_ref().unwrap().usage();
+    (0..30).for_each(|_| fixture.commit(vote(&fixture.committed, 3000)));
+    let ahead = fixture.store.as_ref().unwrap().usage();
     assert!(ahead.used > before.used + 30 * 3000 && ahead.limit == before.limit, "{ahead:?}");
-    subject.holds();
-    assert_eq!(subject.store.as_ref().unwrap().usage(), ahead, "also after it was read");
-    subject.step(&Step::Snapshot);
-    assert!(subject.store.as_ref().unwrap().usage().used < ahead.used);
-    subject.store = None;
-    assert_eq!(open_lmdb(subject.path()).load(), Ok(Some(subject.committed)));
+    fixture.assert_committed();
+    assert_eq!(fixture.store.as_ref().unwrap().usage(), ahead, "loading does not change the usage");
+    fixture.step(&CrashStep::Snapshot);
+    assert!(fixture.store.as_ref().unwrap().usage().used < ahead.used);
+    fixture.store = None;
+    assert_eq!(open_lmdb(fixture.path()).load(), Ok(Some(fixture.committed)));
 }

@@ -1,5 +1,6 @@
-//! Whatever commits also opens: seeded runs on real LMDB, with each field at its documented
-//! maximum, bulk loads, deletes and compactions. `STORAGE_SEEDS` seeds run, from `TEST_SEED` on.
+//! Tests that a store can be reopened after any successful commit. The seeded runs use real LMDB,
+//! with each field at its documented maximum, and with bulk loads, deletes and compactions.
+//! `TEST_SEED` is the first seed, and `STORAGE_SEEDS` the number of seeds.
 
 use super::mvcc::entry;
 use super::record_sizes::{length, settings};
@@ -25,7 +26,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use std::sync::Arc;
 
-struct Subject {
+struct StateGenerator {
     value: Durable<Mvcc>,
     random: StdRng,
 }
@@ -34,24 +35,30 @@ fn put(key: Vec<u8>, bytes: usize) -> Operation {
     Operation::Put(Put { key: key[..].into(), value: vec![0xff; bytes][..].into(), ..Put::default() })
 }
 
-impl Subject {
-    fn new(seed: u64) -> Subject {
+impl StateGenerator {
+    fn new(seed: u64) -> StateGenerator {
         let promised = Ballot { round: u64::MAX, node: 65_535.into() };
         let mut value = Durable::<Mvcc> { promised, incarnation: u64::MAX, decided: 1 << 63, ..Durable::default() };
         value.snapshot.machine.raise_level(NEWEST_LEVEL);
-        let [number, name, hash, secret] = ["1", "admin", "hash", "secret"].map(Arc::from);
-        let first = FirstToken { node: 0, number, name, hash, secret, enforce: false };
+        let first = FirstToken {
+            node: 0,
+            number: "1".into(),
+            name: "admin".into(),
+            hash: "hash".into(),
+            secret: "secret".into(),
+            enforce: false,
+        };
         value.snapshot.machine.apply(&Maintenance::FirstToken(first).into());
-        Subject { value, random: StdRng::seed_from_u64(seed) }
+        StateGenerator { value, random: StdRng::seed_from_u64(seed) }
     }
 
-    /// Applies a request that must succeed. It also becomes a vote, and a session keeps its reply.
+    /// Applies a request that must succeed. Also stores it as a vote, and its reply in a session.
     fn call(&mut self, request: Request) {
         let idempotency_key = Some(IdempotencyKey { name: self.random.random(), checksum: self.random.random() });
         let command = Command::from(Call { idempotency_key, ..Call::new(Caller::Token("hash".into()), request) });
         let reply = self.value.snapshot.machine.apply(&command);
         let value = &mut self.value;
-        assert!(matches!(&reply, Reply::Returned(it) if it.result.is_ok()), "{reply:?}");
+        assert!(matches!(&reply, Reply::Returned(returned) if returned.result.is_ok()), "{reply:?}");
         let done = imbl::OrdMap::unit(u64::MAX, Done::Applied(reply));
         let session = Session { owner: None, used: u64::MAX, acknowledged_below: u64::MAX, done };
         value.snapshot.sessions.insert(SessionId { slot: u64::MAX, position: u32::MAX }, session);
@@ -78,13 +85,14 @@ impl Subject {
         self.delete(b"r/", true);
     }
 
-    /// Each grant also leaves an idempotency key.
+    /// Grants the maximum number of leases. Each grant also records an idempotency key.
     fn most_leases(&mut self) {
         const { assert!(LEASES_MAX >= REMEMBERED_MAX) };
         (0..LEASES_MAX as i64).for_each(|number| self.call(Request::Grant { id: i64::MAX - number, ttl: TTL_MAX }));
     }
 
-    /// The longest permissions of a few users take most of the bytes that all may have.
+    /// Creates the maximum number of users. A few get the longest permissions, which use up most of
+    /// the size limit for all users.
     fn most_users(&mut self) {
         for number in (1..USERS_MAX).rev() {
             let permissions =
@@ -99,25 +107,27 @@ impl Subject {
         }
     }
 
-    /// A peer's snapshot has arrived up to the longest key.
+    /// Sets the maximum number of members, and adds a peer's snapshot that has arrived up to its
+    /// longest key.
     fn most_members(&mut self) {
-        let mut peer = Subject::new(0);
+        let mut peer = StateGenerator::new(0);
         peer.largest_request();
         let mut executor = peer.value.snapshot;
         let longest = executor.machine.items(None).max_by_key(|(place, item)| Mvcc::item_size(place, item));
-        (executor.applied, executor.settings, self.value.snapshot.settings) =
-            (u64::MAX, settings(64, 253), settings(64, 253));
+        executor.applied = u64::MAX;
+        executor.settings = settings(64, 253);
+        self.value.snapshot.settings = settings(64, 253);
         self.value.arriving = Some(Arriving { executor, after: longest.map(|(place, _)| SnapshotKey::Item(place)) });
     }
 
     fn bulk_load(&mut self) {
         let shift = self.random.random_range(0..6);
         for _ in 0..4 << shift {
-            let mut one = |_| {
+            let mut random_put = |_| {
                 let key = format!("{:x}{}", self.random.random::<u64>(), "k".repeat(self.random.random_range(0..600)));
                 put(key.into_bytes(), length(&mut self.random) >> shift)
             };
-            let puts = (0..OPERATIONS_MAX / 2).map(&mut one).collect();
+            let puts = (0..OPERATIONS_MAX / 2).map(&mut random_put).collect();
             self.txn(puts);
         }
     }
@@ -133,7 +143,8 @@ impl Subject {
         self.txn(vec![put(b"compacted".into(), 0)]);
         self.call(Request::Compact(self.value.snapshot.machine.revision()));
         (0..100).for_each(|_| drop(self.value.snapshot.machine.apply(&Maintenance::Sweep.into())));
-        (self.value.arriving, self.value.snapshot.settings) = (None, settings(1, 1));
+        self.value.arriving = None;
+        self.value.snapshot.settings = settings(1, 1);
     }
 }
 
@@ -144,19 +155,26 @@ fn every_commit_opens_again_and_passes_the_scrub() {
     for seed in first..first + std::env::var("STORAGE_SEEDS").map_or(1, |seeds| seeds.parse().unwrap()) {
         let directory = tempfile::tempdir().unwrap();
         let open = || DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 1 << 30).unwrap();
-        let mut subject = Subject::new(seed);
+        let mut generator = StateGenerator::new(seed);
         let mut store = open();
-        let mut steps = [Subject::bulk_load, Subject::bulk_delete, Subject::compact].repeat(4);
-        steps.extend([Subject::largest_request, Subject::largest_reply, Subject::most_users, Subject::most_members]);
-        steps.shuffle(&mut subject.random);
+        let mut steps = [StateGenerator::bulk_load, StateGenerator::bulk_delete, StateGenerator::compact].repeat(4);
+        steps.extend([
+            StateGenerator::largest_request,
+            StateGenerator::largest_reply,
+            StateGenerator::most_users,
+            StateGenerator::most_members,
+        ]);
+        steps.shuffle(&mut generator.random);
         // The leases come last, since they make each later step slow.
-        steps.push(Subject::most_leases);
+        steps.push(StateGenerator::most_leases);
         for (number, step) in steps.iter().enumerate() {
-            let value = &mut subject.value;
-            (value.decided, value.snapshot.applied) = (value.decided + 1, value.decided + 1);
-            (value.log, value.accepted) = Default::default();
-            step(&mut subject);
-            let value = Arc::new(subject.value.clone());
+            let value = &mut generator.value;
+            value.decided += 1;
+            value.snapshot.applied = value.decided;
+            value.log = Default::default();
+            value.accepted = Default::default();
+            step(&mut generator);
+            let value = Arc::new(generator.value.clone());
             store.commit(&value).unwrap_or_else(|error| panic!("seed {seed}, step {number}: {error}"));
             drop(store);
             store = open();

@@ -1,4 +1,4 @@
-//! Tests of the stores. They use private items, so they are a part of the library's own tests.
+//! Tests of the stores. They use private items, so they are unit tests.
 
 mod checkpoints;
 mod compaction;
@@ -33,7 +33,8 @@ use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
 use std::path::Path;
 
-pub(super) const ROOM: usize = 16 << 20;
+/// The size limit of the stores in these tests, in bytes.
+pub(super) const STORE_LIMIT: usize = 16 << 20;
 
 pub(super) fn entry(number: u64, length: usize) -> Entry<Command> {
     let put = paxos_model::kv::Put { key: format!("k{number}").into(), val: "v".repeat(length).into(), ver: None };
@@ -42,7 +43,7 @@ pub(super) fn entry(number: u64, length: usize) -> Entry<Command> {
     Entry::Batch([Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into())
 }
 
-/// A value whose log has `decided` decided slots, and one vote for the slot after them.
+/// A durable state whose log has `decided` decided slots, and one vote for the slot after them.
 pub(super) fn value(decided: u64, round: u64) -> Durable<Kv> {
     let ballot = Ballot { round, node: 1.into() };
     let promised_at = decided / 2;
@@ -55,15 +56,15 @@ pub(super) fn value(decided: u64, round: u64) -> Durable<Kv> {
 }
 
 pub(super) fn open(path: &Path) -> DiskStore {
-    DiskStore::open(path, "c", 1, ROOM).expect("the store opens")
+    DiskStore::open(path, "c", 1, STORE_LIMIT).expect("the store opens")
 }
 
-/// Opens a store without its journal, for tests of the part in LMDB.
+/// Opens only the LMDB half of a store, without its journal.
 pub(super) fn open_lmdb(path: &Path) -> LmdbStore {
-    LmdbStore::open(path, "c", 1, ROOM, Default::default()).expect("the store opens")
+    LmdbStore::open(path, "c", 1, STORE_LIMIT, Default::default()).expect("the store opens")
 }
 
-/// Treats every commit as one that brings values.
+/// Treats every commit as one that adds client data.
 impl Store for LmdbStore {
     fn identity(&self) -> Identity {
         self.identity()
@@ -87,9 +88,9 @@ impl Store for LmdbStore {
     }
 }
 
-/// Changes the tables of a store that is closed.
+/// Edits the tables of a closed store in one transaction, and updates its `stamp` record.
 fn change_tables(path: &Path, work: impl FnOnce(&Env<WithoutTls>, &mut RwTxn<'_>)) {
-    let env = map(path, Some(ROOM)).unwrap();
+    let env = map(path, Some(STORE_LIMIT)).unwrap();
     let mut txn = env.write_txn().unwrap();
     work(&env, &mut txn);
     let stamp = txn.id() as u64;

@@ -1,4 +1,4 @@
-//! The store of feature level 2 on the disk.
+//! Tests of how the key-value store of feature level 2 is stored on disk.
 
 use crate::machine::{Hosted, broken_law};
 use crate::storage::disk::{self, DiskStore};
@@ -6,7 +6,7 @@ use crate::storage::{OpenError, Store};
 use paxos_model::kv::{self, Kv};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    Call, Caller, Command, Delete, IdempotencyKey, KeyRange, Mvcc, Operation as Step, Put, Request, Txn,
+    Call, Caller, Command, Delete, IdempotencyKey, KeyRange, Mvcc, Operation as TxnOperation, Put, Request, Txn,
 };
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
@@ -28,35 +28,36 @@ fn raise(level: u32) -> Entry<Command> {
     entry(Act::RaiseLevel(Arc::new(Settings { level, ..file })))
 }
 
-fn released_put(key: &str, val: &str) -> kv::Command {
+fn legacy_put(key: &str, val: &str) -> kv::Command {
     kv::Command::Write { puts: vec![kv::Put { key: key.into(), val: val.into(), ver: None }], atomic: false }
 }
 
-fn txn(step: Step) -> Command {
-    Call::new(Caller::Anonymous, Request::Txn(Txn::of(vec![step]))).into()
+fn txn(operation: TxnOperation) -> Command {
+    Call::new(Caller::Anonymous, Request::Txn(Txn::of(vec![operation]))).into()
 }
 
 pub(super) fn put(key: &[u8], value: &[u8]) -> Command {
-    txn(Step::Put(Put { key: key.into(), value: value.into(), ..Put::default() }))
+    txn(TxnOperation::Put(Put { key: key.into(), value: value.into(), ..Put::default() }))
 }
 
-/// Commits `value`, and reads it again after the store was closed. Returns the store's format.
+/// Commits `value`, reopens the store, and checks that it loads `value`. Returns the store's disk
+/// format.
 fn format_after(path: &Path, value: &Durable<Mvcc>) -> u32 {
     let open = || DiskStore::<Mvcc>::of_machine(path, "c", 1, 1 << 30).unwrap();
     let value = Arc::new(value.clone());
     let mut store = open();
-    store.load().expect("it is sound");
-    store.commit(&value).expect("there is room");
+    store.load().expect("the store is intact");
+    store.commit(&value).expect("the commit fits");
     drop(store);
     assert!(open().load() == Ok(Some(value.clone())));
-    let (identity, seen) = disk::peek_of::<Mvcc>(path).expect("it is sound");
-    assert!(seen == Some(value));
+    let (identity, peeked) = disk::peek_of::<Mvcc>(path).expect("the store is intact");
+    assert!(peeked == Some(value));
     identity.format
 }
 
 #[test]
 fn the_format_is_that_of_the_last_release_until_an_entry_of_level_2_is_stored() {
-    for of_level_2 in [raise(2), entry(Act::Apply(put(b"k", b"v")))] {
+    for level_2_entry in [raise(2), entry(Act::Apply(put(b"k", b"v")))] {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         let mut value = Durable::<Mvcc>::default();
@@ -66,10 +67,10 @@ fn the_format_is_that_of_the_last_release_until_an_entry_of_level_2_is_stored() 
             value.accepted.insert(slot, value.promised);
             format_after(path, &value)
         };
-        assert_eq!(vote(entry(Act::Apply(released_put("k", "v").into()))), 4);
+        assert_eq!(vote(entry(Act::Apply(legacy_put("k", "v").into()))), 4);
         assert_eq!(vote(raise(1)), 6);
         assert!(disk::peek(path).is_ok());
-        assert_eq!(vote(of_level_2), 7);
+        assert_eq!(vote(level_2_entry), 7);
         let refused = OpenError::Newer { path: path.into(), found: 7 };
         assert_eq!(DiskStore::open(path, "c", 1, 1 << 30).err(), Some(refused));
         assert!(disk::peek(path).is_err());
@@ -79,14 +80,14 @@ fn the_format_is_that_of_the_last_release_until_an_entry_of_level_2_is_stored() 
 #[test]
 fn items_of_level_2_raise_the_format_and_are_read_as_they_were_written() {
     let mut machine = Mvcc::default();
-    machine.apply(&released_put("old", "v").into());
+    machine.apply(&legacy_put("old", "v").into());
     machine.raise_level(2);
     let long = |end: u8| [vec![0xfe; 4096], vec![end]].concat();
     let grant = Call {
         idempotency_key: Some(IdempotencyKey { name: (1, 2), checksum: 3 }),
         ..Call::new(Caller::Anonymous, Request::Grant { id: -5, ttl: 9 })
     };
-    let delete = txn(Step::Delete(Delete { keys: KeyRange::prefix(&[0xfe]), previous: false }));
+    let delete = txn(TxnOperation::Delete(Delete { keys: KeyRange::prefix(&[0xfe]), previous: false }));
     for command in [put(&long(0), b""), put(&long(1), &[0xff; 9000]), put(b"old", b"new"), grant.into(), delete] {
         machine.apply(&command);
     }
@@ -102,13 +103,13 @@ fn items_of_level_2_raise_the_format_and_are_read_as_they_were_written() {
 }
 
 #[test]
-fn below_level_2_the_keys_and_records_are_the_released_ones() {
+fn below_level_2_keys_and_records_have_the_legacy_encoding() {
     fn records<M: Hosted>(machine: &M) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
         let record = |(place, item)| (M::key(&place).map(Vec::from), M::write_item(&place, &item, Vec::new()));
         machine.items(None).map(record).collect()
     }
     let commands =
-        [released_put("", "users"), released_put("a", "1"), released_put("a", ""), kv::Command::Collect { keep: 0 }];
+        [legacy_put("", "users"), legacy_put("a", "1"), legacy_put("a", ""), kv::Command::Collect { keep: 0 }];
     let mut released = Kv::default();
     for command in &commands {
         released.apply(command);
@@ -126,19 +127,19 @@ fn the_votes_of_the_largest_promise_fit_a_store() {
     assert_eq!(format_after(tempfile::tempdir().unwrap().path(), &value), 7);
 }
 
-/// Only a later entry frees the history, so it must not keep an earlier one out.
+/// Only a later entry can free the history. So the history must not block the entries before it.
 #[test]
-fn a_store_that_history_has_filled_takes_the_values_that_are_under_way() {
+fn a_store_filled_by_history_accepts_values_in_flight() {
     for (keys, fits) in [(1, true), (15, false)] {
         let directory = tempfile::tempdir().unwrap();
         let mut store = DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 16 << 20).unwrap();
-        store.load().expect("it is sound");
+        store.load().expect("the store is intact");
         let mut value = Durable::<Mvcc>::default();
         let mib = vec![0; 1 << 20];
         value.snapshot.machine.raise_level(2);
         (0..15).for_each(|turn| drop(value.snapshot.machine.apply(&put(&[turn % keys], &mib))));
         (value.snapshot.applied, value.decided) = (1, 1);
-        store.commit(&Arc::new(value.clone())).expect("there is room");
+        store.commit(&Arc::new(value.clone())).expect("the commit fits");
         value.log.insert(1, entry(Act::Apply(put(b"k", &mib))));
         value.accepted.insert(1, value.promised);
         assert_eq!(store.commit(&Arc::new(value)).is_ok(), fits, "with {keys} keys");

@@ -1,7 +1,8 @@
-//! Opening a store: which processes may do so, where a store can be created, and what is refused.
+//! Tests of opening a store: which processes may do so, where a store can be created, and what is
+//! refused.
 
-use super::full_disk::Disk;
-use super::{ROOM, open, value};
+use super::full_disk::MountedDisk;
+use super::{STORE_LIMIT, open, value};
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::identity::{FORMAT, Identity};
 use crate::storage::lmdb::create::create;
@@ -16,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 fn a_second_opener_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let _store = open(directory.path());
-    let second = DiskStore::open(directory.path(), "c", 1, ROOM).err();
+    let second = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert_eq!(second, Some(OpenError::InUse(directory.path().into())));
 }
 
@@ -25,7 +26,7 @@ fn another_nodes_store_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()));
     let refused =
-        |cluster: &str, node| DiskStore::open(directory.path(), cluster, node, ROOM).err().unwrap().to_string();
+        |cluster: &str, node| DiskStore::open(directory.path(), cluster, node, STORE_LIMIT).err().unwrap().to_string();
     assert!(refused("c", 2).contains("node 1"), "{}", refused("c", 2));
     assert!(refused("d", 1).contains("cluster \"c\""), "{}", refused("d", 1));
     let newer = Identity { format: FORMAT + 1, ..Identity::new("c", 1) };
@@ -42,15 +43,15 @@ fn a_directory_that_cannot_be_used_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("file");
     fs::write(&file, "").unwrap();
-    let refused = DiskStore::open(&file, "c", 1, ROOM).err();
+    let refused = DiskStore::open(&file, "c", 1, STORE_LIMIT).err();
     assert!(matches!(refused, Some(OpenError::Directory(..))), "{refused:?}");
-    let below = DiskStore::open(&file.join("below"), "c", 1, ROOM).err();
+    let below = DiskStore::open(&file.join("below"), "c", 1, STORE_LIMIT).err();
     assert!(matches!(below, Some(OpenError::Directory(..))), "{below:?}");
     let nothing = disk::peek(&directory.path().join("nothing")).unwrap_err();
     assert!(nothing.to_string().contains("no store"), "{nothing}");
 }
 
-/// A start by root can have left a file that the node cannot open as its own user.
+/// Starting a node as root can leave a file that the node's usual user cannot open.
 #[test]
 fn a_file_of_another_user_is_named() {
     let directory = tempfile::tempdir().unwrap();
@@ -68,10 +69,10 @@ fn a_file_of_another_user_is_named() {
 fn a_newer_store_is_refused_and_left_alone() {
     let directory = tempfile::tempdir().unwrap();
     let newer = Identity { format: FORMAT + 1, ..Identity::new("c", 1) };
-    create(directory.path(), &newer, ROOM).unwrap();
+    create(directory.path(), &newer, STORE_LIMIT).unwrap();
     let file = directory.path().join("data.mdb");
     let before = fs::read(&file).unwrap();
-    for error in [DiskStore::open(directory.path(), "c", 1, ROOM).err(), disk::peek(directory.path()).err()] {
+    for error in [DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err(), disk::peek(directory.path()).err()] {
         let error = error.expect("it is refused");
         assert_eq!(error, OpenError::Newer { path: directory.path().into(), found: FORMAT + 1 });
         assert!(error.to_string().contains("run the version that wrote it"), "{error}");
@@ -84,26 +85,26 @@ fn a_missing_directory_is_created_and_remains_of_an_unfinished_store_are_removed
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("a").join("b");
     // A process that was killed while it created a store leaves this directory.
-    let begun = path.join("store.new");
-    fs::create_dir_all(&begun).unwrap();
-    fs::write(begun.join("data.mdb"), "half").unwrap();
-    let mut store = DiskStore::open(&path, "c", 1, ROOM).unwrap();
+    let unfinished = path.join("store.new");
+    fs::create_dir_all(&unfinished).unwrap();
+    fs::write(unfinished.join("data.mdb"), "half").unwrap();
+    let mut store = DiskStore::open(&path, "c", 1, STORE_LIMIT).unwrap();
     assert_eq!(store.load(), Ok(None));
     let identity = store.identity();
     drop(store);
     assert_eq!(open(&path).identity(), identity);
     let is_file = |item: std::io::Result<fs::DirEntry>| item.unwrap().file_type().unwrap().is_file();
-    assert!(fs::read_dir(&path).unwrap().all(is_file), "nothing is left of what it was made in");
+    assert!(fs::read_dir(&path).unwrap().all(is_file), "the temporary directory is gone");
 }
 
 #[test]
-fn a_store_that_was_removed_is_not_created_anew() {
+fn a_store_that_was_removed_is_not_recreated() {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()));
     fs::write(directory.path().join("peers.json"), "{}").unwrap();
     fs::remove_file(directory.path().join("data.mdb")).unwrap();
     fs::remove_file(directory.path().join("lock.mdb")).unwrap();
-    let refused = DiskStore::open(directory.path(), "c", 1, ROOM).err().unwrap().to_string();
+    let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err().unwrap().to_string();
     assert!(refused.contains("is there without the store"), "{refused}");
     assert!(!directory.path().join("data.mdb").exists());
 }
@@ -133,22 +134,22 @@ fn the_largest_store_opens_again() {
 }
 
 #[test]
-fn a_question_whether_a_store_is_in_use_keeps_no_node_from_opening_it() {
+fn checking_whether_a_store_is_in_use_does_not_prevent_opening_it() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let lock = || directory::lock(path);
     drop(lock().unwrap());
-    let enough = AtomicBool::new(false);
+    let should_stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
-                while !enough.load(Ordering::Relaxed) {
+                while !should_stop.load(Ordering::Relaxed) {
                     directory::is_in_use(path);
                 }
             });
         }
         let taken = (0..200).all(|_| lock().is_ok_and(|_lock| directory::is_in_use(path) && lock().is_err()));
-        enough.store(true, Ordering::Relaxed);
+        should_stop.store(true, Ordering::Relaxed);
         assert!(taken);
     });
     assert!(!directory::is_in_use(path));
@@ -156,12 +157,12 @@ fn a_question_whether_a_store_is_in_use_keeps_no_node_from_opening_it() {
 
 #[test]
 fn a_read_only_directory_is_refused() {
-    let Some(disk) = Disk::new(4 << 10) else { return };
+    let Some(disk) = MountedDisk::new(4 << 10) else { return };
     let path = disk.path().join("node");
     drop(open(&path));
     disk.run("mount", &["-o", "remount,ro"]).unwrap();
     for path in [path, disk.path().join("new")] {
-        let refused = DiskStore::open(&path, "c", 1, ROOM).err().unwrap().to_string();
+        let refused = DiskStore::open(&path, "c", 1, STORE_LIMIT).err().unwrap().to_string();
         assert!(refused.contains("Read-only") && refused.contains(&path.display().to_string()), "{refused}");
     }
 }

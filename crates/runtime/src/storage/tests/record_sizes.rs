@@ -1,8 +1,8 @@
-//! Whatever LMDB has committed opens again, however its records grow and shrink.
+//! Tests that a store can be reopened after any commit, however its records grow and shrink.
 
 #![allow(clippy::disallowed_types, reason = "the verifier reads a file")]
 
-use super::{ROOM, change_tables, entry, open, open_lmdb, table, value};
+use super::{STORE_LIMIT, change_tables, entry, open, open_lmdb, table, value};
 use crate::storage::lmdb::file_names::FILE;
 use crate::storage::lmdb::map::map;
 use crate::storage::lmdb::schema::META;
@@ -25,10 +25,10 @@ use std::sync::Arc;
 const PAGE: usize = 4096;
 
 fn verify(path: &Path) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
-    verify::verify(&fs::File::open(path.join(FILE)).unwrap()).map(|[newest, _]| newest.meta)
+    verify::verify(&fs::File::open(path.join(FILE)).unwrap()).map(|commits| commits.newest.meta)
 }
 
-/// A length near a multiple of half a page, where LMDB changes how it stores a record.
+/// A random length near a multiple of half a page, where LMDB changes how it stores a record.
 pub(super) fn length(random: &mut StdRng) -> usize {
     (random.random_range(0..12) * PAGE / 2 + random.random_range(0..100)).saturating_sub(80)
 }
@@ -60,15 +60,16 @@ fn a_store_opens_again_while_its_members_and_entries_grow_and_shrink() {
         stored.log.insert(8, entry(8, length(&mut random)));
         let stored = Arc::new(stored.clone());
         let mut store = open(path);
-        store.load().expect("it is sound");
-        store.commit(&stored).expect("there is room");
+        store.load().expect("the store is intact");
+        store.commit(&stored).expect("the commit fits");
         drop(store);
-        assert!(disk::peek(path).expect("it is sound").1.as_ref() == Some(&stored), "round {round}");
-        assert!(open(path).load().expect("it is sound") == Some(stored), "round {round}");
+        assert!(disk::peek(path).expect("the store is intact").1.as_ref() == Some(&stored), "round {round}");
+        assert!(open(path).load().expect("the store is intact") == Some(stored), "round {round}");
     }
 }
 
-/// A transaction writes keys several times, and frees so many pages that their lists overflow.
+/// Each transaction writes keys several times, and can free so many pages that the free lists need
+/// overflow pages.
 #[test]
 fn the_verifier_accepts_every_commit_of_random_puts_and_deletes() {
     for seed in 0..3 {
@@ -76,7 +77,7 @@ fn the_verifier_accepts_every_commit_of_random_puts_and_deletes() {
         let path = directory.path();
         let mut random = StdRng::seed_from_u64(seed);
         drop(open_lmdb(path));
-        let env = map(path, Some(16 * ROOM)).unwrap();
+        let env = map(path, Some(16 * STORE_LIMIT)).unwrap();
         let mut meta = verify(path).unwrap();
         for round in 0..60 {
             let mut txn = env.write_txn().unwrap();
@@ -115,7 +116,7 @@ fn a_wrong_number_of_overflow_pages_is_found_where_a_record_has_spare_ones() {
         log.put(txn, b"key", &[0; 4 * PAGE]).unwrap();
         log.put(txn, b"key", record).unwrap();
     });
-    verify(path).expect("it is sound");
+    verify(path).expect("the store is intact");
     let bytes = fs::read(path.join(FILE)).unwrap();
     // The number of pages is the last field of the header before the record.
     let at = bytes.windows(record.len()).position(|found| found == record).unwrap() - 4;

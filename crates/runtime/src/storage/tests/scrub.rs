@@ -1,5 +1,5 @@
-//! The scrub finds what a restart would find, and nothing else. Damage that a commit meets is
-//! called damage.
+//! Tests that the scrubber finds exactly the damage that a restart would find, and that a commit
+//! reports damage as such.
 
 #![allow(clippy::disallowed_types, reason = "files are damaged here")]
 
@@ -28,13 +28,14 @@ fn open(path: &Path) -> Result<DiskStore<Mvcc>, OpenError> {
     store.load().map(|_| store)
 }
 
-/// Writes `keys` keys to LMDB, some of them on overflow pages and with rests, and a vote to the
-/// journal.
+/// Writes `keys` keys to LMDB, and a vote to the journal. Some of the records are long enough for
+/// overflow pages, and are split.
 fn write(store: &mut DiskStore<Mvcc>, value: &mut Durable<Mvcc>, keys: u8) -> Result<(), CommitError> {
     for key in 0..keys {
         value.snapshot.machine.apply(&put(&[key], &vec![1; [300, 700, 900, 4200][usize::from(key) % 4]]));
     }
-    (value.decided, value.snapshot.applied) = (value.decided + 1, value.decided + 1);
+    value.decided += 1;
+    value.snapshot.applied = value.decided;
     value.accepted.clear();
     store.commit(&Arc::new(value.clone()))?;
     value.log.insert(value.decided, entry(Act::Apply(put(b"k", b"v"))));
@@ -42,7 +43,7 @@ fn write(store: &mut DiskStore<Mvcc>, value: &mut Durable<Mvcc>, keys: u8) -> Re
     store.commit(&Arc::new(value.clone()))
 }
 
-fn filled(path: &Path) -> (DiskStore<Mvcc>, Durable<Mvcc>) {
+fn filled_store(path: &Path) -> (DiskStore<Mvcc>, Durable<Mvcc>) {
     let mut store = open(path).unwrap();
     let mut value = Durable::<Mvcc>::default();
     value.snapshot.machine.raise_level(NEWEST_LEVEL);
@@ -57,15 +58,16 @@ fn overwrite(file: &Path, at: usize, bytes: &[u8]) {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_running_store_finds_exactly_the_damage_that_a_restart_would() {
-    let [directory, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let (store, _) = filled(directory.path());
+    let directory = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
+    let (store, _) = filled_store(directory.path());
     let scrub = store.scrub().unwrap();
     let file = directory.path().join(LMDB);
-    let sound = fs::read(&file).unwrap();
+    let intact = fs::read(&file).unwrap();
     let mut found = 0;
     fs::copy(directory.path().join(journal::FILE), copy.path().join(journal::FILE)).unwrap();
-    for at in (0..sound.len()).step_by(PAGE).flat_map(|page| [page + 10, page + 72, page + PAGE - 20]) {
-        overwrite(&file, at, &[sound[at] ^ 4]);
+    for at in (0..intact.len()).step_by(PAGE).flat_map(|page| [page + 10, page + 72, page + PAGE - 20]) {
+        overwrite(&file, at, &[intact[at] ^ 4]);
         fs::copy(&file, copy.path().join(LMDB)).unwrap();
         let scrubbed = scrub.pass(&|_| true);
         let restarted = open(copy.path()).err();
@@ -75,7 +77,7 @@ fn a_running_store_finds_exactly_the_damage_that_a_restart_would() {
             "{at}: {scrubbed:?}, {restarted:?}"
         );
         found += usize::from(restarted.is_some());
-        overwrite(&file, at, &[sound[at]]);
+        overwrite(&file, at, &[intact[at]]);
     }
     assert!(found > 80, "{found}");
     overwrite(&directory.path().join(journal::FILE), 0, &[0; journal::SECTOR_BYTES]);
@@ -86,7 +88,7 @@ fn a_running_store_finds_exactly_the_damage_that_a_restart_would() {
 }
 
 #[test]
-fn a_sector_that_has_its_older_content_again_is_found() {
+fn a_sector_that_reverts_to_older_content_is_found() {
     let directory = tempfile::tempdir().unwrap();
     let mut store = DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 1 << 30).unwrap();
     let mut value = Durable::default();
@@ -108,9 +110,9 @@ fn a_sector_that_has_its_older_content_again_is_found() {
 }
 
 #[test]
-fn commits_beside_a_scrub_cause_no_finding_and_hide_none() {
+fn concurrent_commits_cause_no_false_alarm_and_hide_no_damage() {
     let directory = tempfile::tempdir().unwrap();
-    let (mut store, mut value) = filled(directory.path());
+    let (mut store, mut value) = filled_store(directory.path());
     value.snapshot.machine.apply(&put(b"cold", &[0xab; 9000]));
     let scrub = store.scrub().unwrap();
     let file = directory.path().join(LMDB);
@@ -128,9 +130,9 @@ fn commits_beside_a_scrub_cause_no_finding_and_hide_none() {
 }
 
 #[test]
-fn damaged_lists_of_free_pages_are_found_although_no_commit_lasts() {
+fn damaged_free_lists_are_found_despite_constant_commits() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, _) = filled(directory.path());
+    let (store, _) = filled_store(directory.path());
     let scrub = store.scrub().unwrap();
     let file = directory.path().join(LMDB);
     let [newest, _] = meta_pages(&fs::File::open(&file).unwrap()).unwrap();
@@ -140,9 +142,9 @@ fn damaged_lists_of_free_pages_are_found_although_no_commit_lasts() {
 }
 
 #[test]
-fn a_scrub_pauses_for_what_it_has_read() {
+fn a_scrub_limits_its_read_rate() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, _) = filled(directory.path());
+    let (store, _) = filled_store(directory.path());
     let paused = Cell::new(Duration::ZERO);
     let pause = |time: Duration| paused.replace(paused.get() + time) < Duration::MAX;
     let scrub = store.scrub().unwrap();
@@ -151,22 +153,23 @@ fn a_scrub_pauses_for_what_it_has_read() {
     assert!(idle.as_secs_f64() >= (store.usage().used as usize / PAGE) as f64 / 512.0, "{idle:?}");
     let commits = || scrub.writer.lock().as_mut().map(|commit| *commit += 1).is_some();
     assert_eq!(scrub.pass(&|time| pause(time) && commits()), Ok(()));
-    assert!(paused.get() > 2 * idle, "{paused:?} beside checkpoints, {idle:?} without");
+    assert!(paused.get() > 2 * idle, "{paused:?} with checkpoints, {idle:?} without");
 }
 
 #[test]
-fn damaged_numbers_of_pages_are_not_taken_for_a_full_disk() {
-    // The last page in both meta pages, and the number of leaves of each version of a table.
-    let of_table = |bytes: &[u8]| {
+fn corrupt_page_numbers_are_not_mistaken_for_a_full_disk() {
+    // The offsets to corrupt: the last page number in both meta pages, or the leaf count in each
+    // copy of a table's header.
+    let leaf_count_offsets = |bytes: &[u8]| {
         (0..bytes.len() - 40).filter(|at| bytes[*at..].starts_with(b"votes")).map(|at| at + 24).collect()
     };
-    type Places = fn(&[u8]) -> Vec<usize>;
-    let places: [Places; 2] = [|_| vec![139, PAGE + 139], of_table];
-    for places in places {
+    type FindOffsets = fn(&[u8]) -> Vec<usize>;
+    let find_offsets: [FindOffsets; 2] = [|_| vec![139, PAGE + 139], leaf_count_offsets];
+    for find_offsets in find_offsets {
         let directory = tempfile::tempdir().unwrap();
-        let (mut store, mut value) = filled(directory.path());
+        let (mut store, mut value) = filled_store(directory.path());
         let file = directory.path().join(LMDB);
-        places(&fs::read(&file).unwrap()).into_iter().for_each(|at| overwrite(&file, at, &[0x40]));
+        find_offsets(&fs::read(&file).unwrap()).into_iter().for_each(|at| overwrite(&file, at, &[0x40]));
         let written = write(&mut store, &mut value, 200);
         assert!(matches!(&written, Err(CommitError::Failed(why)) if why.contains("is damaged")), "{written:?}");
     }

@@ -1,4 +1,4 @@
-//! Every store keeps snapshots, and the parts of another replica's snapshot that have arrived.
+//! Tests that every store keeps its own snapshot, and the parts received of a peer's snapshot.
 
 use super::{entry, open, open_lmdb};
 use crate::Command;
@@ -15,43 +15,45 @@ use proptest::prelude::*;
 use std::path::Path;
 use std::sync::Arc;
 
-/// A change of the durable value, or an operation on its store.
+/// A change of the durable state, or an operation on its store.
 #[derive(Clone, Debug)]
-pub(super) enum Step {
+pub(super) enum SnapshotStep {
     /// This many slots are decided. Each of them writes a key, and every third deletes it.
     Decide(u64),
     /// A command that forgets the tombstones of deleted keys is decided.
     Collect,
     /// The replica votes in the first slot that is not decided.
     Vote,
-    /// The applied state becomes the snapshot. The log keeps this many slots before it.
+    /// The applied state becomes the snapshot. The log keeps this many slots before the snapshot.
     Snapshot(u64),
     /// Another replica takes a snapshot that is this many slots ahead. Later `Part` steps deliver
     /// the items of that snapshot.
-    Other(u64),
-    /// This many items of the other snapshot arrive. After the last one it becomes the snapshot.
+    PeerSnapshot(u64),
+    /// This many items of the peer's snapshot arrive. After the last item, that snapshot is
+    /// installed.
     Part(usize),
-    /// The items that have arrived are dropped.
+    /// The partly received snapshot is discarded.
     Drop,
-    /// The value is committed.
+    /// The durable state is committed.
     Commit,
-    /// The value is committed and loaded.
+    /// The durable state is committed and loaded.
     Load,
-    /// The value is committed. The store is closed, opened again and loaded.
+    /// The durable state is committed. The store is closed, opened again and loaded.
     Reopen,
 }
 
-/// A durable value, with the states from which its snapshots are taken.
+/// A replica's durable state, with the applied states from which its own and a peer's snapshots are
+/// taken.
 #[derive(Default)]
-pub(super) struct Life {
+pub(super) struct ReplicaFixture {
     pub(super) value: Durable<Kv>,
     pub(super) executor: Executor<Kv>,
-    pub(super) other: Executor<Kv>,
+    pub(super) peer_snapshot: Executor<Kv>,
 }
 
 /// The entry that is decided in `slot`. The entries open sessions, use and acknowledge them, and
 /// end them.
-fn done_in(slot: Slot) -> Entry<Command> {
+fn entry_for_slot(slot: Slot) -> Entry<Command> {
     let session = |slot| SessionId { slot, position: 0 };
     let id = OperationId { session: session(slot / 20 * 20), sequence: slot % 20 };
     let acknowledged_below = 1.max(id.sequence / 2);
@@ -79,7 +81,7 @@ pub(super) fn apply(executor: &mut Executor<Kv>, entry: &Entry<Command>) {
     executor.apply(executor.applied, entry, &Configuration::of_voters(3));
 }
 
-impl Life {
+impl ReplicaFixture {
     pub(super) fn decide(&mut self, entry: Entry<Command>) {
         let slot = self.value.decided;
         apply(&mut self.executor, &entry);
@@ -90,7 +92,7 @@ impl Life {
     }
 
     pub(super) fn decide_some(&mut self, count: u64) {
-        (0..count).for_each(|_| self.decide(done_in(self.value.decided)));
+        (0..count).for_each(|_| self.decide(entry_for_slot(self.value.decided)));
     }
 
     pub(super) fn snapshot(&mut self, tail: u64) {
@@ -100,21 +102,21 @@ impl Life {
         }
     }
 
-    pub(super) fn other(&mut self, ahead: u64) {
-        self.other = self.executor.clone();
-        let slots = self.other.applied..self.other.applied + ahead;
-        slots.for_each(|slot| apply(&mut self.other, &done_in(slot)));
+    pub(super) fn peer_snapshot(&mut self, ahead: u64) {
+        self.peer_snapshot = self.executor.clone();
+        let slots = self.peer_snapshot.applied..self.peer_snapshot.applied + ahead;
+        slots.for_each(|slot| apply(&mut self.peer_snapshot, &entry_for_slot(slot)));
     }
 
-    pub(super) fn part(&mut self, count: usize) {
-        let slot = self.other.applied;
+    pub(super) fn receive_items(&mut self, count: usize) {
+        let slot = self.peer_snapshot.applied;
         if slot <= self.value.decided {
             return;
         }
         let arriving = self.value.arriving.take().filter(|arriving| arriving.executor.applied == slot);
-        let begun = || Arriving { executor: Executor { applied: slot, ..Executor::default() }, after: None };
-        let mut arriving = arriving.unwrap_or_else(begun);
-        let mut pieces: Vec<_> = self.other.pieces(arriving.after.as_ref()).take(count + 1).collect();
+        let empty_snapshot = || Arriving { executor: Executor { applied: slot, ..Executor::default() }, after: None };
+        let mut arriving = arriving.unwrap_or_else(empty_snapshot);
+        let mut pieces: Vec<_> = self.peer_snapshot.pieces(arriving.after.as_ref()).take(count + 1).collect();
         let last = pieces.len() <= count;
         pieces.truncate(count);
         for (place, piece) in pieces {
@@ -132,51 +134,51 @@ impl Life {
         self.executor = arriving.executor;
     }
 
-    pub(super) fn step(&mut self, step: &Step) {
+    pub(super) fn step(&mut self, step: &SnapshotStep) {
         match step {
-            Step::Decide(count) => self.decide_some(*count),
-            Step::Collect => {
+            SnapshotStep::Decide(count) => self.decide_some(*count),
+            SnapshotStep::Collect => {
                 let act = Act::Apply(Command::Collect { keep: 2 });
                 let session = SessionId { slot: self.value.decided / 20 * 20, position: 0 };
                 let id = OperationId { session, sequence: 100 };
                 let operation = Operation::InSession { id, by_node: true, acknowledged_below: 1, act };
                 self.decide(Entry::Batch([operation].into()));
             }
-            Step::Vote => {
+            SnapshotStep::Vote => {
                 let slot = self.value.decided;
                 self.value.log.insert(slot, entry(slot, 10));
                 self.value.accepted.insert(slot, self.value.promised);
             }
-            Step::Snapshot(tail) => self.snapshot(*tail),
-            Step::Other(ahead) => self.other(*ahead),
-            Step::Part(count) => self.part(*count),
-            Step::Drop => self.value.arriving = None,
-            Step::Commit | Step::Load | Step::Reopen => self.value.promised.round += 1,
+            SnapshotStep::Snapshot(tail) => self.snapshot(*tail),
+            SnapshotStep::PeerSnapshot(ahead) => self.peer_snapshot(*ahead),
+            SnapshotStep::Part(count) => self.receive_items(*count),
+            SnapshotStep::Drop => self.value.arriving = None,
+            SnapshotStep::Commit | SnapshotStep::Load | SnapshotStep::Reopen => self.value.promised.round += 1,
         }
     }
 }
 
 /// Checks that the store always loads the value that was committed last. `reopen` closes the store
 /// and opens it again.
-fn conforms<S: Store>(mut store: S, reopen: impl Fn(S) -> S, steps: &[Step]) {
+fn conforms<S: Store>(mut store: S, reopen: impl Fn(S) -> S, steps: &[SnapshotStep]) {
     assert_eq!(store.load(), Ok(None));
-    let mut life = Life::default();
-    for (place, step) in steps.iter().chain([&Step::Reopen]).enumerate() {
-        life.step(step);
-        if matches!(step, Step::Commit | Step::Load | Step::Reopen) {
-            let committed = Arc::new(life.value.clone());
-            store.commit(&committed).expect("there is room");
-            if matches!(step, Step::Reopen) {
+    let mut replica = ReplicaFixture::default();
+    for (index, step) in steps.iter().chain([&SnapshotStep::Reopen]).enumerate() {
+        replica.step(step);
+        if matches!(step, SnapshotStep::Commit | SnapshotStep::Load | SnapshotStep::Reopen) {
+            let committed = Arc::new(replica.value.clone());
+            store.commit(&committed).expect("the commit fits");
+            if matches!(step, SnapshotStep::Reopen) {
                 store = reopen(store);
             }
-            if !matches!(step, Step::Commit) {
-                assert!(store.load() == Ok(Some(committed)), "step {place}, {step:?}: not what was committed");
+            if !matches!(step, SnapshotStep::Commit) {
+                assert!(store.load() == Ok(Some(committed)), "step {index}, {step:?}: not what was committed");
             }
         }
     }
 }
 
-fn conforms_on_disk<S: Store>(open: fn(&Path) -> S, steps: &[Step]) {
+fn conforms_on_disk<S: Store>(open: fn(&Path) -> S, steps: &[SnapshotStep]) {
     let directory = tempfile::tempdir().unwrap();
     let reopen = |store| {
         drop(store);
@@ -185,11 +187,12 @@ fn conforms_on_disk<S: Store>(open: fn(&Path) -> S, steps: &[Step]) {
     conforms(open(directory.path()), reopen, steps);
 }
 
-/// All that may happen to a snapshot. Each part of a story ends with `end`.
-pub(super) fn stories(end: &Step) -> Vec<Vec<Step>> {
-    use Step::{Collect, Decide, Drop, Other, Part, Snapshot, Vote};
+/// Scenarios that cover the whole life cycle of a snapshot. The step `end` follows each group of
+/// steps.
+pub(super) fn scenarios(end: &SnapshotStep) -> Vec<Vec<SnapshotStep>> {
+    use SnapshotStep::{Collect, Decide, Drop, Part, PeerSnapshot, Snapshot, Vote};
     let many = 10_000;
-    let stories = [
+    let scenarios = [
         // The replica takes several snapshots, each with a shorter log before it.
         vec![
             vec![Decide(90)],
@@ -201,7 +204,7 @@ pub(super) fn stories(end: &Step) -> Vec<Vec<Step>> {
         // A snapshot arrives in parts, some of which end in the middle of a session. The replica
         // installs it, and later takes a newer snapshot of its own.
         vec![
-            vec![Decide(30), Snapshot(5), Other(200)],
+            vec![Decide(30), Snapshot(5), PeerSnapshot(200)],
             vec![Part(1)],
             vec![Part(20)],
             vec![Part(90)],
@@ -213,18 +216,18 @@ pub(super) fn stories(end: &Step) -> Vec<Vec<Step>> {
         // The replica installs a received snapshot in the same commit that saves later log entries.
         // Another snapshot begins to arrive right afterwards.
         vec![
-            vec![Decide(30), Snapshot(5), Other(99), Part(40)],
+            vec![Decide(30), Snapshot(5), PeerSnapshot(99), Part(40)],
             vec![Part(many), Decide(30), Vote, Snapshot(9)],
-            vec![Other(50), Part(20)],
-            vec![Part(many), Decide(5), Other(70), Part(30)],
+            vec![PeerSnapshot(50), Part(20)],
+            vec![Part(many), Decide(5), PeerSnapshot(70), Part(30)],
             vec![Part(many)],
         ],
         // A whole snapshot arrives within one commit.
-        vec![vec![Decide(30)], vec![Other(99), Part(many)], vec![Vote]],
+        vec![vec![Decide(30)], vec![PeerSnapshot(99), Part(many)], vec![Vote]],
         // An arriving snapshot is replaced by another one, dropped, and begun again.
         vec![
-            vec![Decide(50), Snapshot(0), Other(99), Part(60)],
-            vec![Other(150), Part(10)],
+            vec![Decide(50), Snapshot(0), PeerSnapshot(99), Part(60)],
+            vec![PeerSnapshot(150), Part(10)],
             vec![Drop],
             vec![Part(5)],
             vec![Drop, Part(3)],
@@ -232,19 +235,20 @@ pub(super) fn stories(end: &Step) -> Vec<Vec<Step>> {
         ],
         // The replica decides more slots than the arriving snapshot has.
         vec![
-            vec![Decide(50), Snapshot(0), Other(20), Part(60)],
+            vec![Decide(50), Snapshot(0), PeerSnapshot(20), Part(60)],
             vec![Decide(30), Snapshot(4)],
             vec![Decide(3), Snapshot(1)],
         ],
     ];
-    let with_end = |story: Vec<Vec<Step>>| story.into_iter().flat_map(|steps| [steps, vec![end.clone()]]).flatten();
-    stories.into_iter().map(|story| with_end(story).collect()).collect()
+    let with_end =
+        |scenario: Vec<Vec<SnapshotStep>>| scenario.into_iter().flat_map(|steps| [steps, vec![end.clone()]]).flatten();
+    scenarios.into_iter().map(|scenario| with_end(scenario).collect()).collect()
 }
 
 #[test]
-fn snapshots_come_and_go_in_every_store() {
-    for end in [Step::Commit, Step::Load, Step::Reopen] {
-        for steps in stories(&end) {
+fn every_store_saves_replaces_and_discards_snapshots() {
+    for end in [SnapshotStep::Commit, SnapshotStep::Load, SnapshotStep::Reopen] {
+        for steps in scenarios(&end) {
             conforms(MemoryStore::new("c", 1), |store| store, &steps);
             conforms_on_disk(open_lmdb, &steps);
             conforms_on_disk(open, &steps);
@@ -252,18 +256,18 @@ fn snapshots_come_and_go_in_every_store() {
     }
 }
 
-pub(super) fn step() -> impl Strategy<Value = Step> {
+pub(super) fn step() -> impl Strategy<Value = SnapshotStep> {
     prop_oneof![
-        4 => (1..40u64).prop_map(Step::Decide),
-        1 => Just(Step::Collect),
-        1 => Just(Step::Vote),
-        3 => (0..60u64).prop_map(Step::Snapshot),
-        2 => (1..150u64).prop_map(Step::Other),
-        4 => prop_oneof![1..60usize, Just(1000)].prop_map(Step::Part),
-        1 => Just(Step::Drop),
-        5 => Just(Step::Commit),
-        1 => Just(Step::Load),
-        1 => Just(Step::Reopen),
+        4 => (1..40u64).prop_map(SnapshotStep::Decide),
+        1 => Just(SnapshotStep::Collect),
+        1 => Just(SnapshotStep::Vote),
+        3 => (0..60u64).prop_map(SnapshotStep::Snapshot),
+        2 => (1..150u64).prop_map(SnapshotStep::PeerSnapshot),
+        4 => prop_oneof![1..60usize, Just(1000)].prop_map(SnapshotStep::Part),
+        1 => Just(SnapshotStep::Drop),
+        5 => Just(SnapshotStep::Commit),
+        1 => Just(SnapshotStep::Load),
+        1 => Just(SnapshotStep::Reopen),
     ]
 }
 
@@ -278,7 +282,7 @@ proptest! {
 }
 
 /// One command that writes many keys, in the session that slot 0 opened.
-fn many(sequence: u64, keys: std::ops::Range<u64>) -> Entry<Command> {
+fn write_keys(sequence: u64, keys: std::ops::Range<u64>) -> Entry<Command> {
     let put = |number| Put { key: format!("k{number:05}").into(), val: "v".repeat(100).into(), ver: None };
     let act = Act::Apply(Command::Write { puts: keys.map(put).collect(), atomic: false });
     let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };
@@ -298,81 +302,81 @@ fn only_the_changes_of_a_snapshot_are_written() {
         let same = before.chunks(4096).zip(after.chunks(4096)).filter(|(before, after)| before == after).count();
         after.len() / 4096 - same
     };
-    let mut life = Life::default();
-    life.decide_some(1);
-    life.other = life.executor.clone();
+    let mut replica = ReplicaFixture::default();
+    replica.decide_some(1);
+    replica.peer_snapshot = replica.executor.clone();
     // The second command acknowledges the first one, whose result is as large as its keys.
-    [many(1, 0..10_000), many(2, 0..1)].iter().for_each(|entry| apply(&mut life.other, entry));
+    [write_keys(1, 0..10_000), write_keys(2, 0..1)].iter().for_each(|entry| apply(&mut replica.peer_snapshot, entry));
     let mut parts = Vec::new();
-    while life.value.snapshot.applied == 0 {
-        life.part(2000);
-        parts.push(written(&life.value));
+    while replica.value.snapshot.applied == 0 {
+        replica.receive_items(2000);
+        parts.push(written(&replica.value));
     }
     let (installed, arrived) = parts.split_last().unwrap();
     assert!(arrived.iter().all(|pages| (50..150).contains(pages)), "{parts:?} pages for 2000 items each");
     assert!(*installed < 30, "{installed} pages when the last few pieces came");
-    life.decide(many(3, 500..510));
-    life.snapshot(0);
-    let taken = written(&life.value);
+    replica.decide(write_keys(3, 500..510));
+    replica.snapshot(0);
+    let taken = written(&replica.value);
     assert!(taken < 30, "{taken} pages for a snapshot with 10 changes");
 }
 
 /// One command that writes a value of `length` bytes to key number `number`.
-pub(super) fn one(sequence: u64, number: usize, length: usize) -> Entry<Command> {
+pub(super) fn write_one_key(sequence: u64, number: usize, length: usize) -> Entry<Command> {
     let put = Put { key: format!("k{number:05}").into(), val: "v".repeat(length).into(), ver: None };
     let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
     let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };
     Entry::Batch([Operation::InSession { id, by_node: true, acknowledged_below: sequence, act }].into())
 }
 
-/// A record is a few bytes longer than its value. These must not take a whole page.
+/// A record is a few bytes longer than its value. These extra bytes must not take a whole page.
 #[test]
 fn a_value_of_a_page_takes_little_more_than_a_page() {
     const VALUES: u64 = 200;
     for pages in [1, 2, 5] {
         let directory = tempfile::tempdir().unwrap();
         let mut store = open_lmdb(directory.path());
-        let mut life = Life::default();
-        life.decide_some(1);
-        (1..=VALUES).for_each(|sequence| life.decide(one(sequence, sequence as usize, pages * 4096)));
-        store.commit(&Arc::new(life.value.clone())).unwrap();
+        let mut replica = ReplicaFixture::default();
+        replica.decide_some(1);
+        (1..=VALUES).for_each(|sequence| replica.decide(write_one_key(sequence, sequence as usize, pages * 4096)));
+        store.commit(&Arc::new(replica.value.clone())).unwrap();
         let values = VALUES * pages as u64 * 4096;
         let most = values + values / (5 * pages as u64);
         let used = Store::usage(&store).used;
         assert!((values..most).contains(&used), "{used} bytes for a log of {values}");
-        life.snapshot(0);
-        store.commit(&Arc::new(life.value)).unwrap();
+        replica.snapshot(0);
+        store.commit(&Arc::new(replica.value)).unwrap();
         let used = Store::usage(&store).used;
         assert!((values..most).contains(&used), "{used} bytes for a snapshot of {values}");
     }
 }
 
-/// The rest of a long record must be written, replaced and deleted together with the record.
+/// Both parts of a split record must be written, replaced and deleted together.
 #[test]
 fn values_of_any_length_replace_each_other() {
     let directory = tempfile::tempdir().unwrap();
     let mut store = open_lmdb(directory.path());
-    let mut life = Life::default();
-    life.decide_some(1);
+    let mut replica = ReplicaFixture::default();
+    replica.decide_some(1);
     let around =
         |pages: usize| (pages * 4096 - 70..pages * 4096 + 10).chain([pages * 4096 + 1000, pages * 4096 + 1100]);
     let lengths: Vec<_> = [1, 1000].into_iter().chain(around(1)).chain(around(2)).collect();
     for round in 0..5 {
         for number in 0..lengths.len() {
             let length = if round == 3 { 0 } else { lengths[(number * (round + 1) + 31 * round) % lengths.len()] };
-            life.decide(one(life.value.decided, number, length));
+            replica.decide(write_one_key(replica.value.decided, number, length));
         }
-        let voted = life.value.decided;
+        let voted = replica.value.decided;
         for tail in [100, 0] {
-            life.snapshot(tail);
-            life.value.log.insert(voted, one(voted, 0, lengths[(tail as usize + round) % lengths.len()]));
-            life.value.accepted.insert(voted, life.value.promised);
-            let committed = Arc::new(life.value.clone());
+            replica.snapshot(tail);
+            replica.value.log.insert(voted, write_one_key(voted, 0, lengths[(tail as usize + round) % lengths.len()]));
+            replica.value.accepted.insert(voted, replica.value.promised);
+            let committed = Arc::new(replica.value.clone());
             store.commit(&committed).unwrap();
             assert!(store.load() == Ok(Some(committed)), "round {round}, with a tail of {tail}");
         }
         drop(store);
         store = open_lmdb(directory.path());
-        assert!(store.load() == Ok(Some(Arc::new(life.value.clone()))), "round {round}, opened again");
+        assert!(store.load() == Ok(Some(Arc::new(replica.value.clone()))), "round {round}, opened again");
     }
 }
