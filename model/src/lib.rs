@@ -7,9 +7,8 @@
 //!
 //! Begin with [`replica`], which follows a write and a read step by step. [`mvcc`] is the key-value
 //! state machine, [`kv`] its form below feature level 2, and [`machine`] says what another one must
-//! provide. [`identity`] decides which stores may take part. `docs/internals/code-map.md` says
-//! where to look for what, and `spec/README.md` has the guarantees. `docs/glossary.md` has the
-//! terms.
+//! provide. [`identity`] decides which disks may take part. `docs/internals/code-map.md` says where
+//! to look for what, and `spec/README.md` has the guarantees. `docs/glossary.md` has the terms.
 //!
 //! Sources of the protocol:
 //!
@@ -27,8 +26,8 @@
 //!
 //! This crate only re-exports three others. `paxos-consensus` has the replica, and knows nothing of
 //! the store. `paxos-store` is [`mvcc`]. `paxos-storage` has the journal, checkpoints and recovery.
-//! Programs depend on this crate: its paths are promised, and items marked `#[doc(hidden)]` are
-//! not.
+//! Applications depend on this crate. Its paths are a stable API, except for items marked
+//! `#[doc(hidden)]`.
 
 #![forbid(unsafe_code)]
 

@@ -30,7 +30,7 @@ macro_rules! coverage_points {
             /// Every coverage point, in the order of declaration.
             pub const ALL: &[$points] = &[$($points::$name,)+];
 
-            /// What happens at this point.
+            /// The description of this coverage point.
             pub fn meaning(self) -> &'static str {
                 match self { $($points::$name => concat!($($doc,)+),)+ }
             }
@@ -43,7 +43,8 @@ macro_rules! coverage_points {
                 }
             }
 
-            /// The same for a rule that is a condition, and has no branch of its own.
+            /// Records this point if `applies` is true. Use it for a rule that is a condition and
+            /// has no branch of its own.
             #[doc(hidden)]
             #[inline]
             pub fn hit_if(self, applies: bool) {
@@ -99,9 +100,9 @@ coverage_points! {
     LearnerWaits,
     /// A client tries to end a node's session, and the session stays open.
     SessionNotClients,
-    /// A leader that has heard no quorum steps down.
+    /// A leader that has not heard from a quorum steps down.
     LeaderLostQuorum,
-    /// A leader that has heard a quorum goes on.
+    /// A leader has heard from a quorum and keeps leading.
     LeaderKept,
     /// A voter grants a pre-vote.
     PreVoteGranted,
@@ -114,7 +115,7 @@ coverage_points! {
     /// A leader learns that another replica has promised a higher ballot, and begins one above
     /// that.
     LeaderOutbid,
-    /// A replica learns that another one has promised a higher ballot than any it knew of.
+    /// A replica learns that a peer has promised a ballot above all that the replica knew of.
     Outbid,
     /// A candidate gives up its ballot and tries a higher one.
     CandidateRetries,
@@ -137,11 +138,11 @@ coverage_points! {
     WindowFullOfBytes,
     /// A batch that is not full waits while other entries are undecided.
     BatchWaits,
-    /// A batch takes no further operation, because it would take too many bytes.
+    /// A batch is closed, because the next operation would exceed the byte limit.
     BatchFullOfBytes,
-    /// A message with decided entries takes no further entry, because it would take too many bytes.
+    /// A `Decided` message is closed, because the next entry would exceed the byte limit.
     DecidedFullOfBytes,
-    /// A node needs more than one message to forward its operations, because of their bytes.
+    /// A node splits its forwarded operations into several messages, because of the byte limit.
     ForwardFullOfBytes,
     /// A leader sends only some of its unanswered accepts again, because all would take too many
     /// bytes.
@@ -163,11 +164,11 @@ coverage_points! {
     ReadRelayed,
     /// A node passes the leader's answer to a read on to the origin of the read.
     ReadSlotRelayed,
-    /// A read reaches the leader again while it is in a round or waits for one.
+    /// The leader receives a duplicate of a read that is already queued or being confirmed.
     ReadKnown,
     /// A leader drops a read, because too many wait for a round.
     ReadsFull,
-    /// A quorum has confirmed a round of reads.
+    /// A quorum has confirmed the leadership for a round of reads.
     ReadConfirmed,
     /// A confirmed read waits until enough slots are applied.
     ReadWaitsForApply,
@@ -200,13 +201,14 @@ coverage_points! {
     DecidedWithGap,
     /// A session is opened.
     SessionOpened,
-    /// The opening of a node's session is in the log twice, and the second one opens nothing.
+    /// The log opens a node's session twice, and the duplicate has no effect.
     SessionOpenedAgain,
-    /// The opening of a node's session comes after that of a later incarnation, and opens nothing.
+    /// A request to open a node's session has no effect, because a later incarnation of the node
+    /// already has one.
     SessionOpenStale,
     /// A node opens a session, and the session of its earlier incarnation ends.
     SessionReplaced,
-    /// A session is opened, and the least recently used one ends to make room.
+    /// A session is opened, and the least recently used one is evicted.
     SessionEvicted,
     /// A command ends a client's session.
     SessionExpired,
@@ -228,9 +230,10 @@ coverage_points! {
     AttemptSuperseded,
     /// A node refuses a request, because too many are waiting.
     RequestRefusedBusy,
-    /// The deadline of a write passes before the write was handed on: it is refused.
+    /// The deadline of a write passes before the write was forwarded to the leader: it is refused.
     DeadlineRefused,
-    /// The deadline of a write passes after the write was handed on: its outcome is unknown.
+    /// The deadline of a write passes after the write was forwarded to the leader: its outcome is
+    /// unknown.
     DeadlineUnknown,
     /// The deadline of a read passes.
     DeadlineOfRead,
@@ -247,10 +250,9 @@ coverage_points! {
     SnapshotTaken,
     /// A replica removes a log entry that the snapshot has made unnecessary.
     LogTruncated,
-    /// A log entry before the tail stays, because a member that is being sent a snapshot will need
-    /// it.
+    /// A log entry is not truncated, because a member that is receiving a snapshot will need it.
     LogKeptForOther,
-    /// A chunk of a snapshot takes no further item, because it would take too many bytes.
+    /// A snapshot chunk is closed, because the next item would exceed the byte limit.
     PartFullOfBytes,
     /// A chunk is not used, because its snapshot is no later than the slots decided here.
     PartOutdated,
@@ -264,23 +266,24 @@ coverage_points! {
     SnapshotInstalled,
     /// A leader installs a snapshot and stops leading.
     LeaderInstalls,
-    /// A replica no longer needs the snapshot that is arriving, because it has decided as many
-    /// slots.
+    /// A replica drops a partly received snapshot, because it has decided all slots that the
+    /// snapshot covers.
     ArrivingOvertaken,
-    /// A node installs a snapshot and finds that its session was opened in the slots passed over.
+    /// A node installs a snapshot and finds that its own session was opened in the slots that the
+    /// snapshot covers.
     OpeningPassedOver,
-    /// A node installs a snapshot and finds in a session the result of an operation that a client
-    /// waits for.
+    /// A node installs a snapshot whose sessions hold the result of a write for which a client
+    /// waits.
     OperationPassedOver,
     /// A node installs a snapshot in which its session has ended: it cannot tell whether the writes
     /// in that session were applied.
     OperationLostSight,
-    /// A member has received a snapshot and goes on with the log.
+    /// A member has received a whole snapshot, and continues with log entries.
     ServedFromLogAgain,
-    /// A replica stops helping a member that has made no progress for a long time.
+    /// A replica abandons a transfer to a member that has made no progress for a long time.
     ServedNoMore,
-    /// A replica stops helping a member that would need more of the log than is kept for one
-    /// member.
+    /// A replica abandons a transfer to a member that needs more of the log than the replica keeps
+    /// for one member.
     ServedTooFarBehind,
     /// A member asks again for a chunk of a snapshot that was sent a short time ago, and is not
     /// sent it again yet.
@@ -291,7 +294,7 @@ coverage_points! {
     /// A replica ignores an entry or a snapshot of a feature level that it does not support.
     LevelUnknown,
     /// A leader does not propose an operation, because the feature level is too low for it, or
-    /// because not every member has said that it supports the next level.
+    /// because not every member has reported that it supports the next level.
     LevelTooLow,
     /// The feature level is raised.
     LevelRaised,
@@ -299,30 +302,32 @@ coverage_points! {
     SessionBeyondLimit,
     /// Settings in the log are changed.
     SettingsChanged,
-    /// A leader learns that other members will rule, and begins a ballot that they promise, too.
+    /// A leader applies a membership change, and begins a new ballot to get promises from the new
+    /// members.
     MembersNamed,
-    /// Other members are not accepted: the settings have changed, the change before is not
-    /// complete, or a number is used again.
+    /// A membership change is refused: the settings have changed, the previous change is not
+    /// complete, or a node number is reused.
     MembersRefused,
-    /// A member registers where it is reached.
+    /// A member registers its addresses in the log.
     Registered,
     /// A registration is not accepted, because the settings have changed since.
     RegistrationRefused,
-    /// A leader proposes a no-op, so that the new members come to rule.
+    /// A leader proposes a no-op, so that a membership change takes effect.
     FilledUp,
-    /// A replica tells its promise to a candidate that it would not ask for a pre-vote.
+    /// A replica reports its promised ballot to a candidate that it would never ask for a pre-vote.
     PromiseTold,
-    /// A leader that will be no member hands over.
+    /// A leader that is being removed or demoted hands over the leadership.
     LeaderLeaves,
-    /// A replica that does not vote and hears no leader tells the voters how far it is.
+    /// A non-voter that hears no leader sends the voters its first undecided slot.
     HearsNoLeader,
     /// A node that was removed asks for a pre-vote, and is told how far the log is decided.
     PreVoteOfRemoved,
-    /// A leader does not propose members, because a new voter has not said that it has caught up.
+    /// A leader does not propose a membership change, because a new voter has not reported that it
+    /// has caught up.
     VoterBehind,
     /// A change of settings is refused, because the level is too low or a value is not allowed.
     SettingsRefused,
-    /// What a member says about its feature level comes after the leader's ballot has ended.
+    /// A member's report of its feature level arrives after the leader's ballot has ended.
     KnownLevelOutdated,
     /// A leader does not hand over, because at feature level 0 another node may not understand it.
     HandOverTooEarly,
@@ -330,14 +335,14 @@ coverage_points! {
     TakeOverOutdated,
     /// A node begins a ballot because its leader asked it to.
     TakesOver,
-    /// A leader has a new snapshot, and asks the members for digests of theirs.
+    /// A leader has taken a new snapshot, and asks the members for digests of their snapshots.
     StatesCompared,
     /// A replica is asked for a digest of a snapshot that it does not have.
     ComparedAtOtherSlot,
     /// A digest is for an earlier comparison, or reaches a replica that no longer leads.
     ComparedOutdated,
-    /// A node with a new store finds that an earlier one had counted more incarnations, and goes on
-    /// from there.
+    /// A node with a new disk finds that its previous disk had a higher incarnation number, and
+    /// continues above that number.
     StoreReplaced,
 }
 
@@ -350,11 +355,12 @@ thread_local! {
 /// there, so those steps must not count as tested.
 pub fn unseen<T>(run: impl FnOnce() -> T) -> T {
     let before = IS_SUPPRESSED.replace(true);
-    let done = run();
+    let result = run();
     IS_SUPPRESSED.set(before);
-    done
+    result
 }
 
+/// Whether coverage points are being recorded. False inside [`unseen`].
 #[doc(hidden)]
 pub fn is_recording() -> bool {
     !IS_SUPPRESSED.get()

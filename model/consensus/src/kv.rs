@@ -58,7 +58,7 @@ pub struct Put {
     pub ver: Option<u64>,
 }
 
-/// A command.
+/// A command that changes the key-value store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Command {
     /// Writes several keys, in order.
@@ -100,7 +100,7 @@ pub enum Reply {
     Collected(u64),
 }
 
-/// A query.
+/// A read-only query of the key-value store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Query {
     /// Asks for the entry of one key.
@@ -143,7 +143,7 @@ pub struct Versioned {
     pub ver: u64,
 }
 
-/// The store.
+/// The key-value store below feature level 2: keys with values and versions, and no history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kv {
     entries: OrdMap<Arc<str>, Versioned>,
@@ -235,7 +235,7 @@ impl Kv {
     }
 }
 
-/// For `paxos-store`, which is a `Kv` below feature level 2.
+/// Methods for the crate `paxos-store`, whose store is a `Kv` below feature level 2.
 #[doc(hidden)]
 impl Kv {
     #[inline]
@@ -264,7 +264,7 @@ impl Kv {
         puts.iter().map(|put| put.key.len() + put.val.len() + 24).sum()
     }
 
-    /// [`StateMachine::items`], for a caller that cannot lend the key.
+    /// Like [`StateMachine::items`], but takes the key by value.
     pub fn items_after(&self, after: Option<StoreKey>) -> impl Iterator<Item = (StoreKey, Versioned)> {
         let floor = (after.is_none() && self.floor > 0).then(|| (StoreKey::Floor, self.floor_item()));
         let from = match after {
@@ -293,7 +293,7 @@ impl StateMachine for Kv {
                 let before = atomic.then(|| self.clone());
                 let written: Vec<Written> = puts.iter().map(|put| self.write(put)).collect();
                 if let Some(before) = before
-                    && written.iter().any(|w| matches!(w, Written::Conflict(_)))
+                    && written.iter().any(|result| matches!(result, Written::Conflict(_)))
                 {
                     *self = before;
                     return Reply::Written(puts.iter().map(|put| Written::Conflict(self.get(&put.key))).collect());
@@ -318,7 +318,8 @@ impl StateMachine for Kv {
         }
     }
 
-    /// The empty key holds the users. The `ver` of an absent key follows the floor, and is ignored.
+    /// The version of the empty key, which holds the users. Returns 0 if there are no users,
+    /// because the version of an absent key changes with the floor.
     fn permissions_version(&self) -> u64 {
         let users = self.get(&Arc::default());
         if users.val.is_empty() { 0 } else { users.ver }
@@ -345,7 +346,7 @@ impl StateMachine for Kv {
         }
     }
 
-    /// The floor, if it was ever raised, and then all keys.
+    /// Yields the floor, if it was ever raised, and then all keys.
     fn items(&self, after: Option<&StoreKey>) -> impl Iterator<Item = (StoreKey, Versioned)> {
         self.items_after(after.cloned())
     }

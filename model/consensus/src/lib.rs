@@ -1,11 +1,12 @@
 //! Multi-Paxos for any state machine: the [`replica`], and the rules of [`identity`] that decide
 //! which nodes may take part.
 //!
-//! [`machine`] says what a state machine must provide. [`kv`] is the small one with which consensus
-//! is model checked. This crate does not depend on the store that nodes run, `paxos-store`, so a
-//! change of the store cannot change what was shown about it.
+//! [`machine`] says what a state machine must provide. [`kv`] is the small state machine with which
+//! consensus is model checked. This crate does not depend on the store that nodes run,
+//! `paxos-store`, so a change of the store cannot change what was shown about it.
 //!
-//! Programs use these modules through `paxos-model`. Only those paths are promised.
+//! Applications use these modules through the crate `paxos-model`. Only the paths in that crate are
+//! a stable API.
 
 #![forbid(unsafe_code)]
 
@@ -22,6 +23,6 @@ pub mod trace;
 #[allow(deprecated, reason = "programs of the first release use it")]
 pub use released_names::mark;
 
-/// This crate's share of `paxos_model::OVERFLOW_CHECKS`.
+/// Whether integer overflow panics in this crate: see `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();

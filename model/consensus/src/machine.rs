@@ -27,7 +27,7 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// The result of a command. The client's session keeps it until the client has acknowledged it,
     /// so that a repeated command gets the same reply.
     type Reply: Value;
-    /// A question of a client that changes nothing. It is not written to the log.
+    /// A read-only request of a client. It is not written to the log.
     type Query: Value;
     /// The result of a query.
     type Answer: Value;
@@ -38,7 +38,7 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// A part of the state that is small enough to travel in one message.
     type Item: Value;
 
-    /// How its values enter digests and traces.
+    /// How the machine's values are encoded for digests and traces.
     #[doc(hidden)]
     const FORM: Form = Form::Json;
 
@@ -47,7 +47,8 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     fn apply(&mut self, command: &Self::Command) -> Self::Reply;
 
     /// The approximate size of `command` in the log and in messages, in bytes. Limits on entries
-    /// and messages are computed from it. The default, like those of the other sizes, measures it.
+    /// and messages are computed from it. By default, this and the other size functions return the
+    /// encoded length.
     fn size(command: &Self::Command) -> usize {
         encoded_bytes(command)
     }
@@ -74,15 +75,16 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
         encoded_bytes(&(place, item))
     }
 
-    /// Whether this state is small enough for a snapshot every so many `slots`. It must depend on
-    /// nothing else, so that all replicas take the same snapshots.
+    /// Whether this state is small enough to take a snapshot every `slots` slots. The result must
+    /// depend only on the state and `slots`, so that all replicas take the same snapshots.
     #[doc(hidden)]
     fn affords_snapshot(&self, _slots: u64) -> bool {
         true
     }
 
-    /// Fails if `state` could not be read back from a disk or by a peer. It then becomes no
-    /// snapshot, and the log is kept. `before` is an earlier state that has passed.
+    /// Fails if `state` could not be decoded again from a disk or by a peer. The replica then takes
+    /// no snapshot of it, and keeps the log. `before` is an earlier state that has passed this
+    /// check.
     #[doc(hidden)]
     fn check_snapshot(_state: &Executor<Self>, _before: &Executor<Self>) -> Result<(), String> {
         Ok(())
@@ -106,7 +108,8 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
         0
     }
 
-    /// The feature level that brought `command`. No leader proposes it at a lower one.
+    /// The feature level that introduced `command`. No leader proposes the command at a lower
+    /// level.
     fn command_level(_command: &Self::Command) -> u32 {
         0
     }
@@ -130,9 +133,10 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
         0
     }
 
-    /// Whether `reply` ends its operation, so that the session keeps it. After any other reply, the
-    /// same operation can be applied with another command. Such a reply must have changed nothing,
-    /// and its command must never get another one.
+    /// Whether `reply` is the final result of its operation, which the session then keeps. After a
+    /// reply that is not final, the operation may be retried with another command. A command with
+    /// such a reply must have changed nothing, and must get the same reply whenever it is applied
+    /// again.
     fn is_final(_reply: &Self::Reply) -> bool {
         true
     }

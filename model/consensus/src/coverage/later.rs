@@ -1,68 +1,73 @@
 //! The coverage points of the rules that were added after 0.3.0.
 
 crate::coverage_points! {
-    /// Continues [`super::CoveragePoint`], which is released and can gain no variant.
+    /// Further coverage points. [`super::CoveragePoint`] is a released enum, so no variant can be
+    /// added to it.
     pub enum LaterPoint;
 
     /// A leader sends its own vote to a follower.
     VoteShared,
-    /// A follower gets the vote of its leader, and has voted in an earlier ballot of that node.
+    /// A follower receives its leader's vote, and has itself voted only in an earlier ballot of
+    /// that leader.
     SharedVoteOfSecondBallot,
     /// A node ignores the vote of a leader that it does not follow.
     SharedVoteUnfollowed,
-    /// A follower has both votes in a slot, and has not decided the slot before.
+    /// A follower has its own vote and its leader's in a slot, but has not decided the previous
+    /// slot.
     SharedVoteOutOfOrder,
-    /// A follower passes its leader's vote on to itself.
+    /// A follower sends its leader's vote to itself, to wait until its own vote is synced.
     SharedVoteAwaitsSync,
     /// A follower decides on its own vote and that of its leader.
     DecidedByShortcut,
     /// A leader answers a read without a round, because the follower vouches for it.
     ReadVouchedFor,
-    /// A follower vouches for its leader, but the two are no quorum.
+    /// A follower vouches for its leader, but the two nodes do not form a quorum.
     VouchedWithoutQuorum,
-    /// A follower vouches for a leader that is no voter any more.
+    /// A follower vouches for a leader that is no longer a voter.
     VouchedForDemotedLeader,
     /// A leader takes no shortcut, because a change of the members is incomplete.
     ShortcutAwaitsMembers,
-    /// A round of reads waits for the time that the flow names.
+    /// A round of reads waits for the delay that flow control sets.
     RoundWaitsForTime,
-    /// A round of reads begins while two are under way.
+    /// A round of reads begins while two others are in flight.
     ThirdRoundOverlaps,
-    /// A leader has as many rounds of reads under way as its window allows.
+    /// A leader has as many rounds of reads in flight as its window allows.
     RoundsFull,
-    /// A batch waits for the time that the flow names.
+    /// A batch waits for the delay that flow control sets.
     BatchWaitsForTime,
-    /// A batch that is not full follows the proposals under way.
+    /// A batch that is not full is proposed while earlier proposals are in flight.
     BatchOverlaps,
-    /// A batch counts as full, because it has the bytes that the flow names.
+    /// A batch counts as full, because it has reached the size that flow control sets.
     BatchFullByFlow,
-    /// A value is not proposed, for lack of credit or of memory.
+    /// A write is not proposed, because a quorum lacks disk space or the leader lacks memory.
     ValueLacksCredit,
-    /// A leader repeats a proposal that its flow names.
+    /// A leader resends a proposal that flow control has selected.
     ProposalDue,
-    /// Requests wait, because the flow has no route.
+    /// Requests wait, because flow control knows no route to the leader.
     RequestsLackRoute,
-    /// A node sends its requests to a peer that relays them, and fetches from there.
+    /// A node sends its requests to a peer that relays them to the leader, and fetches entries from
+    /// that peer.
     RequestsTakeDetour,
-    /// A tick does not repeat a request, because it is not due.
+    /// A resend tick skips a request, because its retry is not due yet.
     RequestNotDue,
-    /// A tick repeats a raise or a change of the members that is not due.
+    /// A resend tick repeats a request to raise the feature level or to change the members,
+    /// although its retry is not due.
     PollRepeated,
-    /// A fetch is not answered, because the window has no room.
+    /// A fetch is not answered, because the catch-up window is full.
     WindowClosed,
-    /// An answer to a fetch skips the entries that are under way.
+    /// An answer to a fetch skips the entries that are already in flight.
     EntriesUnderWay,
-    /// An answer to a fetch skips the items of a snapshot that are under way.
+    /// An answer to a fetch skips the items of a snapshot that are already in flight.
     ItemsUnderWay,
     /// A step sends a third chunk of a snapshot.
     ThirdChunk,
-    /// A snapshot keeps the tail that the node has measured.
+    /// Log truncation uses the tail length that the node has measured.
     TailMeasured,
-    /// A snapshot keeps no more of the tail than the state's size.
+    /// Log truncation keeps a tail that is no larger than the state.
     TailBytesMeasured,
-    /// A tick does not count against a transfer, because a chunk is under way.
+    /// A resend tick does not count towards a transfer's timeout, because a chunk is in flight.
     ChunkAwaited,
-    /// A node with a full disk takes a chunk in memory.
+    /// A node with a full disk keeps a snapshot chunk in memory only.
     ChunkUnsaved,
     /// A decision is saved, because it changes permissions.
     PermissionsSaved,
@@ -70,28 +75,29 @@ crate::coverage_points! {
     TimeoutDoubled,
     /// The election timeout falls again under a stable leader.
     TimeoutShortened,
-    /// A restored disk that has not voted waits for a witness.
+    /// A restored disk that has not voted waits, because a peer knows another disk under its node
+    /// number.
     RestoredDiskWaits,
-    /// A cluster of one pauses, because a witness calls its address as a member's.
+    /// A single-node cluster pauses, because another cluster dials its address as that of a member.
     WipedMemberPauses,
-    /// A cluster of one does not pause for a witness that lacks a quorum.
+    /// A single-node cluster does not pause, because the cluster that dials it lacks a quorum.
     WitnessLacksQuorum,
-    /// A pause ends after a listening period without a call.
+    /// A pause ends, because no peer has dialed the node for a whole listening period.
     PauseEnds,
-    /// A cluster of one that has moved does not count as a wiped member.
+    /// A single-node cluster that has changed its address is not taken for a wiped member.
     MovedOnPurpose,
-    /// From level 1 on, the witness of another cluster meets a disk that has voted.
+    /// From feature level 1 on, evidence from another cluster does not fence a disk that has voted.
     OtherClusterOnlyRefused,
-    /// A node whose address only the operator changes waits until it is called.
+    /// A node that has moved stops waiting, because a peer has dialed its new address.
     MovedNodeCalled,
-    /// A forgotten `--force-new-cluster` makes no new cluster.
+    /// A `--force-new-cluster` that is left over from the previous start creates no new cluster.
     ForceFlagForgotten,
-    /// A restored disk waits, because another founder has restored the snapshot alone.
+    /// A restored disk waits, because another initial member has restored the snapshot alone.
     FounderRestoredAlone,
-    /// A tick saves decisions that do not follow from the stored votes.
+    /// A resend tick saves decisions that do not follow from the stored votes.
     LearnedSaved,
-    /// A start finishes an operation that was interrupted after its deciding step.
+    /// A starting node finishes a recovery that was interrupted after its commit point.
     OperationFinished,
-    /// A new store is given up, because the store from which it was made has gone on.
+    /// A recovered data directory is refused, because its source has changed since the recovery.
     AttemptOutdated,
 }

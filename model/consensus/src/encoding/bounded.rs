@@ -2,7 +2,8 @@
 //!
 //! One byte can stand for an element that takes a hundred bytes in memory. So a frame of the
 //! largest size could fill gigabytes of memory before the decoder notices that the frame holds no
-//! message. And each level of a recursive type takes a few bytes of the frame, but stack as well.
+//! message. Likewise, each level of a recursive type takes only a few bytes of the frame, but uses
+//! the stack.
 //!
 //! [`Counted`] wraps each deserializer, visitor and accessor of serde, and passes every call on. So
 //! it sees all sequences and maps, however deep they are nested, and counts their elements.
@@ -13,14 +14,14 @@ use serde::de::{
 use std::cell::Cell;
 use std::fmt;
 
-/// What a decoder accepts.
+/// Limits on the size and depth of a decoded value.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// The elements of all sequences and maps together.
+    /// The maximum total number of elements in all sequences and maps.
     pub elements: usize,
-    /// An element counts once for each this many bytes that it takes without its heap data.
+    /// A large element counts as several: as one for each `element_bytes` bytes of its inline size.
     pub element_bytes: usize,
-    /// Within how many others a part may lie.
+    /// The maximum nesting depth.
     pub nesting: usize,
 }
 
@@ -29,27 +30,28 @@ pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D, boun
     deserialize_within(from, &Cell::new(bounds))
 }
 
-/// The same. If the value is nested too deeply, it sets the nesting that is `left` to 0.
+/// Like [`deserialize`], but takes the remaining bounds from `left` and updates them. Sets
+/// `nesting` in `left` to 0 if the value is nested too deeply.
 pub(super) fn deserialize_within<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     from: D,
     left: &Cell<Bounds>,
 ) -> Result<T, D::Error> {
-    T::deserialize(Counted { inner: from, left, nesting_left: left.get().nesting, counts: false })
+    T::deserialize(Counted { inner: from, left, nesting_left: left.get().nesting, counts_elements: false })
 }
 
-/// One of serde's objects, and the number of elements that may still come.
+/// Wraps a deserializer, visitor or accessor of serde, and tracks how much of the bounds remains.
 struct Counted<'a, T> {
     inner: T,
     left: &'a Cell<Bounds>,
     nesting_left: usize,
     /// Whether this object reads the elements of a sequence. The fields of structs and tuples are
     /// read in the same way, but are not counted: their number is fixed.
-    counts: bool,
+    counts_elements: bool,
 }
 
 impl<'a, T> Counted<'a, T> {
-    fn with<U>(&self, inner: U) -> Counted<'a, U> {
-        Counted { inner, left: self.left, nesting_left: self.nesting_left, counts: false }
+    fn wrap<U>(&self, inner: U) -> Counted<'a, U> {
+        Counted { inner, left: self.left, nesting_left: self.nesting_left, counts_elements: false }
     }
 
     fn count<Element, E: Error>(&self) -> Result<(), E> {
@@ -61,12 +63,12 @@ impl<'a, T> Counted<'a, T> {
     }
 
     /// Wraps the deserializer of a part: a field, an element, or the content of a variant.
-    fn part<'de, D: Deserializer<'de>>(&self, from: D) -> Result<Counted<'a, D>, D::Error> {
+    fn nested<'de, D: Deserializer<'de>>(&self, from: D) -> Result<Counted<'a, D>, D::Error> {
         let Some(nesting_left) = self.nesting_left.checked_sub(1) else {
             self.left.set(Bounds { nesting: 0, ..self.left.get() });
             return Err(D::Error::custom("nested too deeply"));
         };
-        Ok(Counted { nesting_left, ..self.with(from) })
+        Ok(Counted { nesting_left, ..self.wrap(from) })
     }
 }
 
@@ -74,7 +76,7 @@ impl<'a, T> Counted<'a, T> {
 macro_rules! forward_deserialize {
     ($($name:ident($($argument:ident: $type:ty),*);)*) => {$(
         fn $name<V: Visitor<'de>>(self, $($argument: $type,)* visitor: V) -> Result<V::Value, Self::Error> {
-            let visitor = self.with(visitor);
+            let visitor = self.wrap(visitor);
             self.inner.$name($($argument,)* visitor)
         }
     )*};
@@ -117,7 +119,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Counted<'_, D> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
-        let visitor = Counted { counts: true, ..self.with(visitor) };
+        let visitor = Counted { counts_elements: true, ..self.wrap(visitor) };
         self.inner.deserialize_seq(visitor)
     }
 
@@ -174,27 +176,27 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Counted<'_, V> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
-        let from = self.part(from)?;
+        let from = self.nested(from)?;
         self.inner.visit_some(from)
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
-        let from = self.part(from)?;
+        let from = self.nested(from)?;
         self.inner.visit_newtype_struct(from)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, elements: A) -> Result<Self::Value, A::Error> {
-        let elements = Counted { counts: self.counts, ..self.with(elements) };
+        let elements = Counted { counts_elements: self.counts_elements, ..self.wrap(elements) };
         self.inner.visit_seq(elements)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<Self::Value, A::Error> {
-        let entries = self.with(entries);
+        let entries = self.wrap(entries);
         self.inner.visit_map(entries)
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, variant: A) -> Result<Self::Value, A::Error> {
-        let variant = self.with(variant);
+        let variant = self.wrap(variant);
         self.inner.visit_enum(variant)
     }
 }
@@ -203,9 +205,9 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Counted<'_, A> {
     type Error = A::Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
-        let seed = self.with(seed);
+        let seed = self.wrap(seed);
         let element = self.inner.next_element_seed(seed)?;
-        if self.counts && element.is_some() {
+        if self.counts_elements && element.is_some() {
             self.count::<T::Value, A::Error>()?;
         }
         Ok(element)
@@ -220,13 +222,13 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Counted<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
-        let seed = self.with(seed);
+        let seed = self.wrap(seed);
         self.inner.next_key_seed(seed)
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, A::Error> {
         self.count::<T::Value, A::Error>()?;
-        let seed = self.with(seed);
+        let seed = self.wrap(seed);
         self.inner.next_value_seed(seed)
     }
 
@@ -239,7 +241,7 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Counted<'_, T> {
     type Value = T::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<T::Value, D::Error> {
-        let from = self.part(from)?;
+        let from = self.nested(from)?;
         self.inner.deserialize(from)
     }
 }
@@ -249,9 +251,9 @@ impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Counted<'a, A> {
     type Variant = Counted<'a, A::Variant>;
 
     fn variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<(T::Value, Self::Variant), A::Error> {
-        let limits = self.with(());
-        let (value, variant) = self.inner.variant_seed(limits.with(seed))?;
-        Ok((value, limits.with(variant)))
+        let limits = self.wrap(());
+        let (value, variant) = self.inner.variant_seed(limits.wrap(seed))?;
+        Ok((value, limits.wrap(variant)))
     }
 }
 
@@ -263,12 +265,12 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Counted<'_, A> {
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, A::Error> {
-        let seed = self.with(seed);
+        let seed = self.wrap(seed);
         self.inner.newtype_variant_seed(seed)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, A::Error> {
-        let visitor = self.with(visitor);
+        let visitor = self.wrap(visitor);
         self.inner.tuple_variant(length, visitor)
     }
 
@@ -277,7 +279,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Counted<'_, A> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, A::Error> {
-        let visitor = self.with(visitor);
+        let visitor = self.wrap(visitor);
         self.inner.struct_variant(fields, visitor)
     }
 }

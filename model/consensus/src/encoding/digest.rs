@@ -1,4 +1,5 @@
-//! A digest of any serializable value that survives ordinary changes of its type.
+//! Hashes any serializable value so that the hash stays the same under ordinary changes to the
+//! value's type.
 //!
 //! Fields and variants count by their position, not by their name. A field that is zero, empty or
 //! `None` does not count at all, so one can be appended with such a default. Numbers count by their
@@ -7,36 +8,36 @@
 use serde::ser::{self, Serialize, Serializer};
 use std::fmt::Error;
 
-/// It need not resist an attack: members do not lie.
+/// A running hash of serialized values. It is not cryptographic, because members are trusted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
     pub hash: u64,
-    /// About how much was hashed. It is as independent of names as the hash.
+    /// The approximate number of bytes hashed. Like the hash, it does not depend on names.
     pub bytes: usize,
-    /// The position of the next part.
+    /// The index of the next field or element.
     parts: u64,
 }
 
 impl Digest {
-    /// Appends `value`. One that cannot be serialized counts as empty.
+    /// Adds `value` to the hash. A value that cannot be serialized counts as empty.
     pub fn push<T: Serialize + ?Sized>(&mut self, value: &T) {
         let part = value.serialize(Digest::default()).unwrap_or_default();
         self.parts += 1;
         if part.bytes > 0 {
-            *self = Digest { bytes: self.bytes + part.bytes, ..self.with(self.parts).with(part.hash) };
+            *self = Digest { bytes: self.bytes + part.bytes, ..self.mix(self.parts).mix(part.hash) };
         }
     }
 
-    fn with(self, word: u64) -> Digest {
+    fn mix(self, word: u64) -> Digest {
         let hash = (self.hash ^ word).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         Digest { hash: hash ^ (hash >> 29), bytes: self.bytes + 8, ..self }
     }
 
     fn number(self, number: u128) -> Digest {
-        if number == 0 { self } else { self.with(number as u64).with((number >> 64) as u64) }
+        if number == 0 { self } else { self.mix(number as u64).mix((number >> 64) as u64) }
     }
 
-    fn and<T: Serialize + ?Sized>(mut self, value: &T) -> Digest {
+    fn followed_by<T: Serialize + ?Sized>(mut self, value: &T) -> Digest {
         self.push(value);
         self
     }
@@ -80,27 +81,27 @@ impl Serializer for Digest {
         serialize_str(text: &str) => self.serialize_bytes(text.as_bytes())?;
         serialize_bytes(bytes: &[u8]) => {
             let words = bytes.chunks(8).map(|chunk| chunk.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)));
-            words.fold(self.number(bytes.len() as u128), Digest::with)
+            words.fold(self.number(bytes.len() as u128), Digest::mix)
         };
         serialize_none() => self;
-        serialize_some<T>(value: &T) => self.and(&true).and(value);
+        serialize_some<T>(value: &T) => self.followed_by(&true).followed_by(value);
         serialize_unit() => self;
         serialize_unit_struct(_: &str) => self;
-        serialize_unit_variant(_: &str, index: u32, _: &str) => self.and(&index);
+        serialize_unit_variant(_: &str, index: u32, _: &str) => self.followed_by(&index);
         serialize_newtype_struct<T>(_: &str, value: &T) => value.serialize(self)?;
-        serialize_newtype_variant<T>(_: &str, index: u32, _: &str, value: &T) => self.and(&index).and(value);
+        serialize_newtype_variant<T>(_: &str, index: u32, _: &str, value: &T) => self.followed_by(&index).followed_by(value);
         serialize_seq(_: Option<usize>) => self;
         serialize_tuple(_: usize) => self;
         serialize_tuple_struct(_: &str, _: usize) => self;
-        serialize_tuple_variant(_: &str, index: u32, _: &str, _: usize) => self.and(&index);
+        serialize_tuple_variant(_: &str, index: u32, _: &str, _: usize) => self.followed_by(&index);
         serialize_map(_: Option<usize>) => self;
         serialize_struct(_: &str, _: usize) => self;
-        serialize_struct_variant(_: &str, index: u32, _: &str, _: usize) => self.and(&index);
+        serialize_struct_variant(_: &str, index: u32, _: &str, _: usize) => self.followed_by(&index);
     }
 }
 
-/// Implements a trait that takes the parts of a value. In a sequence or a map, even empty parts
-/// count, by their number.
+/// Implements serde's traits for compound values. Sequences and maps also hash their length, so
+/// that empty elements count.
 macro_rules! compounds {
     ($($name:ident: $($method:ident($($field:ty)?)),+ $(, ~$skip:ident)?; $counts:literal)*) => {$(
         impl ser::$name for Digest {

@@ -1,8 +1,8 @@
-//! Which values of a user's machine nodes can store, send and compare.
+//! Checks that nodes can store, send and compare the values of a user-defined state machine.
 //!
 //! Values are encoded by `postcard`, which writes no names and no types. Some of serde's attributes
-//! need those, and produce bytes that nobody can read. Nodes and the check both call [`check_round_trip`]
-//! to find such a value before anything depends on it.
+//! need names or types, and produce bytes that cannot be decoded. Nodes and the model checker both
+//! call [`check_round_trip`] to find such a value before anything depends on it.
 
 mod bounded;
 mod digest;
@@ -15,27 +15,30 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 
-/// The largest command of a machine of one's own, in bytes.
+/// The maximum size of a command of a user-defined state machine, in bytes.
 pub const COMMAND_MAX: usize = 1 << 20;
-/// The largest item with its key, and the largest reply, in bytes. A frame carries that much.
+/// The maximum size of a snapshot item with its key, and of a reply, in bytes. One network frame
+/// can carry this much.
 pub const ITEM_MAX: usize = 64 << 20;
-/// The most parts of a message within which a value lies: those of a promise around a command.
+/// The deepest nesting that a message adds around a value. The worst case is a command inside a
+/// `Promise`.
 pub const MESSAGE_NESTING: usize = 7;
-/// The elements that a value may have beyond one for each byte, as in a `Vec<()>`.
+/// How many more elements than encoded bytes a value may have. Elements of size zero, as in a
+/// `Vec<()>`, take no bytes.
 const EMPTY_ELEMENTS_MAX: usize = 16;
 
-/// The form in which a machine's values enter digests and traces.
+/// How the values of a state machine are encoded for digests and traces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Form {
-    /// JSON, as released. It has the names of fields, and cannot express every value.
+    /// JSON, as in earlier releases. It includes field names, and cannot express every value.
     #[default]
     Json,
-    /// A [`Digest`] for comparisons, and the bytes of the wire in traces.
+    /// Without field names: a [`Digest`] for comparisons, and the wire encoding in traces.
     Nameless,
 }
 
-/// What a digest depends on beside the state. Nodes compare their states only if this is equal.
-/// The default is that of a node which does not tell.
+/// Identifies how a node computes state digests. Two nodes compare their states only if their kinds
+/// are equal. The default applies to a node that reports no kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DigestKind {
     pub form: Form,
@@ -44,9 +47,10 @@ pub struct DigestKind {
 }
 
 impl Bounds {
-    /// One element for each of `bytes`, and `more`. These bounds add up, so a message of values
-    /// that were each read back is within its own. The memory that a message can fill is therefore
-    /// its length times the size of the machine's largest element.
+    /// Bounds that allow `bytes + more` elements. Such bounds add up: if each value in a message
+    /// has passed [`check_round_trip`], the message is within the bounds for its own length. A
+    /// decoded message therefore takes at most its length times the size of the state machine's
+    /// largest element.
     pub fn by_length(bytes: usize, more: usize, nesting: usize) -> Bounds {
         Bounds { elements: bytes + more, element_bytes: usize::MAX, nesting }
     }
@@ -57,8 +61,8 @@ pub fn encoded_bytes(value: &impl Serialize) -> usize {
     postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(0)
 }
 
-/// Fails unless a peer decodes `value` as equal, with no bytes left. The error completes a sentence
-/// about the value, and has the remedy.
+/// Checks that `value` can be encoded and decoded again to an equal value, with no bytes left over.
+/// The error text continues a sentence whose subject is the value, and names the remedy.
 pub fn check_round_trip<T: Serialize + DeserializeOwned + Eq>(
     value: &T,
     bytes_max: usize,
@@ -71,9 +75,9 @@ pub fn check_round_trip<T: Serialize + DeserializeOwned + Eq>(
     let left =
         Cell::new(Bounds::by_length(bytes.len(), EMPTY_ELEMENTS_MAX, nesting_max.saturating_sub(MESSAGE_NESTING)));
     let mut decoder = postcard::Deserializer::from_bytes(&bytes);
-    let read = bounded::deserialize_within::<T, _>(&mut decoder, &left);
-    match read.ok().filter(|_| decoder.finalize().is_ok_and(<[u8]>::is_empty)) {
-        Some(read) if read == *value => Ok(()),
+    let decoded = bounded::deserialize_within::<T, _>(&mut decoder, &left);
+    match decoded.ok().filter(|_| decoder.finalize().is_ok_and(<[u8]>::is_empty)) {
+        Some(decoded) if decoded == *value => Ok(()),
         Some(_) => {
             Err("is read back as another value: encode every field that `==` compares, without `serde(skip)`".into())
         }
@@ -82,9 +86,9 @@ pub fn check_round_trip<T: Serialize + DeserializeOwned + Eq>(
     }
 }
 
-fn encoding_error(fault: &str) -> String {
+fn encoding_error(problem: &str) -> String {
     format!(
-        "{fault}. The encoding has no names or types, which serde's `tag`, `untagged`, `flatten` and \
+        "{problem}. The encoding has no names or types, which serde's `tag`, `untagged`, `flatten` and \
          `skip_serializing_if` need, and takes no long list of empty values. Remove these, or wrap the type in \
          `paxos_embed::Json`, which needs strings or numbers as the keys of maps, and less than 128 levels of nesting"
     )

@@ -1,28 +1,29 @@
 //! Decides which peers a node accepts.
 //!
-//! A node pins a member's disk ID at first contact, or when the log registers it. Only a later
-//! registration or the operator changes a pin: see `replacement.rs`.
+//! A node records a member's disk ID at first contact, or when the log registers the disk. That
+//! record is a [`Pin`]. Only a later registration or the operator changes it: see `replacement.rs`.
 
 use super::{Contact, Greeting, History, Identity, Known, Runs, Standing, StoreNumber, Testimony, View};
 use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
-/// The disk that a node has pinned for a peer, and how the node learned of it.
+/// The disk ID that a node has recorded for a peer, and how the node learned that ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Holder {
-    /// The first disk that connected under that node number.
+    /// The disk was the first to connect under the peer's node number.
     Met(StoreNumber),
     /// The log registers the disk, in the settings of this slot.
     Registered(StoreNumber, Slot),
     /// The disk was admitted in place of a lost one, and the log does not register it.
     Admitted(StoreNumber),
-    /// Like `Admitted`, but the operator forced it without a quorum, for this run of the disk.
+    /// Like `Admitted`, but the operator forced the admission without a quorum. The second field is
+    /// the run (start) of the disk to which the admission applies.
     Forced(StoreNumber, Option<u64>),
-    /// The operator has declared the disk lost. Its successor is admitted once that is safe.
+    /// The operator has declared the disk lost. The replacement disk is admitted once that is safe.
     Expected,
-    /// The operator has declared the disk lost. Its successor is admitted at once.
+    /// The operator has declared the disk lost. The replacement disk is admitted at once.
     Any,
 }
 
@@ -43,24 +44,25 @@ impl Holder {
     }
 }
 
-/// What a node knows of one peer's disk.
+/// The disk ID that a node has recorded for one peer, with what else it knows about that disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Pin {
-    /// The pinned disk.
+    /// The recorded disk ID.
     pub holder: Holder,
-    /// The disk that this one replaced may have voted in slots below this one.
+    /// If this disk replaced a lost one, the lost disk may have voted in slots below this slot.
     pub floor: Slot,
-    /// The disk that the operator has declared lost. Cleared when the log registers its successor.
+    /// The disk that the operator has declared lost. Cleared when the log registers the replacement
+    /// disk.
     pub lost: Option<Holder>,
-    /// The runs with which the disk was last admitted.
+    /// The runs (recent starts) that the disk reported when it was last admitted.
     pub runs: Runs,
     /// The disk's creation time, as the peer reported it; 0 if unknown.
     pub created: u64,
 }
 
 impl Pin {
-    /// Pins `holder`, with no floor and no known runs.
+    /// A record of `holder`, with floor 0 and no known runs.
     pub fn new(holder: Holder) -> Pin {
         Pin { holder, floor: 0, lost: None, runs: Runs::default(), created: 0 }
     }
@@ -72,17 +74,18 @@ impl Pin {
 pub enum Refusal {
     /// The peer belongs to another cluster.
     OtherCluster,
-    /// No peer has its node number.
+    /// The peer's node number is not that of any other member.
     Stranger,
-    /// It was removed.
+    /// The peer was removed from the cluster.
     Removed,
-    /// Its number belongs to another disk.
+    /// The peer's node number belongs to another disk.
     OtherStore,
-    /// It has a replacement disk, which is not safe to admit yet.
+    /// The peer has a replacement disk, which is not safe to admit yet.
     NotAdmittedYet,
-    /// It runs on a copy of the disk: the original has run since, or runs now.
+    /// The peer runs on a copy of its disk: the original has run since the copy was taken, or runs
+    /// now.
     Copy,
-    /// A copy of its disk has taken its place while it ran.
+    /// A copy of the peer's disk has taken the peer's place while the peer was running.
     Displaced,
     /// The peer is fenced, or awaits admission.
     PeerExcluded,
@@ -113,15 +116,16 @@ impl Identity {
         self.meet(peer, contact, view)
     }
 
-    /// If `peer` has the pinned disk but a new run, returns the earlier run. The runtime checks
-    /// whether that run still answers, which would prove a copy, and sets
+    /// If `peer` has the recorded disk ID but has restarted, returns the number of its previous
+    /// run. The runtime checks whether that run still answers, which would prove a copy, and sets
     /// [`Contact::rival_answers`].
     pub fn rival_of(&self, peer: &Greeting) -> Option<u64> {
         let pin = self.record.pins.get(&peer.node).filter(|pin| pin.holder.store() == Some(peer.store))?;
-        pin.runs.latest().filter(|run| peer.testimony.as_ref().is_some_and(|told| told.runs.latest() != Some(*run)))
+        pin.runs.latest().filter(|run| peer.testimony.as_ref().is_some_and(|evidence| evidence.runs.latest() != Some(*run)))
     }
 
-    /// Whether to accept `peer`. Pins its disk at first contact.
+    /// Decides whether to accept a connection with `peer`. Records the peer's disk ID at first
+    /// contact.
     pub fn admit(&mut self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
         if self.is_foreign(peer, view) {
             return Err(Refusal::OtherCluster);
@@ -133,7 +137,8 @@ impl Identity {
             Standing::Removed => return Err(Refusal::Removed),
             Standing::Member | Standing::MayBeNew => {}
         }
-        // A damaged disk must not use up the operator's declaration that it is lost.
+        // The peer asks for a repair. Its damaged disk must not be mistaken for the replacement
+        // that the operator has announced.
         if peer.successor.is_some() {
             return Err(Refusal::PeerExcluded);
         }
@@ -145,60 +150,64 @@ impl Identity {
             pin.check(peer, contact, view)?;
         }
         self.check_exclusion_and_floor(peer)?;
-        // Pin only members: the log may yet assign an unknown number to another disk.
+        // Record the disk IDs of members only: the log may yet assign an unknown number to another
+        // disk.
         if standing == Standing::Member {
             self.record.pins.entry(peer.node).or_insert_with(|| Pin::new(Holder::Met(peer.store)));
         }
-        if let (Some(pin), Some(told)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
-            pin.record_evidence(told);
+        if let (Some(pin), Some(evidence)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
+            pin.record_evidence(evidence);
         }
         Ok(())
     }
 
     /// Whether to keep the connection with `peer`, which was admitted earlier.
     ///
-    /// A joining node shakes hands before it knows any member, so it has no pin for the peer's runs.
-    /// It notes them here, once the log has given it the pin. Otherwise it would take a copy for
-    /// the original.
+    /// A joining node completes handshakes before it knows any member, so it cannot record the
+    /// peer's runs then. It records them here, once the log has supplied the peer's disk ID.
+    /// Otherwise it could mistake a copy of that disk for the original.
     #[doc(hidden)]
     pub fn admit_again(&mut self, peer: &Greeting, view: &View) -> Result<(), Refusal> {
         self.clone().admit(peer, Contact::default(), view)?;
-        if let (Some(pin), Some(told)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
-            pin.record_evidence(told);
+        if let (Some(pin), Some(evidence)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
+            pin.record_evidence(evidence);
         }
         Ok(())
     }
 
-    /// Whether `peer` comes in place of a lost disk, with a log that may be another cluster's.
+    /// Whether `peer` would replace a lost disk, but already has a log that may be another
+    /// cluster's.
     fn has_other_log(&self, peer: &Greeting) -> bool {
         let is_awaited =
             |pin: &Pin| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
-        let has_log = |told: &Testimony| told.history != History::Blank && !self.was_admitted_without_id(told);
+        let has_log = |evidence: &Testimony| evidence.history != History::Blank && !self.was_admitted_without_id(evidence);
         self.record.pins.get(&peer.node).is_some_and(is_awaited)
             && peer.testimony.as_ref().is_some_and(has_log)
             && !self.is_of_same_cluster(peer)
     }
 
-    /// Whether the peer that has `told` this gives this node's number to another disk, or to none.
-    pub(super) fn is_refused_by(&self, told: &Testimony) -> bool {
-        match told.of_receiver {
+    /// Whether a peer's `evidence` denies this disk its node number: the number belongs to another
+    /// disk, was declared lost, or was removed.
+    pub(super) fn is_refused_by(&self, evidence: &Testimony) -> bool {
+        match evidence.of_receiver {
             Known::Nothing => false,
             Known::Pinned { holder, .. } => holder.store() != Some(self.record.store),
             Known::Removed => true,
         }
     }
 
-    /// Refuses if either node is excluded, or if the peer is below this node's floor.
+    /// Refuses the connection if either node is excluded from the cluster, or if the peer has not
+    /// stored all slots below this node's floor.
     fn check_exclusion_and_floor(&self, peer: &Greeting) -> Result<(), Refusal> {
-        let told = peer.testimony.as_ref();
-        // A forced peer is below the floor, too, but no other node is left from which it could
-        // catch up.
+        let evidence = peer.testimony.as_ref();
+        // A peer that was admitted by force is below the floor, too. Accept it anyway, because no
+        // other node is left from which it could catch up.
         let is_forced = self.record.pins.get(&peer.node).is_some_and(|pin| matches!(pin.holder, Holder::Forced(..)));
-        if self.is_excluded() || told.is_some_and(|told| self.is_refused_by(told)) {
+        if self.is_excluded() || evidence.is_some_and(|evidence| self.is_refused_by(evidence)) {
             Err(Refusal::Excluded)
-        } else if told.is_some_and(|told| told.is_excluded) {
+        } else if evidence.is_some_and(|evidence| evidence.is_excluded) {
             Err(Refusal::PeerExcluded)
-        } else if told.map_or(0, |told| told.stored) < self.record.floor && !is_forced {
+        } else if evidence.map_or(0, |evidence| evidence.stored) < self.record.floor && !is_forced {
             Err(Refusal::BelowFloor)
         } else {
             Ok(())
@@ -213,20 +222,21 @@ impl Identity {
         }
     }
 
-    /// Updates the pin of `node`: the settings of `slot` register the disk `store` for it.
+    /// Updates the disk ID recorded for `node`, because the settings of `slot` register the disk
+    /// `store` for that node.
     pub(super) fn follow_registration(&mut self, node: Id, store: StoreNumber, slot: Slot) {
         let registered = Holder::Registered(store, slot);
         let pin = self.record.pins.entry(node).or_insert_with(|| Pin::new(registered));
         if pin.holder.store() == Some(store) {
             if pin.holder.registered() == 0 {
-                (pin.holder, pin.lost) = (registered, None);
+                pin.holder = registered; pin.lost = None;
             }
             return;
         }
         let is_later = match (pin.holder, pin.lost) {
             (Holder::Met(_) | Holder::Registered(..), _) => slot > pin.holder.registered(),
-            // The log names the lost disk until its successor registers. That must not undo the
-            // operator's declaration of the loss.
+            // The log names the lost disk until the replacement disk registers. That must not undo
+            // the operator's declaration of the loss.
             (_, Some(lost)) => lost.store() != Some(store) && slot > lost.registered(),
             (_, None) => {
                 pin.lost = Some(registered);
@@ -240,28 +250,30 @@ impl Identity {
 }
 
 impl Pin {
-    /// Keeps what an admitted peer has `told` of its disk.
-    fn record_evidence(&mut self, told: &Testimony) {
-        self.runs.clone_from(&told.runs);
-        self.created = told.created;
+    /// Records the runs and the creation time that an admitted peer has reported for its disk.
+    fn record_evidence(&mut self, evidence: &Testimony) {
+        self.runs.clone_from(&evidence.runs);
+        self.created = evidence.created;
     }
 
-    /// The testimony of `peer`, if it has the ID of the disk whose runs this pin knows.
+    /// The evidence in the handshake of `peer`, if the peer has the disk whose runs are recorded
+    /// here.
     fn evidence_from_same_disk<'a>(&self, peer: &'a Greeting) -> Option<&'a Testimony> {
-        let is_pinned = self.holder.store().or(self.lost.and_then(Holder::store)) == Some(peer.store);
-        peer.testimony.as_ref().filter(|_| is_pinned)
+        let is_same_disk = self.holder.store().or(self.lost.and_then(Holder::store)) == Some(peer.store);
+        peer.testimony.as_ref().filter(|_| is_same_disk)
     }
 
-    /// Whether `peer` has the pinned disk, but lacks its last known run.
+    /// Whether `peer` has the recorded disk ID but lacks that disk's last known run, as a copy
+    /// would.
     pub(super) fn detects_copy(&self, peer: &Greeting) -> bool {
-        self.evidence_from_same_disk(peer).is_some_and(|told| !told.runs.continue_from(&self.runs))
+        self.evidence_from_same_disk(peer).is_some_and(|evidence| !evidence.runs.continue_from(&self.runs))
     }
 
-    /// Whether `peer` has the pinned disk, and not a copy of it.
+    /// Fails unless `peer` has the recorded disk, and not a copy of it.
     fn check(&self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
-        if let Some(told) = self.evidence_from_same_disk(peer) {
+        if let Some(evidence) = self.evidence_from_same_disk(peer) {
             if self.detects_copy(peer) {
-                let is_ancestor = told.runs.latest().is_some() && self.runs.continue_from(&told.runs);
+                let is_ancestor = evidence.runs.latest().is_some() && self.runs.continue_from(&evidence.runs);
                 return Err(if is_ancestor { Refusal::Displaced } else { Refusal::Copy });
             }
             if contact.rival_answers {

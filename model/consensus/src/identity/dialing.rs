@@ -4,9 +4,9 @@
 //! for each peer in its configuration, the whole cluster has moved or was copied. The node then
 //! *abandons* the old addresses: it dials one only if its configuration or the peer names it.
 //!
-//! Two kinds of node cannot tell by themselves: a new member, and a node that has moved and whose
-//! configuration names no peer. Both adopt the abandoned addresses of the peers that dial them. The
-//! moved node also waits to be dialed before it dials the addresses in its log.
+//! Two kinds of node cannot detect such a move by themselves: a new member, and a node that has
+//! moved and whose configuration names no peer. Both adopt the abandoned addresses of the peers
+//! that dial them. The moved node also waits to be dialed before it dials the addresses in its log.
 
 use super::History;
 use crate::coverage::LaterPoint;
@@ -16,28 +16,31 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The address of each node number.
 pub type Addresses = BTreeMap<u64, String>;
-/// Node numbers, each with a digest of an address.
+/// Old addresses that a node no longer dials: pairs of a node number and a digest of the address.
 pub type Abandoned = BTreeSet<(u64, u32)>;
 
 /// The most abandoned addresses that a handshake carries.
 pub const ABANDONED_MAX: usize = 128;
 
-/// Which of the addresses in its log a node dials.
+/// The dialing state of a node: decides which of the peer addresses in its log the node dials.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Calling {
     abandoned: Abandoned,
-    /// Whether the node abandons what its peers have abandoned.
+    /// Whether the node also abandons the addresses that its peers have abandoned.
     follows_peers: bool,
-    /// Whether it waits for a peer to dial it before it dials any address from the log.
+    /// Whether the node waits for a peer to dial it before it dials any address from the log.
     awaits_call: bool,
-    /// Whether only a call ends that wait, and not the listening time.
+    /// Whether only an incoming connection ends that wait. Otherwise it also ends with the
+    /// listening period.
     needs_call: bool,
 }
 
 impl Calling {
-    /// Starts node `own`, with the addresses in its configuration `file` and the settings in its
-    /// `log`. Updates what the node must save: the addresses of its `last` start, and the
-    /// `abandoned` ones. Also returns whether all nodes have moved.
+    /// Computes the dialing state when node `own` starts. `file` holds the addresses in the node's
+    /// configuration file, and `log` the settings in its log.
+    ///
+    /// Updates two values that the node must save: `last`, the addresses of its last start, and
+    /// `abandoned`. Also returns whether all nodes have moved.
     pub fn start(
         (own, file): (u64, Addresses),
         (last, abandoned): (&mut Addresses, &mut Abandoned),
@@ -45,23 +48,23 @@ impl Calling {
     ) -> (Calling, bool) {
         let registered = log.into_iter().flat_map(|settings| &settings.registered);
         let in_log: Addresses = registered
-            .filter(|(_, known)| !known.rpc.is_empty())
-            .map(|(node, known)| (usize::from(*node) as u64, known.rpc.to_string()))
+            .filter(|(_, registration)| !registration.rpc.is_empty())
+            .map(|(node, registration)| (usize::from(*node) as u64, registration.rpc.to_string()))
             .collect();
-        let is_new = |node: &u64| {
+        let has_moved = |node: &u64| {
             let before = last.get(node).or(in_log.get(node));
             before.is_some() && before != file.get(node) && in_log.get(node) != file.get(node)
         };
-        // A member that was removed may have kept its line in the file.
+        // The configuration file may still list a member that was removed.
         let is_member = |node: u64| log.is_none_or(|log| log.latest().members.contains_key(&Id::from(node as usize)));
         let mut peers = file.keys().filter(|node| **node != own && is_member(**node)).peekable();
-        let awaits_call = is_new(&own) && peers.peek().is_none();
-        let have_all_moved = is_new(&own) && !awaits_call && peers.all(is_new);
+        let awaits_call = has_moved(&own) && peers.peek().is_none();
+        let have_all_moved = has_moved(&own) && !awaits_call && peers.all(has_moved);
         if have_all_moved {
             abandoned.extend(in_log.iter().chain(&*last).map(|(node, address)| (*node, digest(address))));
         }
         abandoned.retain(|(node, old)| file.get(node).is_none_or(|address| digest(address) != *old));
-        // A restart must not end the wait.
+        // While the node waits, it keeps the old addresses, so that it still waits after a restart.
         if !awaits_call {
             *last = file;
         }
@@ -69,61 +72,64 @@ impl Calling {
         (Calling { abandoned: abandoned.clone(), follows_peers, awaits_call, needs_call: false }, have_all_moved)
     }
 
-    /// Call this at the start if only the operator changes the address of node `own`, as in etcd.
-    /// Its peers then dial it after a move, so without a call it may be a copy.
+    /// Makes node `own` wait until a peer dials it, if it has moved. Call this at startup if only
+    /// the operator can change a member's address, as in etcd. Peers then know the new address and
+    /// dial it, so a moved node that nobody dials may be a copy.
     #[doc(hidden)]
     pub fn require_dial_after_move(&mut self, own: Id, log: &Settings) {
-        let has_run = |node: &Id| log.registration(*node).is_some_and(|known| !known.store.is_empty());
+        let has_run = |node: &Id| log.registration(*node).is_some_and(|registration| !registration.store.is_empty());
         self.needs_call = log.latest().members.keys().any(|node| *node != own && has_run(node));
     }
 
-    /// Whether the node dials no address from the log yet.
+    /// Whether the node still waits to be dialed, and so dials no address from its log.
     #[doc(hidden)]
     pub fn awaits_call(&self) -> bool {
         self.awaits_call
     }
 
-    /// A peer was admitted. Returns whether that ends the wait; the node must then save its
-    /// address.
+    /// Call this when a peer was admitted. Returns whether that ends the wait to be dialed; the
+    /// node must then save its address.
     #[doc(hidden)]
     pub fn was_called(&mut self) -> bool {
         LaterPoint::MovedNodeCalled.hit_if(self.needs_call && self.awaits_call);
         self.needs_call && std::mem::take(&mut self.awaits_call)
     }
 
-    /// Whether the node dials `node` at the `address` that its log has.
+    /// Whether this node may dial `node` at `address`, an address from the log.
     pub fn calls(&self, node: u64, address: &str) -> bool {
         !self.awaits_call && !self.abandoned.contains(&(node, digest(address)))
     }
 
-    /// What the node tells its peers in a handshake.
+    /// The abandoned addresses that the node advertises in its handshakes.
     pub fn told(&self) -> Abandoned {
         self.abandoned.iter().take(ABANDONED_MAX).copied().collect()
     }
 
     /// Adopts the addresses that an admitted peer has abandoned. Returns whether any is new; the
     /// node must then save them.
-    pub fn follow(&mut self, told: &Abandoned) -> bool {
+    pub fn follow(&mut self, advertised: &Abandoned) -> bool {
         let before = self.abandoned.len();
         if self.follows_peers && before < ABANDONED_MAX {
-            self.abandoned.extend(told);
+            self.abandoned.extend(advertised);
         }
         self.abandoned.len() > before
     }
 
-    /// The admitted peer `node` says that it is at `address`, where it may have moved back. Returns
-    /// whether the node had abandoned that address, which it must then save.
+    /// Call this when the admitted peer `node` advertises `address`. The peer may have moved back
+    /// to an old address. Returns whether the address was abandoned until now; the node must then
+    /// save the change.
     pub fn met_at(&mut self, node: u64, address: &str) -> bool {
         self.abandoned.remove(&(node, digest(address)))
     }
 
-    /// All that the node must save after [`Calling::follow`] or [`Calling::met_at`].
+    /// The abandoned addresses. The node must save them after [`Calling::follow`] or
+    /// [`Calling::met_at`] has changed them.
     pub fn abandoned(&self) -> &Abandoned {
         &self.abandoned
     }
 
     /// Call this once the node has run for longer than peers take to dial it. Returns whether that
-    /// ends a wait.
+    /// ends the wait to be dialed.
     pub fn listened(&mut self) -> bool {
         !self.needs_call && std::mem::take(&mut self.awaits_call)
     }

@@ -1,15 +1,17 @@
 //! Decides when a node stops voting and serving.
 //!
-//! A *witness* is a peer that has voted or decided, and is not fenced. If it gives this node's
-//! number to another disk, or says that the number was removed, the result depends on this disk:
+//! A *witness* is a peer that has voted or decided, and is not fenced. If a witness reports that
+//! this node's number belongs to another disk, or was removed, the result depends on this node's
+//! disk:
 //!
 //! | this disk | the result |
 //! |---|---|
 //! | has not voted, and was not initialized | any witness fences it |
 //! | has voted, or was initialized | only its own cluster fences it, and only by a later entry |
 //!
-//! So two clusters only refuse each other. Nobody can tell which is the real one. `pausing.rs` has
-//! two kinds of disk that wait for a witness instead, and `legacy.rs` the rules of level 0.
+//! So two running clusters refuse each other's connections, but neither fences the other: nobody
+//! can tell which is the real one. `pausing.rs` describes two kinds of disk that pause instead of
+//! being fenced. `legacy.rs` has the rules of feature level 0.
 
 use super::legacy::LegacyEvidence;
 use super::{Contact, Greeting, History, Holder, Identity, Known, Origin, Refusal, StoreNumber, Testimony, View};
@@ -22,45 +24,47 @@ use stateright::actor::Id;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Fence {
-    /// Its node number belongs to another disk. The fence ends if a peer admits this disk as the
+    /// The node's number belongs to another disk. The fence ends if a peer admits this disk as the
     /// replacement.
     OtherStore {
         /// The node that gave the evidence; this node itself if the evidence is in its own log.
         witness: Id,
-        /// The witness's pin of the other disk; `None` if the witness did not send it.
+        /// The disk ID that the witness has recorded; `None` if the witness did not send it.
         holder: Option<Holder>,
     },
-    /// Its cluster seems to have been bootstrapped in the place of another. From level 1 on, this
-    /// is only a pause: see `pausing.rs`.
+    /// The node seems to have bootstrapped a second cluster in the place of an existing one. From
+    /// feature level 1 on, this is only a pause: see `pausing.rs`.
     SecondCluster {
         /// A node of the other cluster.
         witness: Id,
     },
-    /// It runs on a copy of its disk.
+    /// The node runs on a copy of its disk.
     Copy {
-        /// The node that has met the original.
+        /// The peer that has been connected to the original.
         witness: Id,
     },
-    /// It was removed from the cluster.
+    /// The node was removed from the cluster.
     Removed,
-    /// Its store is damaged, and it asks its peers for a repair. This fence is never saved.
+    /// The node's data directory is damaged, and the node asks its peers for a repair. This fence
+    /// is never saved.
     Damaged {
-        /// The ID of the disk that is to replace it.
+        /// The ID of the disk that will replace the damaged one.
         successor: StoreNumber,
     },
-    /// `node recover` has replaced its cluster.
+    /// `node recover` has replaced the node's cluster with a new one.
     Succeeded {
         /// The member at whose address the new cluster has answered.
         witness: Id,
     },
 }
 
-/// How a witness has reached this node.
+/// The kind of connection over which a witness has reached this node.
 #[derive(Clone, Copy)]
 pub(super) enum Dial {
-    /// By a handshake in which the names and numbers match.
+    /// A handshake whose cluster name and node numbers match this node's.
     Matching(Contact),
-    /// See [`Identity::handle_misdirected_dial`].
+    /// A connection that was meant for another node at this address: see
+    /// [`Identity::handle_misdirected_dial`].
     Misdirected { is_proven: bool },
 }
 
@@ -73,8 +77,9 @@ impl Identity {
             || self.record.lone_founder.is_some()
     }
 
-    /// Whether this disk has neither a vote nor a snapshot, so that erasing it loses nothing.
-    /// Any other may have the only copy, even if another cluster answers for all its peers.
+    /// Whether this disk has neither a vote nor a snapshot, so that erasing it loses nothing. Any
+    /// other disk may hold the only copy of some data, even if another cluster answers at the
+    /// addresses of all its peers.
     #[doc(hidden)]
     pub fn has_nothing_to_lose(view: &View) -> bool {
         view.history == History::Blank && !view.is_restored
@@ -99,22 +104,23 @@ impl Identity {
 
     /// Handles the handshake of a peer that cannot prove its node number, because its certificate
     /// names a host that this node does not know. An empty disk knows no member that joined later,
-    /// so it accepts such evidence and does not bootstrap. The handshake has no other effect.
+    /// so it accepts the evidence of such a peer, and then does not bootstrap. The handshake has no
+    /// other effect.
     pub fn overhear(&mut self, peer: &Greeting, view: &View) {
         if self.may_be_lost_disk(view) && self.record.origin == Origin::Implicit {
             self.handle_witness(peer, Dial::Matching(Contact::default()), view);
         }
     }
 
-    /// Handles a call that has reached this node's address, and is refused for its numbers or
-    /// names.
+    /// Handles a connection that has reached this node's address, but is refused because its node
+    /// numbers or cluster name do not match.
     ///
-    /// A wiped member may start with other flags, as node 0 of a cluster of one. Its peers go on
-    /// calling its old number there. `is_proven` says whether the caller has shown that it is at
-    /// the address that it claims, or needs no certificate.
+    /// A wiped member may start with other flags, as node 0 of a single-node cluster. Its former
+    /// peers keep dialing that address under the member's old number. `is_proven` is true if the
+    /// dialer has shown that it is at the address that it claims, or needs no certificate.
     #[doc(hidden)]
     pub fn handle_misdirected_dial(&mut self, peer: &Greeting, is_proven: bool, view: &View) {
-        let claims_address = |told: &Testimony| told.is_at_its_address && told.of_receiver != Known::Removed;
+        let claims_address = |evidence: &Testimony| evidence.is_at_its_address && evidence.of_receiver != Known::Removed;
         if self.record.origin == Origin::Implicit
             && peer.testimony.as_ref().is_some_and(claims_address)
             && !self.is_of_same_cluster(peer)
@@ -123,7 +129,8 @@ impl Identity {
         }
     }
 
-    /// Copies of a quorum can decide what the cluster never did, such as a removal.
+    /// Whether `peer` is known to run on a copy of its disk. Its evidence must be ignored: copies
+    /// of a quorum can decide things that the real cluster never did, such as a removal.
     fn is_known_copy(&self, peer: &Greeting) -> bool {
         self.record.pins.get(&peer.node).is_some_and(|pin| pin.detects_copy(peer))
     }
@@ -136,29 +143,31 @@ impl Identity {
         (is_stranger || self.is_known_copy(peer)) && !self.may_be_lost_disk(view)
     }
 
-    /// Acts on what `peer` knows about this node's number: fences this node, or admits it.
+    /// Applies the evidence that `peer` reports about this node's number. The evidence may fence
+    /// this node, or admit it as a replacement.
     pub(super) fn handle_evidence(&mut self, peer: &Greeting, contact: Contact, view: &View) {
-        let Some(told) = peer.testimony.as_ref().filter(|told| !told.is_excluded) else { return };
-        match told.of_receiver {
+        let Some(evidence) = peer.testimony.as_ref().filter(|evidence| !evidence.is_excluded) else { return };
+        match evidence.of_receiver {
             // An empty peer must not lift a fence: it may have lost its disk, too, and the two
             // would bootstrap a second cluster.
-            _ if told.history == History::Blank && self.record.fence.is_some() => {}
-            // The pin's floor counts even if the peer looks empty, having lost its applied state in
-            // a crash.
+            _ if evidence.history == History::Blank && self.record.fence.is_some() => {}
+            // The floor that the peer has recorded applies even if the peer looks empty: it may
+            // have lost its applied state in a crash.
             Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
                 if !self.is_foreign(peer, view) {
-                    self.handle_own_admission((peer, told), holder, floor, view);
+                    self.handle_own_admission((peer, evidence), holder, floor, view);
                 }
             }
             _ => self.handle_witness(peer, Dial::Matching(contact), view),
         }
     }
 
-    /// The table at the top of this file.
-    fn handle_witness(&mut self, peer: &Greeting, call: Dial, view: &View) {
-        let is_witness = |told: &&Testimony| !told.is_excluded && told.history != History::Blank;
-        let Some(told) = peer.testimony.as_ref().filter(is_witness) else { return };
-        let (fence, is_later) = match told.of_receiver {
+    /// Fences or pauses this node if `peer` is a witness that denies this disk its node number.
+    /// Implements the table in the module documentation.
+    fn handle_witness(&mut self, peer: &Greeting, dial: Dial, view: &View) {
+        let is_witness = |evidence: &&Testimony| !evidence.is_excluded && evidence.history != History::Blank;
+        let Some(evidence) = peer.testimony.as_ref().filter(is_witness) else { return };
+        let (fence, is_later) = match evidence.of_receiver {
             Known::Pinned { holder, .. } if holder.store() != Some(self.record.store) => (
                 Fence::OtherStore { witness: peer.node, holder: Some(holder) },
                 self.is_superseded_at(holder.registered()),
@@ -175,22 +184,23 @@ impl Identity {
         if self.is_of_same_cluster(peer) {
             self.fence(is_later.then_some(fence));
         } else if self.record.is_at_level_0() {
-            self.apply_legacy_rule(LegacyEvidence::Witness(peer, told, call), view);
+            self.apply_legacy_rule(LegacyEvidence::Witness(peer, evidence, dial), view);
         } else {
             LaterPoint::OtherClusterOnlyRefused.hit();
-            self.pause_if_wiped((peer, told), call, view);
+            self.pause_if_wiped((peer, evidence), dial, view);
         }
     }
 
-    /// The first fence stays, but a removal is final.
+    /// Fences the node, unless it is already fenced. A removal overrides any earlier fence.
     pub(super) fn fence(&mut self, fence: Option<Fence>) {
         if self.record.fence.is_none() || fence == Some(Fence::Removed) {
             self.record.fence = fence;
         }
     }
 
-    /// Takes the verdict of a peer that this node has dialed. [`Identity::answered`] does so, too;
-    /// but a node of an earlier release refuses without a handshake message.
+    /// Handles the verdict (accept or refuse) of a peer that this node has dialed.
+    /// [`Identity::answered`] calls this. Call it directly for a node of an earlier release, which
+    /// refuses without a handshake message.
     pub fn heed_verdict(&mut self, peer: &Greeting, verdict: Result<(), Refusal>, view: &View) {
         if peer.testimony.is_none() {
             return self.apply_legacy_rule(LegacyEvidence::Verdict(peer.node, verdict), view);
@@ -204,8 +214,8 @@ impl Identity {
         }
     }
 
-    /// The settings of `slot` register the disk `store` for this node. Fences the node if that is a
-    /// newer disk.
+    /// Handles a registration in the log: the settings of `slot` register the disk `store` for this
+    /// node's number. Fences the node if that is a newer disk.
     pub(super) fn follow_own_registration(&mut self, store: StoreNumber, slot: Slot) {
         if store == self.record.store {
             if self.record.registered == 0 {

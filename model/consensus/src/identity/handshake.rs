@@ -1,4 +1,4 @@
-//! What two nodes tell each other in a handshake. The layouts are append-only.
+//! The messages that two nodes exchange in a handshake. Their encodings are append-only.
 
 use super::{History, Holder, Identity, Origin, Runs, Standing, StoreNumber, View};
 use crate::replica::ballot::Slot;
@@ -15,17 +15,18 @@ pub struct Greeting {
     pub store: StoreNumber,
     /// The ID of the sender's cluster, if it knows that.
     pub cluster: Option<u64>,
-    /// `None` from a node of an earlier release.
+    /// The sender's evidence about both disks; `None` from a node of an earlier release.
     pub testimony: Option<Testimony>,
     /// If the sender asks for a repair, the ID of the disk that is to replace its damaged one.
     pub successor: Option<StoreNumber>,
-    /// Whether the sender would lack a quorum even with the receiver. Earlier releases do not say.
+    /// Whether the sender would lack a quorum even with the receiver. Earlier releases do not
+    /// report this.
     #[doc(hidden)]
     pub lacks_quorum: bool,
 }
 
 impl Greeting {
-    /// A message that was received.
+    /// Builds a handshake message from the fields that were received.
     pub fn new(node: Id, store: StoreNumber, cluster: Option<u64>, testimony: Option<Testimony>) -> Greeting {
         Greeting { node, store, cluster, testimony, successor: None, lacks_quorum: false }
     }
@@ -49,21 +50,22 @@ pub struct Testimony {
     pub runs: Runs,
     /// Whether the sender is fenced, or awaits admission.
     pub is_excluded: bool,
-    /// What the sender knows of the receiver's number.
+    /// Which disk the sender has recorded for the receiver's node number.
     pub of_receiver: Known,
-    /// When the disk that the sender has pinned under that number was created; 0 if unknown.
+    /// The creation time of the disk that the sender has recorded for the receiver's node number; 0
+    /// if unknown.
     pub pinned_created: u64,
-    /// Whether the receiver is at the address that the sender has for that number.
+    /// Whether the receiver is at the address that the sender has for the receiver's node number.
     pub is_at_its_address: bool,
 }
 
-/// What a node knows of the disk under a number.
+/// What a node knows about the disk that belongs to a node number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Known {
-    /// Nothing.
+    /// No disk ID is recorded for the number.
     Nothing,
-    /// It has pinned a disk.
+    /// A disk ID is recorded for the number.
     Pinned {
         /// The disk, and how the node learned of it.
         holder: Holder,
@@ -74,18 +76,19 @@ pub enum Known {
     Removed,
 }
 
-/// What the runtime knows of the other side of a handshake.
+/// Facts about the peer of a handshake, which the runtime supplies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Contact {
     /// Whether the peer is at the address that this node has for its number.
     pub is_at_its_address: bool,
-    /// Whether the run that [`Identity::rival_of`] names has answered since the peer dialed.
+    /// Whether the peer's previous run ([`Identity::rival_of`]) has answered since the peer dialed.
+    /// If so, two copies of the disk are running.
     pub rival_answers: bool,
 }
 
 impl Contact {
-    /// A contact with these facts.
+    /// Builds a `Contact` from its fields.
     pub fn new(is_at_its_address: bool, rival_answers: bool) -> Contact {
         Contact { is_at_its_address, rival_answers }
     }

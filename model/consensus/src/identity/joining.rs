@@ -1,39 +1,43 @@
-//! Tells a new node its number, if it knows only its own address and those of some members.
+//! Tells a new node its node number, if it knows only its own address and those of some members.
 //!
-//! The answer gives no right: the node then starts as one that was told its number by the
-//! operator, and never bootstraps. So a member that lags can only cause a refusal later.
+//! The answer grants nothing. The new node starts as if the operator had given it that number, and
+//! never bootstraps. So a wrong answer from a lagging member can only cause a refused handshake
+//! later.
 //!
-//! A founder that comes late is different, since it is a voter already. It may also be one that
-//! has lost its disk, and a single member may know that. So it needs the word of all others.
+//! An initial member that starts late is different, because it is already a voter. It may also be a
+//! member that has lost its disk, and perhaps only one other member knows that. So all other
+//! members must confirm that they have never seen its disk.
 
 use super::{Identity, View};
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
-/// What a member knows of the node at an address.
+/// A member's answer to a joining node: what the member knows about the node at that address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JoinAnswer {
-    /// Nothing. It may lack the entry that added the node.
+    /// The member knows no node at the address. It may lack the entry that added the node.
     Unknown,
-    /// This number has had a disk, which the node that asks has lost.
+    /// This node number already had a disk, so the joining node has lost its disk.
     Taken(Id),
-    /// This number has no disk yet, in the cluster with this ID.
+    /// This node number has no disk yet, and may be claimed. The second field is the cluster ID.
     Open(Id, u64),
-    /// The same for a voter, as far as this member knows.
+    /// The node is a voter whose disk this member has never seen. All other members must confirm
+    /// that.
     Unmet {
         /// The voter's number, and the ID of the cluster.
         place: (Id, u64),
-        /// The member that says so.
+        /// The member that gives this answer.
         witness: Id,
-        /// The members that must say so.
+        /// The members that must all give the same answer.
         others: BTreeSet<Id>,
     },
 }
 
 impl Identity {
-    /// The answer to an empty disk that asks for the member with the peer address `address`.
-    /// `founder` is its number among the founders, if it has the same list of them as this node.
+    /// Answers a joining node with an empty disk, which asks which member has the peer address
+    /// `address`. `founder` is the joining node's number among the initial members, if both nodes
+    /// have the same list of initial members.
     pub fn vacancy(&self, address: &str, founder: Option<Id>, view: &View) -> JoinAnswer {
         let Some(settings) = view.settings.as_ref().filter(|_| !self.is_excluded()) else { return JoinAnswer::Unknown };
         let members = &settings.latest().members;
@@ -56,20 +60,22 @@ impl Identity {
 }
 
 impl JoinAnswer {
-    /// What follows from the `answers` of several members. It is never [`JoinAnswer::Unmet`].
+    /// Combines the `answers` of several members into one. The result is never
+    /// [`JoinAnswer::Unmet`].
     pub fn combine(answers: &[JoinAnswer]) -> JoinAnswer {
-        let has_said = |member: &Id, same: &(Id, u64)| {
+        let has_confirmed = |member: &Id, wanted: &(Id, u64)| {
             answers
                 .iter()
-                .any(|it| matches!(it, JoinAnswer::Unmet { place, witness, .. } if (witness, place) == (member, same)))
+                .any(|answer| matches!(answer, JoinAnswer::Unmet { place, witness, .. } if (witness, place) == (member, wanted)))
         };
         let is_unanimous = |place: &(Id, u64)| {
             answers.iter().all(|answer| match answer {
-                JoinAnswer::Unmet { others, .. } => others.iter().all(|member| has_said(member, place)),
+                JoinAnswer::Unmet { others, .. } => others.iter().all(|member| has_confirmed(member, place)),
                 _ => true,
             })
         };
-        // Numbers only rise, so a member that names a lower one lags.
+        // Node numbers only rise, so a member that reports a lower number is behind. For equal
+        // numbers, `Taken` wins over `Open`.
         let known = answers.iter().filter_map(|answer| match answer {
             JoinAnswer::Taken(node) => Some((*node, true, 0)),
             JoinAnswer::Open(node, cluster) => Some((*node, false, *cluster)),

@@ -27,22 +27,22 @@
 //!
 //! # An example
 //!
-//! 1. Nodes 0, 1 and 2 bootstrap a cluster. Each *pins* the disk IDs of the others: it saves them,
-//!    and refuses any other disk under those numbers (`admission.rs`). From feature level 1 on, the
-//!    log also *registers* each member's disk ID.
+//! 1. Nodes 0, 1 and 2 bootstrap a cluster. Each saves the disk IDs of the others (a [`Pin`] for
+//!    each peer), and refuses any other disk under those numbers (`admission.rs`). From feature
+//!    level 1 on, the log also *registers* each member's disk ID.
 //! 2. Node 2 loses its disk, and restarts with a new disk ID. That looks like a first start
 //!    (`opening.rs`), so the node listens for a while before it bootstraps (`participation.rs`).
-//! 3. Node 0 dials node 2. Its handshake says which disk it has pinned for that number
+//! 3. Node 0 dials node 2. Its handshake says which disk ID it has recorded for that number
 //!    (`handshake.rs`). Node 2 sees that this is another disk, and fences itself (`fencing.rs`).
-//! 4. The operator declares the old disk lost. The cluster admits the new one, with a *floor*: a
-//!    slot from which the lost disk's votes cannot matter (`replacement.rs`).
+//! 4. The operator declares the old disk lost. The cluster admits the new one, with a *floor*: the
+//!    first slot in which the lost disk's votes cannot matter (`replacement.rs`).
 //!
 //! Once a disk has voted, no other cluster can fence it. Two special kinds of disk wait for a
 //! witness instead of being fenced (`pausing.rs`). Level 0 has further rules (`legacy.rs`).
 //!
-//! A disk that is damaged, and still has its record, is replaced without the operator
-//! (`repair.rs`). A cluster that `node recover` has replaced is fenced (`succession.rs`). A new
-//! member that was not told its number asks for it (`joining.rs`).
+//! A damaged disk whose [`Record`] is intact is replaced without the operator (`repair.rs`). A
+//! cluster that `node recover` has replaced is fenced (`succession.rs`). A new member that was
+//! given no node number asks for it (`joining.rs`).
 //!
 //! A copy of a disk has the same disk ID as the original. So each start also gets a random number,
 //! a *run*, and peers refuse a disk that lacks the last run they saw (`runs.rs`). If a whole cluster
@@ -54,21 +54,21 @@
 //!    an address that only the log has if [`Calling::calls`] says so.
 //! 2. In a handshake the dialer sends [`Identity::greet`]. The listener passes that to
 //!    [`Identity::meet`], and answers with the verdict and its own message. The dialer passes both
-//!    to [`Identity::answered`]. Messages flow only if neither side refuses. A call that the
-//!    listener cannot take as one for itself goes to [`Identity::handle_misdirected_dial`].
+//!    to [`Identity::answered`]. Messages flow only if neither side refuses. A connection that was
+//!    meant for another node goes to [`Identity::handle_misdirected_dial`].
 //! 3. When the replica's [`View`] changes, it calls [`Identity::observe`]. After any change it asks
 //!    [`Identity::admit`] again for each open connection.
-//! 4. It hands the replica only the inputs that [`Identity::participation`] takes.
-//! 5. It syncs a changed [`Record`] before it sends a handshake. It refuses a peer until that peer's
-//!    disk ID and floor, and its own floor, are synced. For the sync of a peer's runs it waits
-//!    250 ms at most, so that a full or hanging disk does not cut it off.
+//! 4. It passes the replica only the inputs that [`Identity::participation`] allows.
+//! 5. It syncs a changed [`Record`] before it sends a handshake. It refuses a peer until that
+//!    peer's disk ID and floor, and its own floor, are synced. It waits at most 250 ms for the sync
+//!    of a peer's runs, so that a full or hanging disk does not isolate the node.
 //!
 //! # What cannot be detected
 //!
-//! A *witness* is a node that has voted or decided, and has pinned the lost disk.
+//! A *witness* is a node that has voted or decided, and has recorded the ID of the lost disk.
 //!
 //! - An empty disk that may bootstrap by itself looks like a first start until it hears a witness.
-//!   A majority of such disks that hears none in time serves as a second cluster.
+//!   A majority of such disks that hears no witness in time serves as a second cluster.
 //! - An old copy looks like the original to a node that has seen no later run. So does a copy that
 //!   was taken while the node ran, unless the original answers. A node that crashes before it has
 //!   synced a peer's run has not seen that run.
@@ -120,12 +120,12 @@ pub type StoreNumber = u128;
 pub enum Origin {
     /// The node found its directory empty, and took that for a first start.
     Implicit,
-    /// The operator made the disk for a new cluster.
+    /// The operator initialized the disk for a new cluster.
     Explicit,
     /// The node found its directory empty, and was told not to bootstrap. It takes no part until
-    /// the operator makes it explicit, or a peer admits it in place of a lost disk.
+    /// the operator initializes the disk, or a peer admits it in place of a lost disk.
     Awaiting,
-    /// The disk joined a cluster that existed, or an earlier release made it.
+    /// The disk joined an existing cluster, or an earlier release created it.
     Existing,
 }
 
@@ -135,12 +135,13 @@ pub enum Origin {
 pub struct Record {
     /// The disk that this record belongs to.
     pub store: StoreNumber,
-    /// How the disk came to be.
+    /// How the disk came to be part of its cluster.
     pub origin: Origin,
     /// When the disk was created, by any clock; 0 if an earlier release created it. Only the rules
     /// of level 0 read it.
     pub created: u64,
-    /// Whether the disk's cluster began at feature level 1, if it began at all.
+    /// Whether the disk's cluster was bootstrapped at feature level 1, or will be if it is not
+    /// bootstrapped yet.
     pub begins_at_level_1: bool,
     /// The ID of the disk's cluster, once that is known.
     pub cluster: Option<u64>,
@@ -149,36 +150,37 @@ pub struct Record {
     /// Whether a peer has admitted the disk in place of a lost one.
     pub is_replacement: bool,
     /// Whether a node of an earlier release has admitted the disk while it was empty. Such a node
-    /// does not say why.
+    /// does not report whether the disk is new or a replacement.
     pub is_admitted_by_release: bool,
-    /// The disk that this one replaced may have voted in slots below this one. 0 once this disk has
-    /// voted at or above it.
+    /// If this disk replaced a lost one, the lost disk may have voted in slots below this slot.
+    /// Reset to 0 once this disk has voted in this slot or a later one.
     pub floor: Slot,
     /// Why the node must not vote or serve.
     pub fence: Option<Fence>,
-    /// The starts of the disk.
+    /// The recent starts (runs) of the node on this disk.
     pub runs: Runs,
-    /// What the node knows of the disk of each peer.
+    /// The disk ID that the node has recorded for each peer.
     pub pins: BTreeMap<Id, Pin>,
     /// Whether the log registers this disk, in a cluster that repairs damaged ones. Earlier
     /// releases refuse the field, so it is saved only if it is set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_repairable: bool,
-    /// The founder that has restored this disk's snapshot without the others. It is saved likewise.
+    /// The initial member that has restored this disk's snapshot without the other members. Like
+    /// `is_repairable`, it is saved only if it is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub lone_founder: Option<Id>,
 }
 
 impl Record {
-    /// The record of a disk that has never run. `is_marked` says whether the disk has the bootstrap
+    /// The record of a disk that has never run. `has_marker` says whether the disk has the bootstrap
     /// marker: see [`crate::replica::founding`].
-    pub fn new(store: StoreNumber, origin: Origin, is_marked: bool, created: u64) -> Record {
+    pub fn new(store: StoreNumber, origin: Origin, has_marker: bool, created: u64) -> Record {
         Record {
             store,
             origin,
             created,
-            begins_at_level_1: is_marked,
+            begins_at_level_1: has_marker,
             cluster: None,
             registered: 0,
             is_replacement: false,
@@ -193,8 +195,8 @@ impl Record {
     }
 
     /// The operator declares that the disk belongs to a new cluster. Returns false, and changes
-    /// nothing, if a peer has said that its number belongs to another disk. `force` overrules the
-    /// evidence of another cluster, but never that of the disk's own.
+    /// nothing, if a peer has said that its number belongs to another disk. `force` overrules
+    /// evidence from another cluster, but never evidence from the disk's own cluster.
     pub fn init(&mut self, force: bool) -> bool {
         let is_overruled = match self.fence {
             None => true,
@@ -226,15 +228,16 @@ pub struct Identity {
     record: Record,
     /// Whether this run has lasted longer than members take to dial a lost node's address.
     has_listened: bool,
-    /// The witness for which a restored disk waits.
+    /// The peer whose evidence makes this restored disk wait: see `pausing.rs`.
     waits_for: Option<Id>,
-    /// Whether a witness has prolonged a pause in this listening period.
+    /// Whether a witness has dialed this node in the current listening period, which extends a
+    /// pause.
     was_called: bool,
 }
 
 impl Identity {
-    /// Node `node` starts with `record`. `run` is a random number that names this start; `None`
-    /// goes on with the last run, for a node that cannot save a new one.
+    /// Starts node `node` from its saved `record`. `run` is a random number that identifies this
+    /// start. `None` continues the previous run, for a node that cannot save a new one.
     pub fn start(node: Id, mut record: Record, run: Option<u64>) -> Identity {
         if let Some(run) = run {
             record.runs.begin(run);
@@ -242,19 +245,19 @@ impl Identity {
         Identity { node, record, has_listened: false, waits_for: None, was_called: false }
     }
 
-    /// What must be saved.
+    /// The part of the identity that the node must save.
     pub fn record(&self) -> &Record {
         &self.record
     }
 
-    /// Follows what the replica has applied and stored.
+    /// Updates the record from the state that the replica has applied and stored.
     pub fn observe(&mut self, view: &View) {
         let record = &mut self.record;
         if view.history == History::AtLevel0 {
             record.begins_at_level_1 = false;
         }
-        // A vote in that slot or above has also promised the ballot of a leader that knows of the
-        // replacement.
+        // The floor is no longer needed after a vote at or above it: with that vote, the node has
+        // promised the ballot of a leader that knows of the replacement.
         if view.stored >= record.floor && view.has_stored_vote {
             record.floor = 0;
         }

@@ -1,10 +1,11 @@
-//! Classifies a data directory without `identity.json`: a new one, or one of an earlier release.
+//! Classifies a data directory without `identity.json`. Such a directory is new, or an earlier
+//! release created it.
 
 use super::{History, Origin, Record, StoreNumber};
 use crate::machine::StateMachine;
 use crate::replica::durable::Durable;
 
-/// What a node finds when it opens its disk.
+/// What a node finds in its data directory when it opens it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Opened {
     history: History,
@@ -29,20 +30,20 @@ impl Opened {
 
 impl Record {
     /// Resets the record for the disk `store`, unless it already belongs to that disk. Keeps the
-    /// pins, which are all that earlier releases saved. `now` is the time, by any clock, and is not
-    /// 0.
+    /// peers' disk IDs, which are all that earlier releases saved. `now` is the time by any clock,
+    /// and must not be 0.
     pub fn adopt(&mut self, store: StoreNumber, opened: Opened, now: u64) {
         if self.store == store {
             return;
         }
-        let is_blank = opened.history == History::Blank;
-        let origin = if is_blank && !opened.joins { Origin::Implicit } else { Origin::Existing };
+        let is_empty = opened.history == History::Blank;
+        let origin = if is_empty && !opened.joins { Origin::Implicit } else { Origin::Existing };
         *self = Record {
             pins: std::mem::take(&mut self.pins),
-            // Its log may still register the disk that it replaced or was recovered from, which
-            // must not fence it.
-            is_admitted_by_release: !is_blank,
-            ..Record::new(store, origin, opened.is_marked, if is_blank { now } else { 0 })
+            // The disk's log may still register the disk that it replaced or was recovered from.
+            // That registration must not fence this disk.
+            is_admitted_by_release: !is_empty,
+            ..Record::new(store, origin, opened.is_marked, if is_empty { now } else { 0 })
         };
     }
 }

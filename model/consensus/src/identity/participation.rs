@@ -2,7 +2,7 @@
 //!
 //! An empty disk cannot tell a first start from a loss. Members keep dialing a lost node's address,
 //! so a node that would bootstrap implicitly first waits for longer than their dialing interval.
-//! That wait is best effort. A node that was told not to bootstrap needs none: see
+//! That wait is best effort. A node that was told not to bootstrap need not wait: see
 //! [`Origin::Awaiting`].
 
 use super::{History, Identity, Origin, View};
@@ -11,25 +11,25 @@ use crate::replica::Timer;
 use crate::replica::ballot::Slot;
 use crate::replica::message::Message;
 
-/// How far a node takes part in its cluster.
+/// The extent to which a node takes part in its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Participation {
-    /// It votes, serves and may lead.
+    /// The node votes, serves clients and may lead.
     #[default]
     Full,
-    /// It does not try to lead before it has applied every slot below this one. It might be a
-    /// quorum by itself in the configuration of an earlier slot.
+    /// The node does not try to lead before it has applied every slot below this one. In the
+    /// configuration of an earlier slot, it might be a quorum by itself.
     From(Slot),
-    /// It takes no part in elections.
+    /// The node waits to be dialed before it bootstraps, and takes no part in elections.
     Listening,
-    /// It neither votes nor serves.
+    /// The node neither votes nor serves clients.
     Excluded,
 }
 
 impl Participation {
-    /// Whether a timer fires at a replica that has applied the slots below `applied`. If not, it is
-    /// set again.
+    /// Whether `timer` may fire at a replica that has applied the slots below `applied`. If not,
+    /// the runtime sets the timer again.
     pub fn takes_timer(self, timer: &Timer, applied: Slot) -> bool {
         match (self, timer) {
             (Participation::Full, _) | (_, Timer::Deadline(_)) => true,
@@ -58,7 +58,7 @@ impl Identity {
         self.has_listened = true;
     }
 
-    /// How far this node takes part.
+    /// The extent to which this node may take part in its cluster now.
     pub fn participation(&self, view: &View) -> Participation {
         if self.is_excluded() {
             Participation::Excluded

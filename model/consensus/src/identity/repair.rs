@@ -1,18 +1,19 @@
 //! Replaces a damaged disk under its node number, without an operator.
 //!
-//! 1. A node finds its store damaged, and its record intact. It stays up, fenced, and changes no
-//!    file. Its handshakes name its disk, its runs, and the ID that it has drawn for a *successor*.
+//! 1. A node finds its data damaged, but its [`Record`] intact. It stays up, fenced, and changes no
+//!    file. Its handshakes report its disk ID, its runs, and a random ID for the replacement disk,
+//!    the *successor*.
 //! 2. A peer that dials the node's address takes one step of `replacement.rs` for each such answer:
 //!    it demotes the node, and once that is complete it registers the successor.
 //! 3. The node learns of that registration, sets its files aside, and creates the successor, which
 //!    is admitted like any replacement. The leader promotes it when it has caught up.
 //!
-//! Each step is a conditional entry of the log, so it needs a quorum without the damaged node. If
-//! most nodes call themselves damaged, nothing changes. A node whose alarm was false can start from
-//! its files again until the successor is registered.
+//! Each step is a conditional entry of the log, so it needs a quorum without the damaged node. If a
+//! majority of the nodes report damage, nothing changes. A node that reported damage by mistake can
+//! start from its files again until the successor is registered.
 //!
-//! The successor's ID lasts as long as the process that drew it, so no ID is created twice. The
-//! next process asks with another one.
+//! The successor's ID lasts only as long as the process that chose it, so no two disks are created
+//! with the same ID. After a restart, the node asks with a new ID.
 
 use super::replacement::replace_in_log;
 use super::{Contact, Fence, Greeting, Holder, Identity, Known, Origin, Record, Runs, Step, StoreNumber, View};
@@ -24,21 +25,22 @@ use crate::replica::registration::Promotion;
 use crate::replica::settings::Settings;
 use stateright::actor::Id;
 
-/// The feature level that has repairs.
+/// The first feature level that supports automatic repairs.
 const REPAIR_LEVEL: u32 = 3;
-/// With fewer voters, the others are no quorum.
+/// The minimum number of voters for a repair. With fewer, the other voters do not form a quorum.
 const VOTERS_MIN: usize = 3;
 
-/// What the runtime knows when it finds the store damaged.
+/// Facts that the runtime supplies when it finds the data directory damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// Whether the operator allows repairs.
     pub may_repair: bool,
     /// Whether the files of an earlier repair are still there. The disk may be failing.
     pub has_files_aside: bool,
-    /// Whether this version has never opened the store. Its verifier may be what is wrong.
+    /// Whether this version of the binary has never opened the data directory. The damage may then
+    /// be a bug in the new version's checks.
     pub is_new_version: bool,
-    /// Whether there is space for a second store beside the damaged one.
+    /// Whether the file system has space for a second database beside the damaged one.
     pub second_store_fits: bool,
 }
 
@@ -54,47 +56,48 @@ pub enum NoRepair {
     NoSpace,
 }
 
-/// The answer of a peer that this node has dialed.
+/// A request for a repair: the answer of a damaged peer that this node has dialed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Request {
     /// The peer's handshake.
     pub peer: Greeting,
-    /// Whether the dialed address is the one that the log has for its number.
+    /// Whether the dialed address is the one that the log has for the peer's node number.
     pub is_at_its_address: bool,
-    /// Whether an admitted node with that number is connected.
+    /// Whether an admitted node with the same node number is connected.
     pub original_answers: bool,
-    /// [`Settings::since`] before the dial.
+    /// The value of [`Settings::since`] before this node dialed the peer.
     pub dialed_at: Slot,
 }
 
 impl Identity {
-    /// Node `node` starts without its replica's state, to ask for a repair. It begins no run, and
-    /// saves nothing. `random` makes the ID of the successor.
+    /// Starts node `node` without its replica's state, only to ask for a repair. The node begins no
+    /// new run, and saves nothing. The ID of the replacement disk is derived from `random`.
     pub fn start_damaged(node: Id, mut record: Record, damage: Damage, random: u64) -> Result<Identity, NoRepair> {
         let obstacles = [
             (!damage.may_repair, NoRepair::TurnedOff),
-            // No node pins itself, so such a record is another node's.
+            // No node records its own disk ID as a peer's, so such a record belongs to another
+            // node.
             (record.fence.is_some() || record.pins.contains_key(&node), NoRepair::Fenced),
             (damage.has_files_aside, NoRepair::FilesAside),
             (!record.is_repairable, NoRepair::Unsupported),
             (damage.is_new_version, NoRepair::NewVersion),
             (!damage.second_store_fits, NoRepair::NoSpace),
         ];
-        if let Some((_, why)) = obstacles.into_iter().find(|(is_so, _)| *is_so) {
+        if let Some((_, why)) = obstacles.into_iter().find(|(applies, _)| *applies) {
             return Err(why);
         }
         record.fence = Some(Fence::Damaged { successor: successor_id(&record.runs, random) });
         Ok(Identity::start(node, record, None))
     }
 
-    /// The ID of the successor for which this node asks.
+    /// The ID that this damaged node has chosen for its replacement disk.
     pub(super) fn wanted_successor(&self) -> Option<StoreNumber> {
         let Some(Fence::Damaged { successor }) = self.record.fence else { return None };
         Some(successor)
     }
 
-    /// The record of the successor, if `peer` has applied its registration. Only then may the
-    /// damaged files be set aside. `now` is the time, by any clock.
+    /// Returns the record for the replacement disk, if `peer` has applied that disk's registration.
+    /// Only then may the damaged files be set aside. `now` is the time, by any clock.
     pub fn successor(&self, peer: &Greeting, now: u64) -> Option<Record> {
         let Known::Pinned { holder: Holder::Registered(..), .. } = peer.testimony.as_ref()?.of_receiver else {
             return None;
@@ -105,7 +108,8 @@ impl Identity {
         (self.is_of_same_cluster(peer) && !successor.is_excluded()).then_some(successor.record)
     }
 
-    /// The act that brings the repair of a peer one step further, if this node agrees to it.
+    /// Returns the operation to submit for the next step of a peer's repair, or `None` if this node
+    /// does not agree to the repair.
     pub fn repair<C: Value>(&self, request: &Request, view: &View) -> Option<Act<C>> {
         let peer = &request.peer;
         let settings = view.settings.as_ref()?;
@@ -114,7 +118,8 @@ impl Identity {
         let pin = self.record.pins.get(&peer.node)?;
         let registered = view.registered_store(peer.node)?;
         let is_member = registered == peer.store && runs.continue_from(&pin.runs);
-        // An earlier process of the peer has ended before it created its successor.
+        // The log may register a replacement disk that was never created, because an earlier
+        // process of the peer ended first.
         let is_left_over = registered == successor_id(runs, registered as u64)
             && registered != successor
             && pin.runs.latest().is_none()
@@ -137,22 +142,23 @@ impl Identity {
     }
 }
 
-/// The upper half names the last run of the damaged disk, so that peers know whose successor it is.
+/// The disk ID for a replacement disk. Its upper half is the last run of the damaged disk, so that
+/// peers can tell which disk it replaces.
 fn successor_id(runs: &Runs, random: u64) -> StoreNumber {
     StoreNumber::from(runs.latest().unwrap_or_default()) << 64 | StoreNumber::from(random)
 }
 
-/// The learners that have a disk, and wait to vote.
+/// The learners that have registered a disk and wait to be promoted to voters.
 fn pending_voters(settings: &Settings) -> Vec<Id> {
-    let waiting = settings.registered.iter().filter(|(node, known)| {
+    let waiting = settings.registered.iter().filter(|(node, registration)| {
         let is_learner = settings.latest().members.get(node) == Some(&Role::Learner);
-        is_learner && known.promotion != Promotion::Never && !known.store.is_empty()
+        is_learner && registration.promotion != Promotion::Never && !registration.store.is_empty()
     });
     waiting.map(|(node, _)| *node).collect()
 }
 
-/// Whether a cluster with these settings repairs its nodes. One that is being repaired still
-/// counts.
+/// Whether a cluster with these settings repairs its nodes. A node that is being repaired still
+/// counts as a voter.
 pub(super) fn allows_repair(settings: &Settings) -> bool {
     settings.level >= REPAIR_LEVEL && settings.latest().voters().count() + pending_voters(settings).len() >= VOTERS_MIN
 }

@@ -1,17 +1,18 @@
 //! Admits a new disk under the node number of a lost one, after the operator has declared the loss.
 //!
-//! The lost disk may have voted and promised. Its successor therefore gets a *floor*: a slot from
-//! which none of that counts. Until the successor has voted above its floor, it accepts only peers
-//! that have stored every slot below it. So every quorum with the successor has such a peer.
+//! The lost disk may have voted and promised. The replacement disk therefore gets a *floor*: the
+//! first slot in which those votes and promises do not count. Until the replacement has voted at or
+//! above its floor, it accepts only peers that have stored every slot below the floor. So every
+//! quorum that includes the replacement also includes such a peer.
 //!
 //! - **From feature level 1 on** the node is demoted to a learner. Once that change is complete,
 //!   the new disk is registered, and promoted when it has caught up. The floor is the slot of the
 //!   registration. A candidate that learns of these changes begins a new ballot, and so drops the
 //!   lost disk's promise.
-//! - **Without a quorum** the operator's word overrides the log. That is safe in a cluster of two,
-//!   whose other node is part of every quorum. Anywhere else it may lose answered writes.
+//! - **Without a quorum** the operator's declaration overrides the log. That is safe in a cluster
+//!   of two, whose other node is part of every quorum. Anywhere else it may lose answered writes.
 //!
-//! Level 0 has a third way: see `legacy.rs`.
+//! Feature level 0 uses a third method: see `legacy.rs`.
 
 use super::legacy::LegacyEvidence;
 use super::{Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, StoreNumber, Testimony, View};
@@ -28,11 +29,11 @@ use stateright::actor::Id;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step<C: Value> {
-    /// Nothing, until the replica has applied more.
+    /// The node waits until the replica has applied more entries.
     Wait,
-    /// It proposes any write, so that a further slot is decided.
+    /// The node proposes any write, so that a further slot is decided.
     Save,
-    /// It submits this act.
+    /// The node submits this operation.
     Submit(Act<C>),
     /// Nothing is left to do.
     Done,
@@ -59,18 +60,19 @@ impl Record {
         self.fence.is_none() && self.origin != Origin::Awaiting && self.floor <= stored
     }
 
-    /// The operator declares that `peer` has lost its disk. With `at_once` its next disk is
-    /// admitted without a quorum. Returns whether the peer had a pin.
+    /// Records the operator's declaration that `peer` has lost its disk. With `at_once`, the peer's
+    /// next disk is admitted without a quorum. Returns whether a disk ID was recorded for the peer.
     ///
-    /// A peer without one is refused, too: it may have voted in quorums with other nodes.
+    /// The declaration also applies to a peer without a recorded disk ID, because that peer may
+    /// have voted in quorums with other nodes.
     pub fn declare_lost(&mut self, peer: Id, at_once: bool) -> bool {
         let holder = if at_once { Holder::Any } else { Holder::Expected };
         let Some(pin) = self.pins.get_mut(&peer) else {
             self.pins.insert(peer, Pin::new(holder));
             return false;
         };
-        // If the pinned disk is a successor that never registered, keep the earlier lost disk: the
-        // log still names that one.
+        // If the recorded disk is a replacement that never registered, keep the earlier lost disk:
+        // the log still names that one.
         if matches!(pin.holder, Holder::Met(_) | Holder::Registered(..)) {
             pin.lost = Some(pin.holder);
         }
@@ -80,53 +82,54 @@ impl Record {
 }
 
 impl Pin {
+    /// Records `holder` as the replacement of the lost disk, with its `floor`.
     pub(super) fn replace_disk(&mut self, holder: Holder, floor: Slot) {
         // If the lost disk itself returns, keep its runs, so that its copies are still refused.
         if self.lost.and_then(Holder::store) != holder.store() {
             (self.runs, self.created) = Default::default();
         }
-        (self.holder, self.floor) = (holder, floor);
+        self.holder = holder; self.floor = floor;
     }
 }
 
 impl Identity {
-    /// Pins the disk of `peer` if it is known to succeed the pinned one.
+    /// Records the disk ID of `peer`, if that disk is known to replace the one recorded so far.
     pub(super) fn accept_replacement_disk(&mut self, peer: &Greeting, view: &View) {
-        let told = peer.testimony.as_ref();
+        let evidence = peer.testimony.as_ref();
         // The peer may have applied its registration before this node has. It enforces its floor
         // itself.
-        if let Some(told) = told.filter(|told| told.registered > 0 && !told.is_excluded)
-            && (self.record.cluster.is_some() || self.trusts_without_id(told))
+        if let Some(evidence) = evidence.filter(|evidence| evidence.registered > 0 && !evidence.is_excluded)
+            && (self.record.cluster.is_some() || self.trusts_without_id(evidence))
             && self.record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store))
         {
-            self.follow_registration(peer.node, peer.store, told.registered);
+            self.follow_registration(peer.node, peer.store, evidence.registered);
         }
         if let Some(pin) = self.record.pins.get_mut(&peer.node).filter(|pin| pin.holder == Holder::Any) {
-            let runs = told.map(|told| told.runs.clone()).unwrap_or_default();
+            let runs = evidence.map(|evidence| evidence.runs.clone()).unwrap_or_default();
             let holder = Holder::Forced(peer.store, runs.latest());
             *pin = Pin { holder, floor: view.stored, lost: pin.lost, runs, created: 0 };
-        } else if let Some(told) = told.filter(|_| view.settings.is_none()) {
-            self.apply_legacy_rule(LegacyEvidence::Successor(peer, told), view);
+        } else if let Some(evidence) = evidence.filter(|_| view.settings.is_none()) {
+            self.apply_legacy_rule(LegacyEvidence::Successor(peer, evidence), view);
         }
     }
 
-    /// A witness has pinned this node's own disk as `holder`. Lifts the fence if that admits the
-    /// disk as a replacement.
+    /// Handles a peer that has recorded this node's own disk, as `holder`. If that record admits
+    /// the disk as a replacement, lifts the fence and adopts `floor`.
     pub(super) fn handle_own_admission(
         &mut self,
-        (peer, told): (&Greeting, &Testimony),
+        (peer, evidence): (&Greeting, &Testimony),
         holder: Holder,
         floor: Slot,
         view: &View,
     ) {
-        let is_blank = view.history == History::Blank;
-        let may_have_other_log = !is_blank && !self.is_of_same_cluster(peer);
+        let is_empty = view.history == History::Blank;
+        let may_have_other_log = !is_empty && !self.is_of_same_cluster(peer);
         let record = &mut self.record;
         let is_admitted = match (record.fence, holder) {
             (_, Holder::Met(_) | Holder::Expected | Holder::Any) => false,
             (Some(Fence::OtherStore { .. }), _) if may_have_other_log => false,
             // An empty disk has not registered itself, so somebody has admitted it.
-            (None, _) => is_blank && !record.is_replacement,
+            (None, _) => is_empty && !record.is_replacement,
             (Some(Fence::OtherStore { .. } | Fence::Copy { .. }), Holder::Forced(_, run))
                 if run == record.runs.latest() =>
             {
@@ -135,27 +138,27 @@ impl Identity {
             (Some(Fence::OtherStore { holder: other, .. }), Holder::Registered(_, slot)) => {
                 // A disk that has voted may have registered itself, in a second cluster that a
                 // witness at level 0 cannot tell from its own. That registration is no admission.
-                let evidence = other.map_or(0, Holder::registered);
-                slot > evidence.max(record.registered) && (is_blank || evidence > 0)
+                let fenced_at = other.map_or(0, Holder::registered);
+                slot > fenced_at.max(record.registered) && (is_empty || fenced_at > 0)
             }
             (Some(Fence::OtherStore { .. }), Holder::Admitted(_) | Holder::Forced(..)) => !record.is_replacement,
             (Some(_), _) => false,
         };
         if is_admitted {
-            (record.fence, record.origin, record.is_replacement) = (None, Origin::Existing, true);
+            record.fence = None; record.origin = Origin::Existing; record.is_replacement = true;
             record.floor = floor.max(holder.registered());
             record.registered = holder.registered();
         }
-        let follows = is_blank && told.history != History::Blank;
+        let follows = is_empty && evidence.history != History::Blank;
         if is_admitted || follows && record.fence.is_none() && record.origin != Origin::Awaiting {
             // This disk joins the witness's cluster, so it bootstraps none of its own.
             record.cluster = record.cluster.or(peer.cluster);
-            record.begins_at_level_1 &= told.begins_at_level_1;
+            record.begins_at_level_1 &= evidence.begins_at_level_1;
         }
     }
 
-    /// The next step to admit the disk `store`, which has connected as node `peer`. `barrier` is
-    /// the slot of a linearizable read that began after that connection.
+    /// Returns the next step towards admitting the disk `store`, which has connected as node
+    /// `peer`. `barrier` is the slot of a linearizable read that began after that connection.
     pub fn replace<C: Value>(&mut self, peer: Id, store: StoreNumber, barrier: Slot, view: &View) -> Step<C> {
         let Some(pin) = self.record.pins.get_mut(&peer).filter(|pin| pin.holder == Holder::Expected) else {
             return Step::Done;
@@ -176,18 +179,19 @@ impl Identity {
     /// Whether this disk has caught up with its floor, and needs only one vote to clear it. An idle
     /// cluster has nothing to vote on, so the node then proposes any write.
     pub fn owes_vote(&self, view: &View) -> bool {
-        let votes = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
-        votes && !self.is_excluded() && (1..=view.applied).contains(&self.record.floor)
+        let is_voter = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
+        is_voter && !self.is_excluded() && (1..=view.applied).contains(&self.record.floor)
     }
 
-    /// Whether the successor of a lost disk waits until this node has saved what it has decided.
+    /// Whether the replacement disk of `peer` waits for this node to save its decided slots.
     pub fn owes_save(&self, peer: Id, view: &View) -> bool {
-        let votes = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
-        votes && self.record.pins.get(&peer).is_some_and(|pin| view.stored < pin.floor)
+        let is_voter = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
+        is_voter && self.record.pins.get(&peer).is_some_and(|pin| view.stored < pin.floor)
     }
 }
 
-/// Each act is conditional on `settings`, so several nodes may take these steps at once.
+/// Returns the next operation that replaces the disk of `node` with `store` through the log. Each
+/// operation is conditional on `settings`, so several nodes may take these steps concurrently.
 pub(super) fn replace_in_log<C: Value>(
     settings: &Settings,
     node: Id,
@@ -196,18 +200,18 @@ pub(super) fn replace_in_log<C: Value>(
 ) -> Step<C> {
     let based_on = settings.since;
     let members = &settings.latest().members;
-    let known = settings.registration(node).cloned().unwrap_or_default();
+    let registered = settings.registration(node).cloned().unwrap_or_default();
     let register = |registration: Registration| Act::Register { based_on, node, registration: registration.into() };
     Step::Submit(match members.get(&node) {
         None => return Step::Done,
         Some(_) if !is_complete => return Step::Wait,
         // First record in the log that the node is to be promoted again after its demotion.
-        Some(Role::Voter) if known.promotion == Promotion::Never => {
-            register(Registration { promotion: Promotion::Votes, ..known })
+        Some(Role::Voter) if registered.promotion == Promotion::Never => {
+            register(Registration { promotion: Promotion::Votes, ..registered })
         }
         Some(Role::Voter) => {
             Act::ChangeMembers { based_on, members: members.update(node, Role::Learner).into_iter().collect() }
         }
-        Some(Role::Learner) => register(Registration { store: format!("{store:032x}").into(), ..known }),
+        Some(Role::Learner) => register(Registration { store: format!("{store:032x}").into(), ..registered }),
     })
 }

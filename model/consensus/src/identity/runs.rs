@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 /// How many runs a disk remembers.
 const RECENT_RUNS_MAX: usize = 16;
 
-/// The starts of a disk.
+/// The recent starts of a node on one disk, each identified by a random number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Runs {
     count: u64,
-    /// The numbers of the last [`RECENT_RUNS_MAX`] runs, the latest last.
+    /// The random numbers of the last [`RECENT_RUNS_MAX`] runs, oldest first.
     recent: Vec<u64>,
 }
 
@@ -29,7 +29,8 @@ impl Runs {
         self.recent.last().copied()
     }
 
-    /// Whether these runs include the latest of `earlier`, or may have forgotten it.
+    /// Whether these runs continue `earlier`: they include its latest run, or so many runs have
+    /// followed that it is no longer remembered.
     pub(super) fn continue_from(&self, earlier: &Runs) -> bool {
         let is_forgotten = earlier.count.saturating_add(RECENT_RUNS_MAX as u64) <= self.count;
         is_forgotten || earlier.latest().is_none_or(|run| self.recent.contains(&run))

@@ -1,4 +1,4 @@
-//! What the rules of identity read of the replica.
+//! The part of the replica's state that the identity rules read.
 
 use super::StoreNumber;
 use crate::machine::StateMachine;
@@ -14,14 +14,14 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum History {
-    /// It has neither voted nor decided.
+    /// The disk is empty: it has neither voted nor decided.
     #[default]
     Blank,
-    /// It has voted, and knows no decision.
+    /// The disk has voted, but knows of no decision.
     Voted,
-    /// It has applied slots, and none has raised the feature level.
+    /// The disk has applied slots, and none of them has raised the feature level.
     AtLevel0,
-    /// It has the settings of a cluster.
+    /// The disk holds the replicated settings of a cluster.
     InCluster,
 }
 
@@ -33,7 +33,8 @@ impl History {
     }
 }
 
-/// The bootstrap marker is stored like a vote, but with the default ballot.
+/// Whether `durable` holds a real vote. The bootstrap marker is stored like a vote, but with the
+/// default ballot, and does not count.
 fn has_vote<S: StateMachine>(durable: &Durable<S>) -> bool {
     durable.accepted.values().any(|ballot| *ballot != Ballot::default())
 }
@@ -42,13 +43,13 @@ fn has_vote<S: StateMachine>(durable: &Durable<S>) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Standing {
-    /// It is a member, or the others may need it until its removal is complete.
+    /// The node is a member, or its removal is not complete and the others may still need it.
     Member,
-    /// This node may lack the entry that added it.
+    /// The node is unknown, but this node may lack the entry that added it.
     MayBeNew,
-    /// Its removal is complete.
+    /// The node's removal is complete.
     Removed,
-    /// The configuration file fixes the members, and does not list it.
+    /// The members are fixed by the configuration file, which does not list the node.
     Stranger,
 }
 
@@ -95,8 +96,8 @@ impl View {
         }
     }
 
-    /// The standing of `node`. `knows_cluster` says whether it has the ID of a cluster, and so may
-    /// have joined after a raise of the level that this node has not applied.
+    /// The membership status of `node`. `knows_cluster` is true if `node` has a cluster ID. It may
+    /// then have joined after a raise of the feature level that this node has not applied yet.
     pub fn standing(&self, node: Id, knows_cluster: bool) -> Standing {
         match self.standing_in_log(node) {
             Some(standing) => standing,
@@ -123,13 +124,13 @@ impl View {
         self.settings.as_ref().is_none_or(|settings| settings.complete_at() <= self.applied)
     }
 
-    /// The disks that the applied settings name.
+    /// The disk ID that the applied settings register for each node.
     pub(super) fn registered_stores(&self) -> impl Iterator<Item = (Id, StoreNumber)> + '_ {
         let all = self.settings.iter().flat_map(|settings| &settings.registered);
-        all.filter_map(|(node, known)| Some((*node, StoreNumber::from_str_radix(&known.store, 16).ok()?)))
+        all.filter_map(|(node, registration)| Some((*node, StoreNumber::from_str_radix(&registration.store, 16).ok()?)))
     }
 
     pub(super) fn registered_store(&self, node: Id) -> Option<StoreNumber> {
-        self.registered_stores().find(|(of, _)| *of == node).map(|(_, store)| store)
+        self.registered_stores().find(|(owner, _)| *owner == node).map(|(_, store)| store)
     }
 }

@@ -1,7 +1,7 @@
-//! What a step depends on beside its state and its message or timer.
+//! The inputs of a step other than the replica's state and the message or timer.
 //!
-//! - The [`Mode`] is what a release switches on for good. Nodes and the check both take it from
-//!   [`Mode::CURRENT`].
+//! - The [`Mode`] holds the protocol features that a release enables. Nodes and the model checker
+//!   both use [`Mode::CURRENT`].
 //! - The [`Measurements`] need clocks and gauges, which a replica does not have. So the node passes
 //!   them in with each step. Safety does not depend on their values: the check varies them from
 //!   step to step.
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::time::Duration;
 
-/// The rules that a release switches on in every replica. Replicas of different modes work
+/// The protocol features that a release enables in every replica. Replicas of different modes work
 /// together, so a cluster can be upgraded node by node.
 ///
 /// The default is [`Mode::V0_3`]. The serialized form has only what a trace needs, so a mode may
@@ -34,8 +34,9 @@ pub struct Mode {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub controls_flow: bool,
-    /// Whether what a node has learned without a vote is saved soon: see [`super::unsaved`].
-    /// A trace needs no such field, since it has the resulting [`Measurements::saves_decisions`].
+    /// Whether a node soon saves the decided entries that it did not vote for: see
+    /// [`super::unsaved`]. A trace omits this field, because it records the effect in
+    /// [`Measurements::saves_decisions`].
     #[serde(skip)]
     #[doc(hidden)]
     pub saves_learned: bool,
@@ -50,85 +51,93 @@ impl Mode {
     pub const V0_3: Mode =
         Mode { takes_shortcuts: false, saves_permissions: false, controls_flow: false, saves_learned: false };
 
-    /// The mode of a node on a program's own transport, which does not measure its links.
+    /// The mode of a node whose transport is supplied by the application, and does not measure its
+    /// links.
     #[doc(hidden)]
     pub const WITHOUT_LINKS: Mode = Mode { takes_shortcuts: false, controls_flow: false, ..Mode::CURRENT };
 }
 
-/// What the disks, the memory and the links allow in the next step. The default sets no limit.
+/// Limits on the next step, derived from the node's disks, memory and network links. The default
+/// sets no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Measurements {
-    /// The result of [`super::room::Reports::credit`].
+    /// The bytes of entries for which a quorum has disk space: see
+    /// [`super::room::Reports::credit`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credit: Option<u64>,
-    /// Whether a resend tick saves the decisions. A store that is short of space needs that: it
-    /// frees a deleted key only once it knows that the delete is decided. So does a store whose
-    /// votes do not imply them: see [`super::unsaved`].
+    /// Whether a resend tick saves the decided slots. A disk that is short of space needs this,
+    /// because it frees a deleted key only once the delete is saved as decided. So does a disk
+    /// whose stored votes do not imply the decisions: see [`super::unsaved`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub saves_decisions: bool,
-    /// Whether a commit has found no space. The replica then saves no decision and no snapshot by
-    /// itself: see [`super::catching_up`].
+    /// Whether a commit has failed for lack of disk space. The replica then saves neither decisions
+    /// nor snapshots on its own initiative: see [`super::catching_up`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_full: bool,
     /// Whether the replica takes a snapshot on a resend tick, to free memory. Its log and its last
     /// snapshot keep the values that were replaced or deleted since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_snapshot: bool,
-    /// Whether the node is out of memory. As the leader it then proposes no values, which other
-    /// nodes go on forwarding. It keeps a whole old state for a silent member only as long as that
-    /// member would wait for it: [`crate::replica::Options::source_patience`].
+    /// Whether the node is out of memory. As the leader it then proposes no writes that add data,
+    /// although other nodes keep forwarding them. It also abandons a snapshot transfer to a silent
+    /// member sooner, to free the old state: after [`crate::replica::Options::source_patience`],
+    /// when the member would stop waiting for that snapshot anyway.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_memory: bool,
-    /// Replaces [`crate::replica::Options::tail`]. The same writes take more slots while batches
-    /// overlap.
+    /// Overrides [`crate::replica::Options::tail`]. The same writes take more slots while several
+    /// batches are in flight.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tail: Option<u64>,
-    /// Replaces [`crate::replica::Options::tail_bytes`]. A tail need not be larger than the
+    /// Overrides [`crate::replica::Options::tail_bytes`]. A tail need not be larger than the
     /// snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tail_bytes: Option<usize>,
-    /// What a flush or a resend tick sends.
+    /// Flow control for a flush or a resend tick.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flow: Option<Flow>,
-    /// What a member that is behind is sent.
+    /// Flow control for the entries and snapshot chunks that a lagging member is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<Window>,
 }
 
-/// What a flush or a resend tick sends. Small messages, such as heartbeats and prepares, are
-/// repeated on every tick.
+/// Flow control: decides which large messages a flush or a resend tick sends. Small messages, such
+/// as heartbeats and prepares, are repeated on every tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Flow {
     /// The one node to which requests are forwarded: the leader, or a peer that relays them. With
     /// `None` they wait. A leader ignores this field and the next.
     pub route: Option<Id>,
-    /// A tick forwards the unanswered requests again whose local numbers are below this one.
+    /// A resend tick repeats the unanswered requests whose local numbers are below this number.
     pub requests_below: u64,
-    /// A leader's tick sends these proposals again.
+    /// The proposals that a leader sends again on a resend tick.
     pub proposals: Option<Proposals>,
-    /// A batch is full at this many bytes. A message is passed on only when all of it has arrived,
-    /// so on slow links smaller ones keep more links busy at once.
+    /// A batch is full at this many bytes. A node passes a message on only when all of it has
+    /// arrived, so smaller batches keep more slow links busy at once.
     pub batch_bytes: Option<usize>,
-    /// In how long a batch that is not full may follow the proposals under way. With `None` it
-    /// waits as [`Options::pipeline`](super::Options::pipeline) says.
+    /// The delay after which a batch that is not full may be proposed while other proposals are in
+    /// flight. With `None`, the batch waits as [`Options::pipeline`](super::Options::pipeline)
+    /// says.
     pub next_batch: Option<Duration>,
-    /// The same for a round of reads. With `None` it waits for the round before.
+    /// The delay after which a round of reads may begin while another is in flight. With `None`, it
+    /// waits until the earlier rounds are confirmed.
     pub next_round: Option<Duration>,
-    /// Whether a chunk is still under way. The tick then does not count against the patience for
-    /// snapshot transfers.
+    /// Whether a snapshot chunk is still in flight. The tick then does not count towards the
+    /// timeouts of snapshot transfers.
     pub awaits_chunk: bool,
-    /// Whom a leader's tick asks to take over.
+    /// The voter that a leader asks to take over on a resend tick.
     #[serde(default, skip_serializing_if = "Successor::is_unmeasured")]
     pub successor: Successor,
 }
 
-/// The node knows which voter is nearest, and how long each may take to answer.
+/// The voter to which a leader hands over. The runtime chooses it, because it knows which voter is
+/// nearest, and how long each may take to answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Successor {
-    /// A leader that will not vote any more picks one itself.
+    /// The runtime has made no choice. A leader that is being removed or demoted chooses a voter
+    /// itself.
     #[default]
     Unmeasured,
-    /// No hand-over is wanted, or the voter that was asked last still has time.
+    /// No handover is wanted, or the voter that was asked last still has time to answer.
     Nobody,
     Voter(Id),
 }
@@ -148,23 +157,24 @@ pub struct Proposals {
 }
 
 /// The chunks of the log or of a snapshot that a step may send to a member that is behind. They
-/// follow the chunks that are already under way.
+/// follow the chunks that are already in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Window {
     /// The number of chunks to send.
     pub chunks: usize,
-    /// The size of each. A single entry or item may exceed it.
+    /// The size limit of each chunk, in bytes. A single entry or item may exceed it.
     pub chunk_bytes: usize,
-    /// The entries below this slot are under way.
+    /// The entries below this slot are in flight.
     pub next: Slot,
-    /// The slot of the snapshot that is under way.
+    /// The slot of the snapshot that is in flight.
     pub snapshot: Slot,
-    /// How many of its items are under way, after those that the member reports.
+    /// How many items of that snapshot are in flight, beyond those that the member has
+    /// acknowledged.
     pub items: usize,
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// This replica in `mode`.
+    /// Returns this replica with its mode set to `mode`.
     #[must_use]
     pub fn in_mode(self, mode: Mode) -> Self {
         Replica { mode, ..self }
@@ -186,13 +196,15 @@ impl<S: StateMachine> Replica<S> {
         self.measured
     }
 
-    /// The flow of the next step. Where none is measured, every link is taken to work.
+    /// The flow control for the next step. If the node has measured none, every link is assumed to
+    /// work.
     #[doc(hidden)]
     pub fn flow(&self, id: Id, state: &State<S>) -> Option<Flow> {
         self.measured.flow.or_else(|| self.mode.controls_flow.then(|| self.flow_among(id, state, &|_| true)))
     }
 
-    /// The flow of node `id` if all repeats are due, and it knows which peers it `reaches`.
+    /// The flow control for node `id` in which every retry is due. `reaches` tells which peers the
+    /// node can reach.
     #[doc(hidden)]
     pub fn flow_among(&self, id: Id, state: &State<S>, reaches: &dyn Fn(Id) -> bool) -> Flow {
         let configurations = state.executor.configurations(&self.configurations);
@@ -200,7 +212,7 @@ impl<S: StateMachine> Replica<S> {
         let mut flow = Flow { requests_below: u64::MAX, ..Flow::default() };
         if let Role::Leading(leader) = &state.role {
             flow.proposals = leader.proposals.first_key_value().and_then(|(slot, oldest)| {
-                let voter = configurations.at(*slot).voters().find(|it| is_peer(it) && !oldest.votes.contains(it))?;
+                let voter = configurations.at(*slot).voters().find(|node| is_peer(node) && !oldest.votes.contains(node))?;
                 Some(Proposals { voter, from: *slot, below: leader.next })
             });
         } else {
@@ -210,7 +222,8 @@ impl<S: StateMachine> Replica<S> {
         flow
     }
 
-    /// The window of the next step. Where none is measured, it has one chunk.
+    /// The catch-up window for the next step. If the node has measured none, the window is one
+    /// chunk.
     #[doc(hidden)]
     pub fn window(&self) -> Option<Window> {
         self.measured.window.or_else(|| self.mode.controls_flow.then(|| self.one_chunk()))

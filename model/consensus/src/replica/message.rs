@@ -26,14 +26,14 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(bound = "C: Value, Q: Value")]
 pub enum Request<C: Value, Q: Value> {
-    /// Performs an act, at most once.
+    /// Performs an action, at most once.
     Write {
         /// For a client with its own session: the id of the operation, and the sequence number
         /// below which the client has received all results of that session. With an id, the client
         /// can safely retry the operation at any node. If `None`, the operation runs in the session
         /// of the node that receives the request.
         session: Option<(OperationId, u64)>,
-        /// The act to perform.
+        /// The action to perform.
         act: Act<C>,
     },
     /// A linearizable read: the answer shows every write that was answered before the read was
@@ -47,9 +47,9 @@ pub enum Request<C: Value, Q: Value> {
 /// Why this submission of a request was certainly not carried out, and never will be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The most requests that the node takes are already waiting.
+    /// The node already has the maximum number of waiting requests.
     Busy,
-    /// The deadline passed before the node handed the request on.
+    /// The deadline passed before the node forwarded the request to the leader.
     Deadline,
     /// The node's own session had ended when the operation was reached in the log.
     SessionExpired,
@@ -59,7 +59,7 @@ pub enum Refusal {
 /// or will be carried out. Even then, the request is never carried out twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Uncertainty {
-    /// The deadline passed after the request was handed on.
+    /// The deadline passed after the request was forwarded to the leader.
     Deadline,
     /// The client's session is unknown, or has ended.
     SessionExpired,
@@ -76,11 +76,11 @@ pub enum Uncertainty {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(bound = "R: Value, A: Value")]
 pub enum Outcome<R: Value, A: Value> {
-    /// The act was performed, once.
+    /// The action was performed, once.
     Done(Done<R>),
     /// The answer to a read.
     Answer {
-        /// The answer shows every slot below this one.
+        /// The answer reflects all slots below this one.
         applied: Slot,
         /// The answer of the state machine.
         answer: A,
@@ -130,7 +130,7 @@ pub struct Arrived<P: Value> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(bound = "C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value")]
 pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
-    /// A client asks a node for something. The node answers with one `Reply`, unless it crashes.
+    /// A client sends a request to a node. The node answers with one `Reply`, unless it crashes.
     Request {
         /// The client's number for this request.
         number: u64,
@@ -148,10 +148,10 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
         /// How the request ended.
         outcome: Outcome<R, A>,
     },
-    /// A node hands operations on to the leader, which proposes them. If the node cannot reach the
-    /// leader, it sends the operations that still have no result to another member, and a
-    /// follower passes them on to its leader. No message answers a `Forward`: the node sees the
-    /// operations in the log.
+    /// A node forwards operations to the leader, which proposes them. If the node cannot reach the
+    /// leader, it sends the operations that still have no result to another member, and a follower
+    /// passes them on to its leader. No message answers a `Forward`: the node sees the operations
+    /// in the log.
     ///
     /// Saved before: the incarnation of the node whose clients sent the operations.
     Forward {
@@ -299,7 +299,7 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
         ballot: Ballot,
         /// The highest feature level that the member supports.
         level: u32,
-        /// A node that does not vote yet has decided every slot below this one. Voters do not tell.
+        /// The first undecided slot of a non-voter. Voters send `None`.
         decided: Option<Slot>,
     },
     /// The operator of the leader's node asks the leader to let another node lead. There is no

@@ -40,7 +40,8 @@
 //! 4. The origin answers once it has applied every slot below that one (`serve_reads` in
 //!    [`client_requests`]).
 //!
-//! Among three voters, an origin that follows saves a round trip on both ways: see `shortcuts.rs`.
+//! Among three voters, an origin that follows saves a round trip for both writes and reads: see
+//! `shortcuts.rs`.
 
 mod clients;
 #[doc(hidden)]
@@ -200,22 +201,22 @@ impl<S: StateMachine> Actor for Replica<S> {
     }
 }
 
-/// The part that a replica plays in elections. Every voter is an acceptor too, whatever its role.
+/// A replica's role in elections. Every voter is an acceptor too, whatever its role.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "C: Value")]
 pub enum Role<C: Value> {
-    /// It does not try to lead.
+    /// The replica does not try to lead.
     Following,
-    /// It asks a quorum for pre-votes before it begins a ballot.
+    /// The replica asks a quorum for pre-votes before it begins a ballot.
     Polling {
         /// The ballot that it would begin.
         ballot: Ballot,
         /// The voters that would promise the ballot, itself included.
         granted: BTreeSet<Id>,
     },
-    /// It is a candidate, in phase 1: it collects promises.
+    /// The replica is a candidate, in phase 1: it collects promises.
     Preparing(Proposer<C>),
-    /// It leads, in phase 2: it proposes entries and collects votes.
+    /// The replica leads, in phase 2: it proposes entries and collects votes.
     Leading(Leader<C>),
 }
 
@@ -225,12 +226,12 @@ pub enum Role<C: Value> {
 pub struct State<S: StateMachine> {
     /// The part that survives a crash, once it is saved.
     pub durable: Arc<Durable<S>>,
-    /// Its role in elections.
+    /// The replica's role in elections.
     pub role: Role<S::Command>,
     /// The ballot of the leader that the replica follows. The replica has heard from that leader
     /// since its own election timer last fired. A leader follows its own ballot.
     pub following: Option<Ballot>,
-    /// The highest ballot that another replica said it had promised, if that is above this
+    /// The highest ballot that another replica has reported as its promise, if that is above this
     /// replica's own promise. The next ballot that this replica begins is higher.
     pub outbid: Ballot,
     /// Whether the replica has sent a `Fetch` since the last resend tick. While it has, a heartbeat
@@ -281,9 +282,9 @@ pub(crate) struct Handler<'a, 's, S: StateMachine> {
     state: &'a mut Cow<'s, State<S>>,
     out: &'a mut Out<Replica<S>>,
     save: bool,
-    /// Set once this step has found that no request waits to be handed on. An entry ends hundreds
-    /// of writes, and each would search all others again. It is never reset: a step that adds a
-    /// request schedules its own flush, in `register_request`.
+    /// Caches that no request waits to be forwarded. One entry completes hundreds of writes, and
+    /// each of them would otherwise search all the others again. The flag is never reset: a step
+    /// that adds a request schedules its own flush, in `register_request`.
     is_all_forwarded: bool,
 }
 
@@ -368,8 +369,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             CoveragePoint::LevelUnknown.hit();
             return false;
         }
-        let ballot = |ballot: &Ballot| ballot.round < NUMBER_MAX;
-        let own = |b: &Ballot| ballot(b) && b.node == src;
+        let is_in_range = |ballot: &Ballot| ballot.round < NUMBER_MAX;
+        let is_owned_by_sender = |ballot: &Ballot| is_in_range(ballot) && ballot.node == src;
         match message {
             Message::Request { .. } | Message::Forward { .. } => true,
             Message::HandOver { .. } => true,
@@ -378,12 +379,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 CoveragePoint::NotAMember.hit();
                 joining::may_bring_settings::<S>(message)
             }
-            Message::PreVote { ballot: b, promised } => self.may_be_voter(src) && own(b) && ballot(promised),
-            Message::Prepare { ballot: b } => self.may_be_voter(src) && own(b),
-            Message::Accept { ballot: b, .. } => self.may_be_voter(src) && own(b),
+            Message::PreVote { ballot, promised } => self.may_be_voter(src) && is_owned_by_sender(ballot) && is_in_range(promised),
+            Message::Prepare { ballot } => self.may_be_voter(src) && is_owned_by_sender(ballot),
+            Message::Accept { ballot, .. } => self.may_be_voter(src) && is_owned_by_sender(ballot),
             Message::Promise { .. } | Message::Accepted { .. } | Message::PreVoted { .. } => self.may_be_voter(src),
-            Message::Heartbeat { ballot: b, .. } => own(b),
-            Message::AskLevel { ballot: b } | Message::TakeOver { ballot: b, .. } => own(b),
+            Message::Heartbeat { ballot, .. } => is_owned_by_sender(ballot),
+            Message::AskLevel { ballot } | Message::TakeOver { ballot, .. } => is_owned_by_sender(ballot),
             Message::Compare { .. } | Message::Compared { .. } => true,
             Message::Reply { .. }
             | Message::ReadIndex { .. }

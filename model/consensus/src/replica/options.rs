@@ -19,8 +19,8 @@ pub struct Options {
     /// How many slots a leader may have proposed and undecided at a time; at least 1.
     pub window: u64,
     /// A leader proposes a batch of operations that is not yet full only while fewer than this many
-    /// of its proposals are undecided. Must be at least 1. With the default, a node goes beyond
-    /// this where the network is slower than the disk.
+    /// of its proposals are undecided. Must be at least 1. With the default value, a node exceeds
+    /// this limit if the network is slower than the disk.
     pub pipeline: u64,
     /// An acceptor votes only in the first `horizon` slots from its first undecided slot on. A
     /// replica that is further behind must catch up before it votes, so a promise never reports
@@ -30,7 +30,7 @@ pub struct Options {
     /// replica can vote on a full window of new slots before it hears that the `window` slots
     /// before them were decided.
     pub horizon: u64,
-    /// The most operations in one entry of the log; at least 1. The entry that founds a cluster
+    /// The most operations in one entry of the log; at least 1. The entry that bootstraps a cluster
     /// has two or three.
     pub batch_max: usize,
     /// A size limit in bytes; at least 1. It applies separately to:
@@ -62,7 +62,7 @@ pub struct Options {
     /// Truncation keeps up to this many of the last entries before the snapshot. A replica that is
     /// only a little behind can then fetch those entries instead of a whole snapshot.
     pub tail: u64,
-    /// The most bytes of operations in those entries.
+    /// The maximum size of the entries in the `tail`, in bytes.
     pub tail_bytes: usize,
     /// Limits the bytes of log that a replica keeps for a member to which it is sending a snapshot.
     /// The member will need the entries after the snapshot, so the sender does not truncate them.
@@ -71,9 +71,9 @@ pub struct Options {
     /// The limit starts at this value and grows by each snapshot byte that the member has received.
     /// This lets a large transfer finish while writes continue.
     pub kept_bytes: usize,
-    /// A replica abandons sending a snapshot, or the log after it, when the receiver makes no
-    /// progress for more than this many resend ticks; at least 1. The sender then no longer keeps
-    /// the snapshot or log entries for that receiver's sake.
+    /// The timeout of an outgoing transfer, in resend ticks; at least 1. A replica abandons sending
+    /// a snapshot, or the log after it, when the receiver makes no progress for longer than this.
+    /// The sender then no longer keeps the snapshot or log entries for that receiver.
     pub patience: u32,
     /// How many resend ticks a replica waits for the next chunk of an incoming snapshot before it
     /// accepts a different snapshot from any node instead; at least 1. A replica that needs a

@@ -8,9 +8,10 @@ use std::fmt;
 pub struct FileName {
     /// The number of the node that wrote the file.
     pub node: u64,
-    /// The node's life, and the number of the file in that life.
+    /// The number of the replica's incarnation (`life` in the file name), and the number of the
+    /// file within that incarnation.
     pub number: (u64, u64),
-    /// Whether the file breaks off before the node had written everything.
+    /// Whether the file is incomplete, because the node could not write it to its end.
     pub cut: bool,
 }
 
@@ -20,15 +21,15 @@ impl FileName {
         let rest = name.strip_prefix("node")?.strip_suffix(".ndjson")?;
         let (node, rest) = rest.split_once("-life")?;
         let (rest, cut) = rest.strip_suffix("-cut").map_or((rest, false), |rest| (rest, true));
-        let (life, file) = rest.split_once("-file")?;
-        Some(FileName { node: node.parse().ok()?, number: (life.parse().ok()?, file.parse().ok()?), cut })
+        let (incarnation, file) = rest.split_once("-file")?;
+        Some(FileName { node: node.parse().ok()?, number: (incarnation.parse().ok()?, file.parse().ok()?), cut })
     }
 }
 
 impl fmt::Display for FileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let FileName { node, number: (life, file), cut } = self;
-        write!(f, "node{node}-life{life:06}-file{file:04}{}.ndjson", if *cut { "-cut" } else { "" })
+        let FileName { node, number: (incarnation, file), cut } = self;
+        write!(f, "node{node}-life{incarnation:06}-file{file:04}{}.ndjson", if *cut { "-cut" } else { "" })
     }
 }
 

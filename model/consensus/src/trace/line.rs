@@ -1,5 +1,5 @@
 //! The lines of a trace. A node writes a trace while it runs, so that `check replay` can take the
-//! same steps again and judge them.
+//! same steps again and check them.
 //!
 //! Each line is a JSON object with one field. A file begins with [`Line::Begin`], which has
 //! everything that the first step of the file depends on. So each file can be replayed alone, and
@@ -27,8 +27,8 @@ use std::sync::Arc;
 /// changes its form.
 pub const FORMAT: u32 = 1;
 
-/// The format of the traces of a machine: [`FORMAT`], or its highest feature level if it has levels
-/// of its own. Draft 7 of level 4 has the format 4007.
+/// The trace format for state machine `S`: [`FORMAT`], or the machine's highest feature level if
+/// that is higher. Drafts get their own numbers: draft 7 of level 4 has the format 4007.
 pub fn format_of<S: StateMachine>() -> u32 {
     let format = S::highest_level().max(FORMAT);
     match S::draft() {
@@ -37,7 +37,7 @@ pub fn format_of<S: StateMachine>() -> u32 {
     }
 }
 
-/// A digest, to tell whether two values are equal. It can be compared only between programs from
+/// A digest, to tell whether two values are equal. It can be compared only between binaries from
 /// the same compiler, and does not protect against forgery.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -81,7 +81,7 @@ pub enum Line<S: StateMachine> {
     Begin(Box<Begin<S>>),
     /// The replica took a step.
     Step(Taken<S>),
-    /// A commit to the store has returned.
+    /// A commit to the data directory has returned.
     Committed {
         /// Everything that was saved up to and including this step is durable.
         step: u64,
@@ -110,13 +110,14 @@ pub struct Begin<S: StateMachine> {
     pub cluster: String,
     /// The number of the node.
     pub node: Id,
-    /// The number of the replica's life, counted from 0 since the node began its trace. A *life*
-    /// lasts from one start of the replica to the next. A new life begins after a crash, and also
-    /// when the node continues from its stored state because the store was full.
+    /// The number of the replica's incarnation, counted from 0 since the node began its trace. An
+    /// incarnation lasts from one start of the replica to the next. A new one begins after a crash,
+    /// and also when the node continues from its stored state because its disk was full.
     pub life: u64,
-    /// The number of the file in this life, from 0.
+    /// The number of the file in this incarnation, from 0.
     pub file: u64,
-    /// The life and the number of the node's previous file; `None` for the first file of a trace.
+    /// The incarnation and the file number of the node's previous trace file; `None` for the first
+    /// file of a trace.
     pub after: Option<(u64, u64)>,
     /// The members, and the limits on sessions, at the first slot.
     pub configuration: Configuration,
@@ -131,13 +132,13 @@ pub struct Begin<S: StateMachine> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine", rename_all = "snake_case")]
 pub enum At<S: StateMachine> {
-    /// A life begins, from what is stored. Its first step is in this file.
+    /// The replica starts from this stored state. Its first step is in this file.
     Start(Option<Arc<Durable<S>>>),
-    /// The file continues a life.
+    /// The file continues an incarnation that began in an earlier file.
     Middle {
         /// The number of the next step.
         step: u64,
-        /// How many messages the replica has sent in this life.
+        /// How many messages the replica has sent in this incarnation.
         sent: u64,
         /// The last state that the replica saved.
         saved: Option<Arc<Durable<S>>>,
@@ -150,7 +151,7 @@ pub enum At<S: StateMachine> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct Taken<S: StateMachine> {
-    /// The number of the step in this life, from 0.
+    /// The number of the step in this incarnation, from 0.
     pub n: u64,
     /// The time of the step, in microseconds since the node began its trace.
     pub us: u64,
@@ -199,26 +200,26 @@ pub struct Outputs {
 impl Outputs {
     /// Summarises the outputs of a step. `saved` is the last state that was saved before the step.
     pub fn of<S: StateMachine>(outputs: &[OutputOf<Replica<S>>], saved: Option<&Durable<S>>) -> Outputs {
-        let mut short = Outputs::default();
+        let mut summary = Outputs::default();
         let mut timers = DefaultHasher::new();
         for output in outputs {
             match output {
                 Command::Send(dst, message) => {
-                    short.sends.push((*dst, kind(message).to_owned(), Digest::of(message)));
+                    summary.sends.push((*dst, kind(message).to_owned(), Digest::of(message)));
                 }
-                Command::Save(value) => short.saved = Some(change(saved, value)),
+                Command::Save(value) => summary.saved = Some(change(saved, value)),
                 Command::SetTimer(timer, range) => {
                     (timer, range.start, range.end).hash(&mut timers);
-                    short.timers = Some(Digest(timers.finish()));
+                    summary.timers = Some(Digest(timers.finish()));
                 }
                 Command::CancelTimer(timer) => {
                     timer.hash(&mut timers);
-                    short.timers = Some(Digest(timers.finish()));
+                    summary.timers = Some(Digest(timers.finish()));
                 }
                 Command::ChooseRandom(..) => unreachable!("a replica makes no random choice"),
             }
         }
-        short
+        summary
     }
 }
 
@@ -247,16 +248,16 @@ fn change<S: StateMachine>(before: Option<&Durable<S>>, after: &Durable<S>) -> D
     (after.promised, after.promised_at, after.decided, after.incarnation, after.snapshot.applied).hash(&mut hasher);
     after.arriving.as_ref().map(|arriving| (arriving.executor.applied, &arriving.after)).hash(&mut hasher);
     for item in before.accepted.diff(&after.accepted) {
-        differs(item).hash(&mut hasher);
+        changed_entry(item).hash(&mut hasher);
     }
     for item in before.log.diff(&after.log) {
-        differs(item).hash(&mut hasher);
+        changed_entry(item).hash(&mut hasher);
     }
     Digest(hasher.finish())
 }
 
-/// The key of a difference, and the present value; `None` if it was removed.
-fn differs<'a, K, V>(item: DiffItem<'a, 'a, K, V>) -> (&'a K, Option<&'a V>) {
+/// The key of a changed map entry, and its new value; `None` if the entry was removed.
+fn changed_entry<'a, K, V>(item: DiffItem<'a, 'a, K, V>) -> (&'a K, Option<&'a V>) {
     match item {
         DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => (key, Some(value)),
         DiffItem::Remove(key, _) => (key, None),

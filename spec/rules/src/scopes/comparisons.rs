@@ -100,7 +100,7 @@ impl Now {
             Held::Nothing => format!("node {node} has no snapshot"),
         });
         let mut now = Now { states, network: Vec::new(), has_lost: false, held: held.into() };
-        cluster::exchange((0, Input::Timeout(Timer::Election)), |network, node, input| {
+        cluster::exchange(0, Input::Timeout(Timer::Election), |network, node, input| {
             now.take(replica, node, input, elects);
             network.messages.extend(now.network.drain(..).map(|(src, dst, msg)| (src.into(), dst.into(), msg)));
         });

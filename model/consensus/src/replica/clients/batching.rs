@@ -48,7 +48,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let measured = self.replica.measured;
         let mut credit = if measured.lacks_memory { Some(0) } else { measured.credit };
         let Flow { next_batch, next_round, .. } = self.flow().unwrap_or_default();
-        let mut batch_waits = None;
+        let mut batch_delay = None;
         while let Role::Leading(leader) = &self.state.role {
             if leader.queue.is_empty() {
                 break;
@@ -63,23 +63,23 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 break;
             }
             let waiting = leader.queue.len();
-            let most = self.replica.options.batch_max;
-            let gathered = waiting.min(most);
+            let batch_max = self.replica.options.batch_max;
+            let gathered = waiting.min(batch_max);
             let sizes = leader.queue.iter().take(gathered).map(operation_bytes::<S>);
             let count = count_fitting(sizes, self.batch_bytes());
-            let is_full = count == most || count < waiting;
-            let is_large = |least| leader.queue.iter().map(operation_bytes::<S>).sum::<usize>() >= least;
+            let is_full = count == batch_max || count < waiting;
+            let is_large = |threshold| leader.queue.iter().map(operation_bytes::<S>).sum::<usize>() >= threshold;
             let is_full = is_full || self.flow().and_then(|flow| flow.batch_bytes).is_some_and(is_large);
             let is_due = is_full || next_batch == Some(Duration::ZERO);
             if !is_due && leader.proposals.len() as u64 >= self.replica.options.pipeline {
                 CoveragePoint::BatchWaits.hit();
                 LaterPoint::BatchWaitsForTime.hit_if(next_batch.is_some());
-                batch_waits = next_batch;
+                batch_delay = next_batch;
                 break;
             }
             LaterPoint::BatchOverlaps
                 .hit_if(!is_full && leader.proposals.len() as u64 >= self.replica.options.pipeline);
-            LaterPoint::BatchFullByFlow.hit_if(is_full && count == waiting && count < most);
+            LaterPoint::BatchFullByFlow.hit_if(is_full && count == waiting && count < batch_max);
             if count < gathered {
                 CoveragePoint::BatchFullOfBytes.hit();
             }
@@ -95,7 +95,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let bytes = self.propose(Entry::Batch(batch));
             credit = credit.map(|credit| credit.saturating_sub(bytes as u64));
         }
-        if let Some(wait) = batch_waits.into_iter().chain(self.begin_round(next_round)).min() {
+        if let Some(wait) = batch_delay.into_iter().chain(self.begin_round(next_round)).min() {
             self.out.set_timer(Timer::Flush, wait..wait);
         }
         self.pad_membership_change();

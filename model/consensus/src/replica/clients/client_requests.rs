@@ -10,9 +10,9 @@
 //! slot up to which the log must be applied before a read is served. The origin applies the log
 //! itself and answers from its own applied state.
 //!
-//! A write is *handed on* when this node forwards it to the leader, or queues it as the leader
-//! itself. Before that, the node can refuse the write: it was not carried out and never will be.
-//! After that, only the log can tell what became of it.
+//! A write counts as *forwarded* ([`PendingWrite::handed_on`]) once this node has sent it to the
+//! leader, or has queued it as the leader itself. Before that, the node can refuse the write: it
+//! was not carried out and never will be. After that, only the log can tell what became of it.
 
 use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
@@ -26,10 +26,11 @@ use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A store counts fewer incarnations than this.
+/// An upper bound on the number of incarnations of one disk. A new disk skips this many, so that it
+/// reuses no incarnation number of the disk that it replaces.
 const INCARNATIONS_MAX: u64 = 1 << 32;
 
-/// The session of this node, in which it performs the acts of clients that have no session.
+/// This node's own session, in which it performs the writes of clients that have no session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum NodeSession {
     /// There is no session: it was not needed yet, or it has ended.
@@ -56,18 +57,19 @@ pub struct Client {
 pub struct PendingWrite<S: StateMachine> {
     /// The client that waits for the answer.
     pub client: Client,
-    /// The act to perform.
+    /// The action to perform.
     pub act: Act<S::Command>,
     /// The operation's id, and the sequence number below which all results of its session are
     /// acknowledged. `None` until this node has assigned the id.
     pub id: Option<(OperationId, u64)>,
-    /// Whether the act is performed in this node's session.
+    /// Whether the write runs in this node's session, and not in the client's.
     pub by_node: bool,
-    /// Whether the write was handed on. From then on it may be carried out at any time.
+    /// Whether the write was forwarded to the leader. From then on it may be carried out at any
+    /// time.
     pub handed_on: bool,
 }
 
-/// How far a read has come.
+/// The progress of a read towards its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ReadStage {
     /// The leader has not been asked yet.
@@ -145,9 +147,9 @@ impl<S: StateMachine> Default for ClientRequests<S> {
 }
 
 impl<S: StateMachine> ClientRequests<S> {
-    /// Whether a write was not handed on yet, or the leader was not asked about a read.
+    /// Whether any write has not been forwarded yet, or any read has not been sent to the leader.
     pub(crate) fn waiting(&self) -> bool {
-        // Those are usually the newest.
+        // Such requests are usually the newest, so search from the end.
         self.writes.values().rev().any(|write| !write.handed_on)
             || self.reads.values().rev().any(|read| read.stage == ReadStage::Waiting)
     }
@@ -239,9 +241,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// never reused, neither after a restart nor for another session.
     pub(crate) fn claim_incarnation(&mut self) {
         if self.state.gateway.incarnation.is_none() {
-            let counted = self.incarnation_to_exceed().map_or(0, |life| life.saturating_add(INCARNATIONS_MAX));
+            let lowest = self.incarnation_to_exceed().map_or(0, |opened_by| opened_by.saturating_add(INCARNATIONS_MAX));
             let durable = self.durable_mut();
-            durable.incarnation = durable.incarnation.max(counted) + 1;
+            durable.incarnation = durable.incarnation.max(lowest) + 1;
             self.save();
             self.state.to_mut().gateway.incarnation = Some(self.state.durable.incarnation);
         }
@@ -252,10 +254,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// The applied state records which incarnation opened the node's session, and a lower
     /// incarnation cannot replace that session. The node's number can be the lower one after its
-    /// store was replaced, because a new store starts counting at an arbitrary number.
+    /// disk was replaced, because a new disk starts counting at an arbitrary number.
     pub(crate) fn incarnation_to_exceed(&self) -> Option<u64> {
-        let (_, life) = self.state.executor.session_of(self.id)?;
-        (life > self.state.durable.incarnation).then_some(life)
+        let (_, opened_by) = self.state.executor.session_of(self.id)?;
+        (opened_by > self.state.durable.incarnation).then_some(opened_by)
     }
 
     /// Assigns a local request number, starts the request's deadline timer, and returns the number.
@@ -270,6 +272,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         number
     }
 
+    /// Schedules a flush if a request waits to be forwarded, or if this leader must complete a
+    /// membership change.
     pub(crate) fn arm_flush_if_waiting(&mut self) {
         self.is_all_forwarded = self.is_all_forwarded || !self.state.gateway.waiting();
         if !self.is_all_forwarded || self.awaits_members() {
@@ -290,7 +294,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let asked = |pending: &PendingRead<S>| match pending.stage {
             ReadStage::Waiting => false,
             ReadStage::Asked(number) => number == read.number,
-            ReadStage::From(number, later) => number == read.number && slot < later,
+            ReadStage::From(number, known_slot) => number == read.number && slot < known_slot,
         };
         if gateway.incarnation != Some(read.incarnation) || !gateway.reads.values().any(asked) {
             CoveragePoint::ReadSlotOutdated.hit();
@@ -311,7 +315,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(crate) fn serve_reads(&mut self) {
         let applied = self.state.executor.applied;
         let ready = |read: &PendingRead<S>| matches!(read.stage, ReadStage::From(_, slot) if slot <= applied);
-        let numbers: Vec<u64> = self.state.gateway.reads.iter().filter(|(_, r)| ready(r)).map(|(n, _)| *n).collect();
+        let numbers: Vec<u64> = self.state.gateway.reads.iter().filter(|(_, read)| ready(read)).map(|(number, _)| *number).collect();
         for number in numbers {
             let gateway = &mut self.state.to_mut().gateway;
             gateway.current = true;
@@ -367,7 +371,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Answers a request whose deadline has passed.
     ///
-    /// A read is refused. A write is refused if it was never handed on to a leader, since it can
+    /// A read is refused. A write is refused if it was never forwarded to a leader, since it can
     /// then never be carried out. Any other write may still be applied, so its client is told that
     /// the outcome is unknown.
     pub(crate) fn on_deadline(&mut self, number: u64) {

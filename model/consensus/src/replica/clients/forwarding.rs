@@ -14,7 +14,7 @@ use stateright::actor::Id;
 use std::sync::Arc;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Hands on the requests that wait, if this node knows a leader or leads itself.
+    /// Forwards the waiting requests, if this node knows a leader or leads itself.
     pub(crate) fn flush_requests(&mut self) {
         if self.state.following.is_none() || !self.state.gateway.waiting() {
             return;
@@ -30,13 +30,15 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// The most bytes of operations in a `Forward` or a proposal, unless it has only one.
+    /// The maximum size of the operations in one `Forward` or one proposal, in bytes. A single
+    /// operation may exceed it.
     pub(crate) fn batch_bytes(&self) -> usize {
-        let of_flow = self.flow().and_then(|flow| flow.batch_bytes);
-        of_flow.unwrap_or(usize::MAX).min(self.replica.options.bytes_max)
+        let flow_limit = self.flow().and_then(|flow| flow.batch_bytes);
+        flow_limit.unwrap_or(usize::MAX).min(self.replica.options.bytes_max)
     }
 
-    /// The flow that limits forwarding. A leader's own requests cross no link.
+    /// The flow control for forwarded requests. `None` at a leader, whose own requests do not cross
+    /// the network.
     fn forwarding_flow(&self) -> Option<Flow> {
         self.flow().filter(|_| !matches!(self.state.role, Role::Leading(_)))
     }
@@ -136,11 +138,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         {
             operations.push((None, Operation::Open { node: self.id, incarnation }));
         }
-        // The leader drops these acts until the members have answered it, and soon forgets the
-        // answers. They are small, so every tick repeats them.
-        let polls = |write: &PendingWrite<S>| matches!(write.act, Act::RaiseLevel(_) | Act::ChangeMembers { .. });
-        let repeats = |number: u64, write: &PendingWrite<S>| again && (self.is_due(number) || polls(write));
-        for (number, write) in gateway.writes.iter().filter(|(n, write)| repeats(**n, write) || !write.handed_on) {
+        // The leader drops a raise of the level or a membership change until it has polled the
+        // members, and it soon forgets their answers. These operations are small, so every tick
+        // repeats them.
+        let needs_poll = |write: &PendingWrite<S>| matches!(write.act, Act::RaiseLevel(_) | Act::ChangeMembers { .. });
+        let repeats = |number: u64, write: &PendingWrite<S>| again && (self.is_due(number) || needs_poll(write));
+        for (number, write) in gateway.writes.iter().filter(|(number, write)| repeats(**number, write) || !write.handed_on) {
             if let Some((id, acknowledged_below)) = write.id {
                 LaterPoint::PollRepeated.hit_if(write.handed_on && !self.is_due(*number));
                 let by_node = write.by_node;
@@ -167,9 +170,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// opening; the caller then sends the operation that opens it.
     fn assign_operation_ids(&mut self) {
         let gateway = &self.state.gateway;
-        let unnamed: Vec<u64> =
-            gateway.writes.iter().filter(|(_, write)| write.id.is_none()).map(|(n, _)| *n).collect();
-        if unnamed.is_empty() {
+        let without_id: Vec<u64> =
+            gateway.writes.iter().filter(|(_, write)| write.id.is_none()).map(|(number, _)| *number).collect();
+        if without_id.is_empty() {
             return;
         }
         match gateway.session {
@@ -196,7 +199,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 };
                 let replies_max = self.all_configurations().at(self.state.durable.decided).replies_max;
                 let gateway = &mut self.state.to_mut().gateway;
-                for number in unnamed {
+                for number in without_id {
                     if next - acknowledged_below >= replies_max {
                         CoveragePoint::SessionWindowFull.hit();
                         break;

@@ -1,4 +1,4 @@
-//! What follows from a decision: the entry is applied, clients are answered, and it may be saved.
+//! Handles a decided entry: applies it, answers the waiting clients, and saves it if necessary.
 
 use super::operation::Entry;
 use crate::coverage::{CoveragePoint, LaterPoint};
@@ -11,8 +11,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Applies `entry`, which was just decided in `slot`. Then answers this node's clients whose
     /// writes are in the entry or whose reads waited for this slot.
     ///
-    /// A change of permissions is saved: a node that restarts without a quorum must not let in
-    /// those whom it has already locked out. A node with a full disk cannot do that.
+    /// A change of permissions is saved at once: a node that restarts without a quorum must not
+    /// admit users whom it has already locked out. A node with a full disk skips this save.
     pub(crate) fn apply_decided(&mut self, slot: Slot, entry: Entry<S::Command>) {
         let durable = self.durable_mut();
         if durable.arriving.as_ref().is_some_and(|arriving| arriving.executor.applied <= slot + 1) {
@@ -42,9 +42,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.state.executor.machine.permissions_version()
     }
 
-    /// Runs on each resend tick. A voter saves its decisions with its next vote. A replica that is
-    /// no voter casts none, and would lose everything since its start in a crash. A store that is
-    /// short of space cannot wait for a vote either.
+    /// Saves the decided slots on a resend tick, if no vote will do so soon. A voter saves its
+    /// decisions with its next vote. A non-voter never votes, and would lose everything since its
+    /// start in a crash. A disk that is short of space cannot wait for a vote either.
     pub(crate) fn save_decisions(&mut self) {
         let Measurements { saves_decisions, is_full, .. } = self.replica.measured;
         let casts_no_vote = self.state.durable.decided > 0 && !self.knows_as_voter(self.id);

@@ -1,18 +1,20 @@
-//! Lets a full node catch up, although its disk cannot take what it has missed.
+//! Lets a node with a full disk catch up, although it cannot store what it has missed.
 //!
-//! The node may have missed more values than fit, and then their deletes. Or it needs a snapshot,
-//! and has no space for two states. Decided entries need no save, and neither does a snapshot: the
-//! others have them. So a full node takes both in memory
+//! The node may have missed more values than fit on its disk, followed by the deletes of those
+//! values. Or it may need a snapshot, and have no space for two states. Decided entries and
+//! snapshots need not be saved, because other nodes have them. So a full node keeps both in memory
 //! ([`crate::replica::inputs::Measurements::is_full`]).
 //!
-//! It casts no vote meanwhile, since that would save all of it. It stays full until its store says
-//! that the applied state alone fits in place of the stored one. Its next save stores that.
+//! The node casts no vote meanwhile, because a vote would save all of that state. It counts as full
+//! until the applied state alone fits on the disk in place of the stored state. Its next save then
+//! stores the applied state.
 
 use super::durable::Durable;
 use super::snapshot::Arriving;
 use crate::machine::StateMachine;
 
-/// Whether `value` has a snapshot, or a part of one, to which the log of `stored` does not lead.
+/// Whether `value` has a snapshot, or a part of one, that cannot be reached by applying the log of
+/// `stored`.
 pub fn has_skipped<S: StateMachine>(stored: &Durable<S>, value: &Durable<S>) -> bool {
     let progress = |arriving: &Arriving<S>| (arriving.executor.applied, arriving.after.clone());
     value.first() > stored.decided || value.arriving.as_ref().map(progress) != stored.arriving.as_ref().map(progress)

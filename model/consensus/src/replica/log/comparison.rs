@@ -44,7 +44,8 @@ pub struct Comparison<S: StateMachine> {
 }
 
 impl<S: StateMachine> Comparison<S> {
-    /// `Some(true)` if a quorum has one digest. Otherwise `Some(false)` if digests differ.
+    /// Returns `Some(true)` if a quorum has reported the same digest, `Some(false)` if no quorum
+    /// agrees and some digests differ, and `None` if too few members have answered.
     #[doc(hidden)]
     pub fn is_agreed(&self, members: &Configuration) -> Option<bool> {
         let mut by_digest: BTreeMap<u64, BTreeSet<Id>> = BTreeMap::new();
@@ -67,7 +68,8 @@ fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>
     let mut items = state.pieces(after).peekable();
     while let Some((key, item)) = items.next() {
         bytes += Executor::<S>::piece_bytes(&key, &item);
-        // An item that JSON cannot express ends at the same byte on every replica.
+        // Ignore errors: if JSON cannot express an item, the output stops at the same byte on every
+        // replica.
         let _ = serde_json::to_writer(&mut hasher, &(&key, &item));
         if bytes >= COMPARED_BYTES && items.peek().is_some() {
             return (hasher.0, Some(key));
@@ -76,8 +78,8 @@ fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>
     (hasher.0, None)
 }
 
-/// The same, where neither the hash nor the end of the range depends on names or on estimated
-/// sizes.
+/// Like [`digest`], but neither the hash nor the end of the range depends on field names or on
+/// estimated sizes.
 fn nameless_digest<S: StateMachine>(
     state: &Executor<S>,
     after: Option<&SnapshotKeyOf<S>>,
@@ -91,7 +93,7 @@ fn nameless_digest<S: StateMachine>(
     (digest.hash, items.peek().and(last).map(|(key, _)| key))
 }
 
-/// The hash FNV-1a. It need not resist an attack: members do not lie.
+/// The FNV-1a hash. It is not cryptographic, because members are trusted.
 struct Fnv(u64);
 
 impl Default for Fnv {
@@ -164,10 +166,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let Some(comparison) = &mut self.state.to_mut().comparison else { return };
         comparison.digests.insert(src, digest);
         let digests = comparison.digests.clone();
-        let given = |digest: u64| digests.iter().filter(move |(_, other)| **other == digest).map(|(node, _)| *node);
+        let nodes_with = |digest: u64| digests.iter().filter(move |(_, other)| **other == digest).map(|(node, _)| *node);
         let configurations = self.all_configurations();
         let configuration = configurations.at(slot);
-        let is_agreed = |digest: &&u64| configuration.is_quorum(&given(**digest).collect::<BTreeSet<Id>>());
+        let is_agreed = |digest: &&u64| configuration.is_quorum(&nodes_with(**digest).collect::<BTreeSet<Id>>());
         let Some(agreed) = digests.values().find(is_agreed).copied() else { return };
         for (node, _) in digests.iter().filter(|(_, digest)| **digest != agreed) {
             if *node == self.id {
@@ -184,9 +186,9 @@ mod tests {
     use super::*;
     use crate::kv::{Command, Kv, Put};
 
-    /// The digests are compared between programs, so they must never change.
+    /// The digests are compared between different builds, so they must never change.
     #[test]
-    fn a_digest_covers_a_part_of_the_items_and_stays_what_it_is() {
+    fn a_digest_covers_a_range_of_items_and_is_stable() {
         let mut state = Executor::<Kv>::default();
         let put = |key: u32| Put { key: format!("k{key:03}").into(), val: "v".repeat(1000).into(), ver: None };
         state.machine.apply(&Command::Write { puts: (0..100).map(put).collect(), atomic: false });

@@ -26,7 +26,7 @@ use std::hash::{Hash, Hasher};
 ///
 /// - `accepted` holds votes only for slots from `decided` on, and `log` holds the entry of each of
 ///   these votes.
-/// - A vote in slot 0 at the default ballot is the founder's mark: see
+/// - A vote in slot 0 at the default ballot is the bootstrap marker: see
 ///   [`crate::replica::founding`].
 /// - `log` holds the decided entry of every slot in `snapshot.applied..decided`.
 /// - `log` may also hold entries that the snapshot already covers. They are kept for replicas that
@@ -81,15 +81,16 @@ impl<S: StateMachine> Default for Durable<S> {
 }
 
 impl<S: StateMachine> Durable<S> {
-    /// Returns the initial state of a node whose store is new. The node's first incarnation number
-    /// is derived from `number`, which must differ for each store that the node ever has. A random
+    /// Returns the initial state of a node whose disk is new. The node's first incarnation number
+    /// is derived from `number`, which must differ for each disk that the node ever has. A random
     /// number will do.
     ///
-    /// The node may have opened sessions and requested reads with an earlier store. If it reused an
+    /// The node may have opened sessions and requested reads with an earlier disk. If it reused an
     /// incarnation number, its new requests could be mistaken for duplicates of the old ones, and a
     /// late answer to an old read could confirm a new read.
     pub fn of_new_store(number: u64) -> Self {
-        // The shift leaves room for later stores, which may have to exceed this incarnation.
+        // The shift leaves higher numbers free for later disks, which may have to exceed this
+        // incarnation.
         Durable { incarnation: number >> 2, ..Durable::default() }
     }
 

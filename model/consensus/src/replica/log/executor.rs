@@ -19,7 +19,7 @@ use imbl::OrdMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// A session: its results, and what is known of its client.
+/// An open session: who owns it, and the results that its client has not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session<S: StateMachine> {
     /// The id and incarnation number of the node that opened this session for itself, to write on
@@ -37,14 +37,14 @@ pub struct Session<S: StateMachine> {
 /// The result of executing an operation from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict<S: StateMachine> {
-    /// It was applied, now or earlier, with this result.
+    /// The operation was applied, now or earlier, with this result.
     Done(Done<S::Reply>),
     /// The operation was not applied, because its session is unknown, has ended, or is of the wrong
     /// kind. The kind is wrong if a client used a node's session, or a node used a client's.
     Expired,
-    /// It was not applied, because the client has already acknowledged it.
+    /// The operation was not applied, because the client has already acknowledged it.
     Stale,
-    /// It was not applied, because its number is too far above the acknowledged ones.
+    /// The operation was not applied, because its number is too far above the acknowledged ones.
     BeyondWindow,
 }
 
@@ -84,27 +84,27 @@ impl<S: StateMachine> Hash for Executor<S> {
 impl<S: StateMachine> Executor<S> {
     /// Applies the entry of the next slot. Returns what became of each operation, in order.
     ///
-    /// `rules` supplies the limits on sessions at feature level 0. At higher levels it is ignored,
+    /// `configuration` supplies the limits on sessions at feature level 0. At higher levels it is ignored,
     /// and the limits come from the replicated settings as they were before this entry.
     pub fn apply(
         &mut self,
         slot: Slot,
         entry: &Entry<S::Command>,
-        rules: &Configuration,
+        configuration: &Configuration,
     ) -> Vec<(OperationKey, Verdict<S>)> {
         assert_eq!(slot, self.applied, "entries are applied in order, each once");
         self.applied = slot + 1;
         let settings = self.settings.clone();
-        let rules = settings.as_ref().map_or(rules, |settings| settings.configurations.at(slot));
+        let configuration = settings.as_ref().map_or(configuration, |settings| settings.configurations.at(slot));
         let operations = entry.operations().iter().zip(0..);
         operations
             .map(|(operation, position)| {
-                let here = SessionId { slot, position };
+                let position_in_log = SessionId { slot, position };
                 let verdict = match operation {
-                    Operation::Open { node, incarnation } => self.open_for_node(here, (*node, *incarnation), rules),
+                    Operation::Open { node, incarnation } => self.open_for_node(position_in_log, (*node, *incarnation), configuration),
                     Operation::InSession { id, by_node, acknowledged_below, act } => {
                         if self.sessions.get(&id.session).is_some_and(|session| session.owner.is_some() == *by_node) {
-                            self.perform(here, *id, *acknowledged_below, act, rules)
+                            self.perform(position_in_log, *id, *acknowledged_below, act, configuration)
                         } else {
                             CoveragePoint::SessionUnknown.hit();
                             Verdict::Expired
@@ -128,7 +128,7 @@ impl<S: StateMachine> Executor<S> {
     pub fn has_answer(&self, key: &OperationKey) -> bool {
         match key {
             OperationKey::Open { node, incarnation } => {
-                self.session_of(*node).is_some_and(|(_, life)| life >= *incarnation)
+                self.session_of(*node).is_some_and(|(_, opened_by)| opened_by >= *incarnation)
             }
             OperationKey::InSession(id, by_node) => self.answer(id, *by_node).is_some(),
         }
@@ -137,7 +137,7 @@ impl<S: StateMachine> Executor<S> {
     /// The session that `node` has opened for itself, and the incarnation that opened it.
     pub(crate) fn session_of(&self, node: stateright::actor::Id) -> Option<(SessionId, u64)> {
         self.sessions.iter().find_map(|(id, session)| match session.owner {
-            Some((owner, life)) if owner == node => Some((*id, life)),
+            Some((owner, opened_by)) if owner == node => Some((*id, opened_by)),
             _ => None,
         })
     }
@@ -147,16 +147,16 @@ impl<S: StateMachine> Executor<S> {
     /// one already has a session.
     fn open_for_node(
         &mut self,
-        here: SessionId,
+        position_in_log: SessionId,
         owner: (stateright::actor::Id, u64),
-        rules: &Configuration,
+        configuration: &Configuration,
     ) -> Verdict<S> {
         match self.session_of(owner.0) {
-            Some((id, life)) if life == owner.1 => {
+            Some((id, opened_by)) if opened_by == owner.1 => {
                 CoveragePoint::SessionOpenedAgain.hit();
                 return Verdict::Done(Done::Opened(id));
             }
-            Some((_, life)) if life > owner.1 => {
+            Some((_, opened_by)) if opened_by > owner.1 => {
                 CoveragePoint::SessionOpenStale.hit();
                 return Verdict::Expired;
             }
@@ -166,27 +166,27 @@ impl<S: StateMachine> Executor<S> {
             }
             None => {}
         }
-        Verdict::Done(self.open(here, Some(owner), rules))
+        Verdict::Done(self.open(position_in_log, Some(owner), configuration))
     }
 
     /// Opens a session. If as many are open as the limit allows, the least recently used one ends.
     fn open(
         &mut self,
-        here: SessionId,
+        position_in_log: SessionId,
         owner: Option<(stateright::actor::Id, u64)>,
-        rules: &Configuration,
+        configuration: &Configuration,
     ) -> Done<S::Reply> {
         CoveragePoint::SessionOpened.hit();
-        if self.sessions.len() >= rules.sessions_max
+        if self.sessions.len() >= configuration.sessions_max
             && let Some(oldest) =
                 self.sessions.iter().min_by_key(|(id, session)| (session.used, **id)).map(|(id, _)| *id)
         {
             CoveragePoint::SessionEvicted.hit();
             self.sessions.remove(&oldest);
         }
-        let session = Session { owner, used: here.slot, acknowledged_below: 1, done: OrdMap::new() };
-        self.sessions.insert(here, session);
-        Done::Opened(here)
+        let session = Session { owner, used: position_in_log.slot, acknowledged_below: 1, done: OrdMap::new() };
+        self.sessions.insert(position_in_log, session);
+        Done::Opened(position_in_log)
     }
 
     /// Applies the operation `id`, whose content is `act`, at most once. It is skipped as a
@@ -195,14 +195,14 @@ impl<S: StateMachine> Executor<S> {
     /// its number is beyond the window that `replies_max` allows.
     fn perform(
         &mut self,
-        here: SessionId,
+        position_in_log: SessionId,
         id: OperationId,
         acknowledged_below: u64,
         act: &Act<S::Command>,
-        rules: &Configuration,
+        configuration: &Configuration,
     ) -> Verdict<S> {
         let Some(session) = self.sessions.get_mut(&id.session) else { return Verdict::Expired };
-        session.used = here.slot;
+        session.used = position_in_log.slot;
         if acknowledged_below > session.acknowledged_below {
             session.acknowledged_below = acknowledged_below;
             // Remove the acknowledged results one by one; usually there is only one. Splitting the
@@ -220,13 +220,13 @@ impl<S: StateMachine> Executor<S> {
             CoveragePoint::OperationStale.hit();
             return Verdict::Stale;
         }
-        if id.sequence - session.acknowledged_below >= rules.replies_max {
+        if id.sequence - session.acknowledged_below >= configuration.replies_max {
             CoveragePoint::OperationBeyondWindow.hit();
             return Verdict::BeyondWindow;
         }
         let done = match act {
             Act::Apply(command) => Done::Applied(self.machine.apply(command)),
-            Act::OpenSession => self.open(here, None, rules),
+            Act::OpenSession => self.open(position_in_log, None, configuration),
             Act::ExpireSession(target) => {
                 // A client cannot end a node's session.
                 if self.sessions.get(target).is_some_and(|session| session.owner.is_some()) {
@@ -247,19 +247,19 @@ impl<S: StateMachine> Executor<S> {
                 Done::Expired
             }
             Act::RaiseLevel(settings) => {
-                let allowed = self.raise_level(here.slot + 1, settings);
+                let allowed = self.raise_level(position_in_log.slot + 1, settings);
                 Done::Set { allowed, settings: self.settings.clone() }
             }
             Act::ChangeSettings(changes) => {
-                let allowed = self.change_settings(here.slot + 1, changes);
+                let allowed = self.change_settings(position_in_log.slot + 1, changes);
                 Done::Set { allowed, settings: self.settings.clone() }
             }
             Act::ChangeMembers { based_on, members } => {
-                let allowed = self.change_members(here.slot, *based_on, members);
+                let allowed = self.change_members(position_in_log.slot, *based_on, members);
                 Done::Set { allowed, settings: self.settings.clone() }
             }
             Act::Register { based_on, node, registration } => {
-                let allowed = self.register(here.slot, *based_on, *node, registration);
+                let allowed = self.register(position_in_log.slot, *based_on, *node, registration);
                 Done::Set { allowed, settings: self.settings.clone() }
             }
         };

@@ -1,4 +1,4 @@
-//! Sends decided entries to a member that lacks them, and takes those that another one sends.
+//! Sends decided entries to a member that lacks them, and handles those that a peer sends.
 
 use super::operation::{Entry, count_fitting, entry_bytes};
 use crate::coverage::{CoveragePoint, LaterPoint};
@@ -47,7 +47,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// A leader that receives a decided entry which it did not propose has been deposed: a higher
     /// ballot chose that entry. It must stop at once. Its followers would take its next heartbeat
-    /// as the news that *its own* proposal was decided in that slot.
+    /// to mean that *its own* proposal was decided in that slot.
     pub(crate) fn on_decided(&mut self, src: Id, from: Slot, entries: Vec<Entry<S::Command>>) {
         let before = self.state.durable.decided;
         let candidacy = self.candidacy();

@@ -51,8 +51,8 @@ impl<C: Value> Entry<C> {
     }
 }
 
-/// The name of a session: the position in the log of the operation that opened it. So no name is
-/// ever used twice.
+/// The ID of a session: the position in the log of the operation that opened it. So no ID is ever
+/// used twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionId {
     /// The slot of the entry that opened the session.
@@ -67,7 +67,7 @@ impl fmt::Debug for SessionId {
     }
 }
 
-/// The name of an operation in a session. It stays the same however often the operation is sent,
+/// The ID of an operation in a session. It stays the same however often the operation is sent,
 /// forwarded or proposed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OperationId {
@@ -110,9 +110,9 @@ pub enum Operation<C: Value> {
         /// The incarnation of the node; see [`super::durable::Durable::incarnation`].
         incarnation: u64,
     },
-    /// Performs an act in a session, at most once.
+    /// Performs an action in a session, at most once.
     InSession {
-        /// The name of the operation.
+        /// The ID of the operation.
         id: OperationId,
         /// True if a node sends the operation in the node's own session; false if it belongs to a
         /// client's session. The operation is not applied if the session is of the other kind, so a
@@ -121,7 +121,7 @@ pub enum Operation<C: Value> {
         /// The sender has received the results of this session's operations with lower sequence
         /// numbers than this, and will not ask for them again.
         acknowledged_below: u64,
-        /// The act to perform.
+        /// The action to perform.
         act: Act<C>,
     },
 }
@@ -135,7 +135,7 @@ impl<C: Value> Operation<C> {
         }
     }
 
-    /// The feature level that brought this operation; see [`Act::level`].
+    /// The feature level that introduced this operation; see [`Act::level`].
     pub fn level(&self) -> u32 {
         match self {
             Operation::Open { .. } => 0,
@@ -156,7 +156,7 @@ pub fn entry_level<S: StateMachine>(entry: &Entry<S::Command>) -> u32 {
 
 /// The approximate size of an operation without its command, in bytes.
 const OPERATION_BYTES: usize = 64;
-/// The size of a change of a setting, or of a member, in a message, in bytes, at most.
+/// An upper bound on the encoded size of one changed setting or one member, in bytes.
 const CHANGE_BYTES: usize = 16;
 
 /// The approximate size of an operation in the log and in messages, in bytes.
@@ -192,11 +192,11 @@ pub(crate) fn count_fitting(sizes: impl Iterator<Item = usize>, bytes_max: usize
     sizes.enumerate().take_while(fits).count()
 }
 
-/// An act that can be performed in a session.
+/// An action that can be performed in a session.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(bound = "C: Value")]
 pub enum Act<C: Value> {
-    /// Opens a session for a client that names its operations itself.
+    /// Opens a session for a client that numbers its operations itself.
     OpenSession,
     /// Ends a client's session, so that no further operation in it is applied. A node's own session
     /// is left open. The result is always `Done::Expired`, even if the session is a node's or does
@@ -211,7 +211,7 @@ pub enum Act<C: Value> {
     RaiseLevel(Arc<Settings>),
     /// Changes these settings, from the next slot on: all of them, or none.
     ChangeSettings(Vec<Change>),
-    /// Names the members that rule from a later slot on; see [`crate::replica::members`].
+    /// Changes the membership, with effect from a later slot; see [`crate::replica::members`].
     ChangeMembers {
         /// Identifies the settings that this change is based on, by the slot at which those
         /// settings took effect. If the settings have changed since, this change is refused.
@@ -219,7 +219,7 @@ pub enum Act<C: Value> {
         /// Every member with its role.
         members: Vec<(Id, Role)>,
     },
-    /// Notes where a member is reached, and what becomes of it; see
+    /// Records a member's addresses, its disk ID, and whether it is to be promoted; see
     /// [`crate::replica::registration`].
     Register {
         /// Identifies the settings that this registration is based on, by the slot at which those
@@ -243,11 +243,11 @@ impl<C: Value> Act<C> {
     }
 }
 
-/// The result of an act. The session keeps it until the client has acknowledged it.
+/// The result of an [`Act`]. The session keeps it until the client has acknowledged it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(bound = "R: Value")]
 pub enum Done<R: Value> {
-    /// The session was opened, and has this name.
+    /// The session was opened, and has this ID.
     Opened(SessionId),
     /// The session, or every unused session, has ended.
     Expired,
@@ -255,7 +255,7 @@ pub enum Done<R: Value> {
     Applied(R),
     /// The feature level was raised, or settings were changed.
     Set {
-        /// Whether that was allowed. If not, nothing has changed.
+        /// Whether the change was allowed. If not, nothing has changed.
         allowed: bool,
         /// The settings from now on; `None` at level 0.
         settings: Option<Arc<Settings>>,

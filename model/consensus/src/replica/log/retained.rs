@@ -1,9 +1,9 @@
-//! Keeps local reads going after a commit has found no space.
+//! Keeps local reads available after a commit has failed for lack of disk space.
 //!
-//! The replica then starts again from its store, which may lack decisions that local reads have
-//! shown. So it would serve no local read until a quorum has confirmed one, and full disks may keep
-//! a quorum from doing that. But the process has not crashed, and still has the applied state. That
-//! state holds only decided entries, and a decision is never undone.
+//! The replica then restarts from its stored state, which may lack decisions that local reads have
+//! shown. So it would serve no local read until a quorum has confirmed one, and full disks may
+//! prevent that confirmation. But the process has not crashed, and still has the applied state.
+//! That state holds only decided entries, and a decision is never undone.
 
 use super::executor::Executor;
 use crate::machine::StateMachine;
@@ -15,12 +15,12 @@ use crate::replica::message::{Outcome, OutcomeOf};
 pub struct Retained<S: StateMachine> {
     /// Whether the replica has served local reads in this process.
     has_served: bool,
-    /// `None` once the replica has applied as much again.
+    /// The applied state from before the restart; `None` once the replica has caught up with it.
     ahead: Option<Executor<S>>,
 }
 
 impl<S: StateMachine> Retained<S> {
-    /// Call this before the replica in `state` starts again from its store.
+    /// Call this before the replica in `state` restarts from its stored state.
     pub fn keep(&mut self, state: &State<S>) {
         self.has_served |= state.gateway.current;
         self.ahead = self.has_served.then(|| self.latest_state(state).clone());
@@ -36,7 +36,7 @@ impl<S: StateMachine> Retained<S> {
         self.ahead.as_ref().filter(|ahead| ahead.applied > state.executor.applied).unwrap_or(&state.executor)
     }
 
-    /// The answer to a local read; `None` if the replica is to answer it.
+    /// Answers a local read from the retained state. Returns `None` if the replica must answer it.
     pub fn answer(&self, state: &State<S>, query: &S::Query) -> Option<OutcomeOf<S>> {
         let Executor { applied, machine, .. } = self.latest_state(state);
         let is_waiting = self.has_served && !state.gateway.current;

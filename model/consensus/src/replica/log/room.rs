@@ -3,15 +3,15 @@
 //! A leader cannot withdraw a proposal, and all later slots wait for it. So a value that no quorum
 //! can store would block the very deletes that free space. Three rules prevent that:
 //!
-//! 1. Each node grants a [`Credit`]: bytes of entries for which it holds space back. It sends the
-//!    credit in a [`Report`] with its votes and acknowledgements.
+//! 1. Each node grants a [`Credit`]: the bytes of entries for which it has reserved disk space. It
+//!    sends the credit in a [`Report`] with its votes and acknowledgements.
 //! 2. The leader proposes a value only within the credit of a quorum ([`Reports::credit`]). Entries
 //!    without values need none.
 //! 3. A node stores what it has granted credit for, even if its disk has filled up since
 //!    ([`Grant::owed`]).
 //!
-//! A credit names the slot from which it counts. So a late report, or that of a node which lags or
-//! has failed, is used up by the entries since, and needs no clock.
+//! A credit states the slot from which it counts, and all entries from that slot on use it up. So a
+//! late report, or the report of a node that lags or has failed, expires without a clock.
 //!
 //! Only progress depends on these rules. No vote or decision does.
 
@@ -26,16 +26,17 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a store says about its space, in bytes.
+/// The free space of a node's data directory, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Room {
-    /// The entries that it can take even if another program fills its disk.
+    /// The reserved space: this many bytes of entries can be stored even if another process fills
+    /// the disk.
     pub held: u64,
-    /// The most that `held` can have been before a restart.
+    /// An upper bound on the value that `held` had before a restart.
     pub held_max: u64,
-    /// The values that fit once it has dropped its history and its log. 0 if it is full.
+    /// The space for new values once the history and the log are dropped. 0 if the disk is full.
     pub free: u64,
-    /// Whether it needs that space back now.
+    /// Whether space is so low that the history and the log must be dropped now.
     pub is_tight: bool,
 }
 
@@ -49,7 +50,8 @@ pub struct Credit {
 }
 
 impl Credit {
-    /// What the entries that `value` has below slot `end` leave of this credit.
+    /// The bytes of this credit that remain after the entries that `value` has below slot `end`.
+    /// `None` if those entries exceed the credit.
     fn left<S: StateMachine>(self, value: &Durable<S>, end: Slot) -> Option<u64> {
         // These are few slots, and a range of the map would allocate twice.
         let end = end.min(value.log.get_max().map_or(0, |(last, _)| last + 1));
@@ -63,14 +65,14 @@ impl Credit {
     }
 }
 
-/// What a node tells its peers about its space. The layout is append-only.
+/// A node's report of its free space to its peers. The encoding is append-only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Report {
-    /// Its present credit.
+    /// The node's current credit.
     pub credit: Credit,
     /// See [`Room::free`].
     pub free: u64,
-    /// From a leader: the [`Reports::free`] of its quorum.
+    /// Set by a leader: the free space of its quorum ([`Reports::free`]).
     pub free_at_quorum: u64,
 }
 
@@ -86,40 +88,41 @@ impl Report {
     }
 }
 
-/// A node's own side: what it reports, and what it owes for its reports so far.
+/// The credit that a node grants: its current report, and what its earlier reports oblige it to
+/// store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Grant {
-    /// The report for the messages that leave now.
+    /// The report to attach to outgoing messages.
     pub report: Report,
-    /// The store must take what this covers, from the space that it has held back.
+    /// The node must store the entries that this credit covers, in the space that it has reserved.
     pub owed: Credit,
 }
 
 impl Grant {
     /// The grant of a node that starts with `stored`. It has forgotten what it granted before, so
-    /// it owes the most that this can have been.
-    pub fn at_start<S: StateMachine>(stored: &Durable<S>, room: Room) -> Grant {
-        let mut grant = Grant { owed: Credit { from: stored.decided, bytes: room.held_max }, ..Grant::default() };
-        grant.offer(room);
+    /// it assumes the largest credit that it can have granted.
+    pub fn at_start<S: StateMachine>(stored: &Durable<S>, space: Room) -> Grant {
+        let mut grant = Grant { owed: Credit { from: stored.decided, bytes: space.held_max }, ..Grant::default() };
+        grant.offer(space);
         grant
     }
 
-    /// Call this after each commit of `stored` in place of `before`, and before the messages leave
-    /// that waited for it.
-    pub fn renew<S: StateMachine>(&mut self, before: &Durable<S>, stored: &Durable<S>, room: Room) {
+    /// Refreshes the credit after a commit has replaced `before` with `stored`. Call this before
+    /// sending the messages that waited for the commit.
+    pub fn renew<S: StateMachine>(&mut self, before: &Durable<S>, stored: &Durable<S>, space: Room) {
         let from = stored.decided;
         let owed = self.owed;
         // A leader may still use an earlier credit, even if a snapshot has replaced its slots here.
-        let may_be_more = owed.bytes > room.held;
+        let may_be_more = owed.bytes > space.held;
         let left = may_be_more.then(|| owed.left(stored, from)?.checked_sub(replaced_votes(before, stored))).flatten();
         self.owed = Credit { from, bytes: left.unwrap_or(0) };
-        self.offer(room);
+        self.offer(space);
     }
 
-    /// Call this when the space of the store has changed without a commit.
-    pub fn offer(&mut self, room: Room) {
-        self.owed.bytes = self.owed.bytes.max(room.held);
-        self.report = Report { credit: Credit { bytes: room.held, ..self.owed }, free: room.free, ..self.report };
+    /// Updates the credit when the free space has changed without a commit.
+    pub fn offer(&mut self, space: Room) {
+        self.owed.bytes = self.owed.bytes.max(space.held);
+        self.report = Report { credit: Credit { bytes: space.held, ..self.owed }, free: space.free, ..self.report };
     }
 }
 
@@ -131,15 +134,16 @@ fn replaced_votes<S: StateMachine>(before: &Durable<S>, stored: &Durable<S>) -> 
     slots.filter_map(|slot| Some(entry_bytes::<S>(before.log.get(&slot)?) as u64)).sum()
 }
 
-/// The latest report of each node that was heard lately, this one included.
+/// The latest free-space report of each node that was heard recently, including this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Reports {
     latest: BTreeMap<Id, Report>,
     /// The nodes that have reported since the last call of [`Reports::age`].
     heard: BTreeSet<Id>,
-    /// The sizes of the last entries. Each is needed many times, and may outlive the log.
+    /// A cache of the sizes of recent entries. Each size is needed many times, and possibly after
+    /// the entry was truncated from the log.
     sizes: BTreeMap<Slot, u64>,
-    /// The ballot in which the replica has led when it noted them.
+    /// The ballot in which the replica led when it filled `sizes`.
     ballot: Ballot,
 }
 
@@ -157,7 +161,8 @@ impl Reports {
         self.latest.retain(|node, _| heard.contains(node));
     }
 
-    /// Call this after each flush. A snapshot may replace a proposal as soon as it is decided.
+    /// Caches the sizes of the leader's proposals. Call this after each flush, because a snapshot
+    /// may replace a proposal as soon as it is decided.
     pub fn note_proposals<S: StateMachine>(&mut self, state: &State<S>) {
         let Role::Leading(leader) = &state.role else { return };
         self.sizes.extend(leader.proposals.iter().map(|(slot, proposal)| (*slot, proposal.bytes as u64)));
@@ -202,14 +207,15 @@ impl Reports {
     }
 }
 
-/// The most that each voter of some quorum has. `None` if too few have an `amount`.
+/// The largest amount that every voter of some quorum has. `None` if the voters that have an
+/// `amount` are not a quorum.
 fn quorum_amount(voters: &Configuration, mut amount: impl FnMut(Id) -> Option<u64>) -> Option<u64> {
     let mut amounts: Vec<(u64, Id)> = voters.voters().filter_map(|node| Some((amount(node)?, node))).collect();
     amounts.sort_unstable();
-    let mut richest = BTreeSet::new();
+    let mut top_voters = BTreeSet::new();
     amounts.into_iter().rev().find_map(|(amount, node)| {
-        richest.insert(node);
-        voters.is_quorum(&richest).then_some(amount)
+        top_voters.insert(node);
+        voters.is_quorum(&top_voters).then_some(amount)
     })
 }
 
@@ -236,11 +242,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         Some(leader.queue.iter().take(count).take_while(fits).count()).filter(|count| *count > 0)
     }
 
-    /// The first queued operation is a value that no quorum has credit for.
+    /// Asks the voters for new credit. Called when the first queued operation adds data for which
+    /// no quorum has credit.
     ///
     /// Each vote brings a new credit. So the leader waits for the open proposals, and then proposes
-    /// a no-op. If that brings too little, it drops the queued values: deletes must not wait behind
-    /// them. Their nodes send them again until their deadlines.
+    /// a no-op. If the votes for the no-op bring too little credit, the leader drops the queued
+    /// writes that add data, so that deletes do not wait behind them. Their origins resend those
+    /// writes until their deadlines.
     pub(crate) fn ask_for_credit(&mut self) {
         let Durable { log, decided, .. } = &*self.state.durable;
         // A snapshot may have replaced the no-op.

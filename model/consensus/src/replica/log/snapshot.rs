@@ -1,8 +1,8 @@
 //! Snapshots: they let a replica truncate its log, and let a replica that is far behind catch up.
 //!
 //! A snapshot is the applied state at one slot. Each replica takes one at every multiple of
-//! [`Options::snapshot_every`], so all replicas take the same ones. One that is short of
-//! memory takes others in between. A machine may leave out snapshots: most of them if its state is
+//! [`Options::snapshot_every`], so all replicas take the same ones. A replica that is short of
+//! memory takes extra snapshots. A state machine may skip snapshots: most of them if its state is
 //! large, and all while its state cannot be stored.
 //!
 //! A replica that needs entries which the others have truncated receives a snapshot instead, and so
@@ -10,7 +10,7 @@
 //!
 //! 1. It asks for the entries with a `Fetch`, and is sent the first chunk of a snapshot in a
 //!    `Part`.
-//! 2. It saves each chunk and asks for more. The sender keeps a [`Window`] of chunks under way.
+//! 2. It saves each chunk and asks for more. The sender keeps a [`Window`] of chunks in flight.
 //! 3. With the last chunk, the snapshot takes the place of its applied state and of its log up to
 //!    that slot, in one step (`install`).
 //! 4. It fetches the entries after the snapshot.
@@ -97,11 +97,11 @@ fn chunks_of<S: StateMachine>(
     window: Window,
 ) -> Vec<MessageOf<S>> {
     let mut rest = snapshot.pieces(received).peekable();
-    let under_way = if window.snapshot == snapshot.applied { window.items } else { 0 };
-    let mut sent = rest.by_ref().take(under_way).last().map(|(key, _)| key).or_else(|| received.cloned());
+    let in_flight = if window.snapshot == snapshot.applied { window.items } else { 0 };
+    let mut sent = rest.by_ref().take(in_flight).last().map(|(key, _)| key).or_else(|| received.cloned());
     let mut chunks = Vec::new();
-    let mut last = under_way > 0 && rest.peek().is_none();
-    LaterPoint::ItemsUnderWay.hit_if(under_way > 0);
+    let mut last = in_flight > 0 && rest.peek().is_none();
+    LaterPoint::ItemsUnderWay.hit_if(in_flight > 0);
     while !last && chunks.len() < window.chunks {
         let mut pieces = Vec::new();
         let mut bytes = 0usize;
@@ -144,7 +144,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let every = self.state.executor.snapshot_every(&self.replica.options);
         let applied = self.state.executor.applied;
         if every != 0 && applied.is_multiple_of(every) {
-            // The longest of the doubled intervals that ends here.
+            // The longest interval that ends at this slot, among `every`, twice `every`, and so on.
+            // A large state takes snapshots only at the longer intervals.
             let slots = every << (applied / every).trailing_zeros();
             if !self.state.executor.machine.affords_snapshot(slots) {
                 return;
@@ -153,8 +154,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Runs on each resend tick: see [`crate::replica::inputs::Measurements::takes_snapshot`]. The
-    /// save makes the store let go of the old snapshot, too.
+    /// Takes an extra snapshot on a resend tick, if
+    /// [`crate::replica::inputs::Measurements::takes_snapshot`] asks for one. The save makes
+    /// storage release the old snapshot, too.
     pub(crate) fn take_early_snapshot(&mut self) {
         let Measurements { takes_snapshot, is_full, .. } = self.replica.measured;
         if takes_snapshot && !is_full && self.state.durable.snapshot.applied < self.state.executor.applied {
@@ -190,8 +192,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Ends the transfers to members that need too much of the log: more than
     /// [`Options::kept_bytes`] plus the bytes of the snapshot that they have received.
     fn end_transfers_far_behind(&mut self) {
-        let kept = self.replica.options.kept_bytes;
-        let is_too_far_behind = |transfer: &OutgoingTransfer<S>| transfer.behind > kept.saturating_add(transfer.given);
+        let kept_bytes = self.replica.options.kept_bytes;
+        let is_too_far_behind = |transfer: &OutgoingTransfer<S>| transfer.behind > kept_bytes.saturating_add(transfer.given);
         if self.state.serving.values().any(is_too_far_behind) {
             CoveragePoint::ServedTooFarBehind.hit();
             self.state.to_mut().serving.retain(|_, transfer| !is_too_far_behind(transfer));
@@ -282,7 +284,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// `patience` ticks. Also clears `fetching`, so that a lost `Fetch` can be repeated.
     pub(crate) fn age_transfers(&mut self) {
         LaterPoint::ChunkAwaited
-            .hit_if(!self.state.serving.is_empty() && self.replica.measured.flow.is_some_and(|it| it.awaits_chunk));
+            .hit_if(!self.state.serving.is_empty() && self.replica.measured.flow.is_some_and(|flow| flow.awaits_chunk));
         let Options { patience, source_patience, .. } = self.replica.options;
         let patience = if self.replica.measured.lacks_memory { patience.min(source_patience) } else { patience };
         if self.state.fetching {
@@ -321,8 +323,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             } else if from >= self.first_sendable_slot(src) {
                 let sent = Sent::Entries(from);
                 let needed = transfer.needs();
-                let passed = self.log_bytes(needed..from.max(needed));
-                let behind = (transfer.behind + self.log_bytes(from..needed.max(from))).saturating_sub(passed);
+                let received_bytes = self.log_bytes(needed..from.max(needed));
+                let behind = (transfer.behind + self.log_bytes(from..needed.max(from))).saturating_sub(received_bytes);
                 let transfer = match transfer.sent {
                     // The member has made no progress, so `silent` is not reset. `from` can even
                     // decrease: a member that restarts may have saved fewer entries than it had
@@ -346,23 +348,25 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// from this replica's latest snapshot instead if no snapshot is being sent to `dst`, or if
     /// `dst` already has a part of the latest one.
     ///
-    /// A chunk that was sent before may still be on its way. The [`Window`] knows that. Without
-    /// one, it is sent again after pauses that double, up to [`RESEND_PAUSE_MAX`] resend ticks.
+    /// A chunk that was sent before may still be on its way. The [`Window`] tracks such chunks.
+    /// Without a window, the chunk is sent again after pauses that double, up to
+    /// [`RESEND_PAUSE_MAX`] resend ticks.
     pub(crate) fn send_snapshot_chunk(&mut self, dst: Id, arriving: Option<Arrived<S::Place>>) {
         let latest = self.snapshot_for(dst);
         let has_latest = arriving.as_ref().is_some_and(|arrived| arrived.slot == latest.applied);
-        let kept = self.state.serving.get(&dst).and_then(|transfer| match &transfer.sent {
+        let ongoing = self.state.serving.get(&dst).and_then(|transfer| match &transfer.sent {
             Sent::Parts(snapshot, _) if has_latest && snapshot.applied != latest.applied => None,
             Sent::Parts(snapshot, after) => Some((snapshot, after, transfer)),
             Sent::Entries(_) => None,
         });
-        // A node that joins may be sent the applied state, which has not been checked yet.
-        if kept.is_none() && S::check_snapshot(latest, &self.state.durable.snapshot).is_err() {
+        // A node that joins may be sent the applied state, which has not passed `check_snapshot`
+        // yet.
+        if ongoing.is_none() && S::check_snapshot(latest, &self.state.durable.snapshot).is_err() {
             return;
         }
-        let snapshot = kept.map_or(latest, |(snapshot, ..)| snapshot);
+        let snapshot = ongoing.map_or(latest, |(snapshot, ..)| snapshot);
         let after = arriving.filter(|arrived| arrived.slot == snapshot.applied).and_then(|arrived| arrived.after);
-        let sent_before = kept.filter(|(_, before, _)| after <= **before);
+        let sent_before = ongoing.filter(|(_, before, _)| after <= **before);
         let has_window = self.replica.window().is_some();
         if !has_window && sent_before.is_some_and(|(.., transfer)| transfer.silent < transfer.again) {
             CoveragePoint::PartSentBefore.hit();
@@ -376,9 +380,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             None => {
                 let sent = Sent::Parts(snapshot.clone(), after.clone());
                 let to = after.as_ref();
-                let (behind, given) = match kept {
-                    Some((_, had, transfer)) => {
-                        (transfer.behind, transfer.given + bytes_between(snapshot, had.as_ref(), to))
+                let (behind, given) = match ongoing {
+                    Some((_, received, transfer)) => {
+                        (transfer.behind, transfer.given + bytes_between(snapshot, received.as_ref(), to))
                     }
                     // The member may have received these items from another node.
                     None => {
@@ -508,25 +512,25 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     fn answer_writes_in_snapshot(&mut self) {
         let executor = &self.state.executor;
         let gateway = &self.state.gateway;
-        let mut settled = Vec::new();
-        if let (Some((session, life)), NodeSession::Opening) = (executor.session_of(self.id), gateway.session)
-            && gateway.incarnation == Some(life)
+        let mut results = Vec::new();
+        if let (Some((session, incarnation)), NodeSession::Opening) = (executor.session_of(self.id), gateway.session)
+            && gateway.incarnation == Some(incarnation)
         {
             CoveragePoint::OpeningPassedOver.hit();
-            let key = OperationKey::Open { node: self.id, incarnation: life };
-            settled.push((key, Verdict::Done(Done::Opened(session))));
+            let key = OperationKey::Open { node: self.id, incarnation };
+            results.push((key, Verdict::Done(Done::Opened(session))));
         }
         for (id, by_node) in gateway.named.keys() {
             if let Some(done) = executor.answer(id, *by_node) {
                 CoveragePoint::OperationPassedOver.hit();
-                settled.push((OperationKey::InSession(*id, *by_node), Verdict::Done(done.clone())));
+                results.push((OperationKey::InSession(*id, *by_node), Verdict::Done(done.clone())));
             }
         }
-        let gone = |id: &OperationId| !executor.sessions.contains_key(&id.session);
+        let has_ended = |id: &OperationId| !executor.sessions.contains_key(&id.session);
         let named = gateway.named.iter();
-        let lost = named.filter(|((id, by_node), number)| *by_node && gone(id) && gateway.writes[number].handed_on);
+        let lost = named.filter(|((id, by_node), number)| *by_node && has_ended(id) && gateway.writes[number].handed_on);
         let lost: Vec<u64> = lost.map(|(_, number)| *number).collect();
-        for (key, verdict) in settled {
+        for (key, verdict) in results {
             self.complete(key, verdict);
         }
         for number in lost {

@@ -51,9 +51,9 @@ pub enum SnapshotItem<I: Value, R: Value> {
     Settings(Arc<Settings>),
 }
 
-/// The keys of the items when the state machine is `S`.
+/// The type of snapshot keys for the state machine `S`.
 pub type SnapshotKeyOf<S> = SnapshotKey<<S as StateMachine>::Place>;
-/// The items when the state machine is `S`.
+/// The type of snapshot items for the state machine `S`.
 pub type SnapshotItemOf<S> = SnapshotItem<<S as StateMachine>::Item, <S as StateMachine>::Reply>;
 
 /// The applied state is written as its slot and its items.
@@ -131,7 +131,7 @@ impl<S: StateMachine> Executor<S> {
             state
                 .done
                 .range((from, Unbounded))
-                .map(move |(n, done)| (SnapshotKey::Done(id(n)), SnapshotItem::Done(done.clone())))
+                .map(move |(sequence, done)| (SnapshotKey::Done(id(sequence)), SnapshotItem::Done(done.clone())))
         });
         let settings = self.settings.iter().filter(move |_| !is_at_end);
         let settings = settings.map(|settings| (SnapshotKey::Settings, SnapshotItem::Settings(settings.clone())));

@@ -1,8 +1,9 @@
 //! Decides when a voter saves decisions that its stored votes do not imply.
 //!
-//! A recovery has only one disk, and takes the votes on it for decided. So an entry that the node
-//! has voted for needs no second save. One that it has fetched does, and so does one that has
-//! overruled its vote: otherwise a recovery would lose what the node has served.
+//! Disaster recovery uses only one disk, and treats the votes on it as decided. So an entry that
+//! the node has voted for needs no second save. A fetched entry must be saved, and so must a
+//! decided entry that differs from the node's vote. Otherwise a recovery would lose writes that the
+//! node has served.
 //!
 //! The next vote usually saves such an entry. If none comes, the second resend tick does, or the
 //! last tick before a clean stop.
@@ -13,11 +14,10 @@ use crate::machine::StateMachine;
 use crate::replica::Mode;
 use crate::replica::ballot::Slot;
 
-/// What a node remembers between two resend ticks. It begins again with each start of the replica.
+/// Tracks unsaved decisions between resend ticks. It is reset at each start of the replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Unsaved {
-    /// The slots below this one follow from what is stored, so their entries are not compared
-    /// again.
+    /// The decided entries below this slot match the stored log, so they are not compared again.
     implied: Slot,
     /// The slots below this one were decided at the previous tick.
     due: Slot,
@@ -35,7 +35,7 @@ impl Unsaved {
         saves
     }
 
-    /// Whether a node that stops needs one more tick, which then saves.
+    /// Whether a node that is shutting down needs one more resend tick to save its decisions.
     pub fn stop<S: StateMachine>(&mut self, mode: Mode, stored: &Durable<S>, durable: &Durable<S>) -> bool {
         self.due = durable.decided;
         self.tick(mode, stored, durable)

@@ -71,7 +71,7 @@ impl Configuration {
         present * 2 > self.voters().count()
     }
 
-    /// How many voters may fail while the others are a quorum.
+    /// The number of voters that may fail while the others still form a quorum.
     pub fn may_fail(&self) -> usize {
         self.voters().count().saturating_sub(1) / 2
     }
@@ -98,7 +98,8 @@ impl Configurations {
         Configurations { from: OrdMap::unit(0, initial) }
     }
 
-    /// Each of these configurations under its first slot. `None` if slot 0 has none.
+    /// Builds the schedule from pairs of a first slot and a configuration. `None` if slot 0 has no
+    /// configuration.
     pub(crate) fn of(all: impl Iterator<Item = (Slot, Configuration)>) -> Option<Self> {
         let from: OrdMap<Slot, Configuration> = all.collect();
         from.contains_key(&0).then_some(Configurations { from })
@@ -134,10 +135,11 @@ impl Configurations {
         self.from = self.from.iter().map(|(from, configuration)| (*from, limited(configuration))).collect();
     }
 
-    /// Every configuration that a slot in `slots` has. An empty range stands for its first slot.
+    /// Every configuration that a slot in `slots` has. An empty range counts as the single slot
+    /// `slots.start`.
     pub fn over(&self, slots: Range<Slot>) -> impl Iterator<Item = &Configuration> {
         std::iter::once(self.at(slots.start))
-            .chain(self.from.range(slots.start + 1..slots.end.max(slots.start + 1)).map(|(_, c)| c))
+            .chain(self.from.range(slots.start + 1..slots.end.max(slots.start + 1)).map(|(_, configuration)| configuration))
     }
 
     /// Whether `nodes` contains a quorum of every configuration that applies to any slot in
@@ -151,8 +153,8 @@ impl Configurations {
 mod tests {
     use super::*;
 
-    fn nodes(of: &[usize]) -> BTreeSet<Id> {
-        of.iter().map(|node| Id::from(*node)).collect()
+    fn nodes(numbers: &[usize]) -> BTreeSet<Id> {
+        numbers.iter().map(|node| Id::from(*node)).collect()
     }
 
     #[test]
@@ -162,16 +164,16 @@ mod tests {
             let subsets: Vec<BTreeSet<Id>> = (0..1u32 << count)
                 .map(|bits| (0..count).filter(|n| bits >> n & 1 == 1).map(Id::from).collect())
                 .collect();
-            let quorums: Vec<_> = subsets.iter().filter(|s| configuration.is_quorum(s)).collect();
+            let quorums: Vec<_> = subsets.iter().filter(|subset| configuration.is_quorum(subset)).collect();
             assert!(quorums.iter().all(|a| quorums.iter().all(|b| !a.is_disjoint(b))), "{count}");
-            assert!(subsets.iter().all(|s| configuration.is_quorum(s) == (s.len() > count / 2)), "{count}");
+            assert!(subsets.iter().all(|subset| configuration.is_quorum(subset) == (subset.len() > count / 2)), "{count}");
             let lost = |nodes: &BTreeSet<Id>| count - nodes.len();
             assert_eq!(quorums.iter().map(|quorum| lost(quorum)).max(), Some(configuration.may_fail()));
         }
     }
 
     #[test]
-    fn learners_and_strangers_do_not_count() {
+    fn learners_and_non_members_do_not_count() {
         let mut configuration = Configuration::of_voters(3);
         configuration.members.insert(Id::from(3), Role::Learner);
         assert!(!configuration.is_quorum(&nodes(&[0, 3, 9])));

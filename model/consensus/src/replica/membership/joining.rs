@@ -1,14 +1,15 @@
-//! Between a node that joined the cluster and a node that knows only its configuration file.
+//! Lets a node that joined the cluster work with a node that knows only its configuration file.
 //!
 //! Feature level 0 has no members and no limits in the log, so each side lacks something:
 //!
-//! - A node that joins has no file. It cannot apply the entries of level 0, whose effect depends on
-//!   the limits in the file, and a recovered cluster has its settings in no entry at all
-//!   ([`super::recovery`]). So a node that joins begins with a snapshot that has the settings.
+//! - A node that joins has no configuration file. It cannot apply the entries of level 0, whose
+//!   effect depends on the limits in the file, and a recovered cluster has its settings in no entry
+//!   at all ([`super::recovery`]). So a node that joins begins with a snapshot that has the
+//!   settings.
 //! - A replica at level 0 may have missed that the level was raised, or may have forgotten it in a
 //!   crash. The only other voters that are left may then be nodes that its file does not list as
-//!   voters. It promises them nothing, but asks them for the log. It takes from them what brings it
-//!   to level 1, and knows the members from then on.
+//!   voters. It promises them nothing, but asks them for the log. It accepts from them only the
+//!   entries or snapshot that bring it to level 1, and knows the members from then on.
 
 use super::level::raises_above;
 use crate::machine::StateMachine;
@@ -30,7 +31,8 @@ pub(crate) fn may_bring_settings<S: StateMachine>(message: &MessageOf<S>) -> boo
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Whether `node` may lack the file with which the cluster began.
+    /// Whether `node` joined later, and so may lack the configuration file with which the cluster
+    /// began.
     fn has_joined(&self, node: Id) -> bool {
         self.state.executor.level() > 0 && !self.replica.configurations.at(0).members.contains_key(&node)
     }
@@ -50,12 +52,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if !has_settings && self.has_joined(dst) { &self.state.executor } else { snapshot }
     }
 
-    /// Asks a leader or candidate for the log, if the file does not list it as a voter and this
-    /// replica has no leader to learn from. This does not set `fetching`, so that a node which
-    /// never answers cannot hold back the fetches from others.
+    /// Asks a leader or candidate for the log, if the configuration file does not list that node as
+    /// a voter and this replica has no leader to learn from. This does not set `fetching`, so that
+    /// a node which never answers cannot hold back the fetches from others.
     pub(crate) fn fetch_from_unlisted_voter(&mut self, src: Id, message: &MessageOf<S>) {
-        let calls = matches!(message, Message::PreVote { .. } | Message::Prepare { .. } | Message::Heartbeat { .. });
-        if calls && !self.may_be_voter(src) && self.state.following.is_none() {
+        let is_from_leader_or_candidate = matches!(message, Message::PreVote { .. } | Message::Prepare { .. } | Message::Heartbeat { .. });
+        if is_from_leader_or_candidate && !self.may_be_voter(src) && self.state.following.is_none() {
             self.send_fetch(src);
         }
     }

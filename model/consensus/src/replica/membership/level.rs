@@ -60,9 +60,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Whether every member has said that it supports the level of `settings`. Asks those that have
-    /// not. Above level 1, the members are those that `settings` name: the executor refuses the
-    /// raise if there are others by then.
+    /// Whether every member has reported that it supports the level of `settings`. Polls the
+    /// members that have not. Above level 1, the members are those that `settings` name: the
+    /// executor refuses the raise if there are others by then.
     fn is_supported_by_all(&mut self, settings: &Settings) -> bool {
         let Role::Leading(leader) = &self.state.role else { return false };
         let level = settings.level;
@@ -92,13 +92,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.out.send(src, Message::KnownLevel { ballot, level, decided });
     }
 
-    /// Notes what a member has said of itself.
+    /// Records the feature level that a member supports, and whether the member has caught up.
     pub(crate) fn on_known_level(&mut self, src: Id, ballot: Ballot, level: u32, decided: Option<Slot>) {
         match &self.state.role {
             Role::Leading(leader) if leader.ballot == ballot => {
                 let horizon = self.state.executor.horizon(&self.replica.options);
                 let is_within_horizon = decided.is_some_and(|decided| decided.saturating_add(horizon) >= leader.next);
-                // A learner of an older release cannot apply the log, however near it is.
+                // A learner of an older release cannot apply the log, however few slots it is
+                // behind.
                 let is_within_horizon = is_within_horizon && level >= self.state.executor.level();
                 let is_news = is_within_horizon && !leader.caught_up.contains(&src);
                 if leader.levels.get(&src) != Some(&level) || is_news {

@@ -42,7 +42,7 @@ use crate::replica::operation::Entry;
 use crate::replica::{Handler, Role, State};
 use stateright::actor::Id;
 
-/// Node numbers are lower than this.
+/// The exclusive upper bound on node numbers.
 const NODE_MAX: usize = 1 << 16;
 
 impl Settings {
@@ -69,22 +69,22 @@ impl Settings {
         let latest = self.latest();
         let is_new = |node: &Id| !latest.members.contains_key(node);
         // A node begins as a learner, under a number that no other had.
-        let is_free =
+        let is_valid_member =
             |(node, role): &(Id, MemberRole)| !is_new(node) || *role == MemberRole::Learner && !self.has_had(*node);
         let configuration = Configuration { members: members.iter().copied().collect(), ..latest.clone() };
         let is_allowed = based_on == self.since
             && self.complete_at() <= slot
             && configuration.members.len() == members.len()
             && configuration.voters().next().is_some()
-            && members.iter().all(is_free)
+            && members.iter().all(is_valid_member)
             && members.iter().all(|(node, _)| usize::from(*node) < NODE_MAX);
-        let above = members.iter().map(|(node, _)| usize::from(*node) + 1).max();
+        let next_number_needed = members.iter().map(|(node, _)| usize::from(*node) + 1).max();
         is_allowed.then(|| {
             let configurations = self.configurations.followed_by(slot, slot + 1 + self.horizon, configuration);
-            let is_member = |node: &Id| configurations.iter().any(|(_, all)| all.members.contains_key(node));
+            let is_member = |node: &Id| configurations.iter().any(|(_, scheduled)| scheduled.members.contains_key(node));
             Settings {
                 since: slot + 1,
-                next_number: above.unwrap_or(0).max(self.next_number),
+                next_number: next_number_needed.unwrap_or(0).max(self.next_number),
                 registered: self.registered.iter().filter(|(node, _)| is_member(node)).cloned().collect(),
                 configurations,
                 ..self.clone()
@@ -117,8 +117,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.all_configurations().over(slots).any(|configuration| configuration.is_voter(node))
     }
 
-    /// Whether this replica, if it is no voter, may have been demoted: it has given a promise, the
-    /// members have changed, and it is still one of them.
+    /// Whether this non-voter may have been demoted from a voter: it has made a promise, the
+    /// membership has changed, and it is still a member.
     pub(crate) fn may_be_demoted(&self) -> bool {
         let (effective_from, latest) = self.all_configurations().latest();
         self.state.durable.promised > Ballot::default() && effective_from > 0 && latest.members.contains_key(&self.id)
@@ -142,7 +142,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.state.executor.level() > 0 || file.members.is_empty() || file.is_voter(node)
     }
 
-    /// Whether `node` was removed, and the members without it rule.
+    /// Whether `node` was removed, and the configuration without it has taken effect.
     pub(crate) fn is_removed(&self, node: Id) -> bool {
         let Some(settings) = &self.state.executor.settings else { return false };
         let (effective_from, latest) = settings.configurations.latest();
@@ -153,27 +153,30 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// leader. Sends an `AskLevel` to each one that has not yet reported so, to ask for its
     /// progress.
     ///
-    /// A node that is no learner here may be one by a change that this leader has not applied. The
-    /// leader drops its queue when it applies that change. So it can propose the promotion only
-    /// within a window of the change, where that is not complete and the promotion is refused.
+    /// A node that is not a learner in this leader's settings may be one by a change that the
+    /// leader has not applied yet. That is safe, because the leader drops its queue when it applies
+    /// a change. So it can propose the promotion only within one window of slots after the change.
+    /// The change is not complete there, so the promotion is refused.
     pub(crate) fn have_caught_up(&mut self, members: &[(Id, MemberRole)]) -> bool {
         let Role::Leading(leader) = &self.state.role else { return false };
         let present = self.all_configurations().latest().1.clone();
-        let mut all = true;
+        let mut all_caught_up = true;
         for (node, _) in members.iter().filter(|(_, role)| *role == MemberRole::Voter) {
             let was_learner = present.members.get(node) == Some(&MemberRole::Learner);
             if was_learner && *node != self.id && !leader.caught_up.contains(node) {
-                all = false;
+                all_caught_up = false;
                 self.out.send(*node, Message::AskLevel { ballot: leader.ballot });
             }
         }
-        if !all {
+        if !all_caught_up {
             CoveragePoint::VoterBehind.hit();
         }
-        all
+        all_caught_up
     }
 
-    /// After a slot was applied: if it named other members, this leader needs their promises, too.
+    /// Runs after a slot was applied. If the entry changed the membership, this leader begins a new
+    /// ballot to get promises from the new members. `before` is the slot at which the previous
+    /// configuration took effect.
     pub(crate) fn lead_new_members(&mut self, before: Slot) {
         let (effective_from, _) = self.all_configurations().latest();
         if !matches!(self.state.role, Role::Leading(_)) {
@@ -187,15 +190,17 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// If this replica is a candidate: its ballot, and the slot from which the latest members rule.
-    /// Every change raises that slot, even if a later one restores the same members.
+    /// If this replica is a candidate, returns its ballot and the slot at which the latest
+    /// configuration takes effect. Every membership change raises that slot, even one that restores
+    /// earlier members.
     pub(crate) fn candidacy(&self) -> Option<(Ballot, Slot)> {
         let Role::Preparing(proposer) = &self.state.role else { return None };
         Some((proposer.ballot, self.all_configurations().latest().0))
     }
 
-    /// After entries or a snapshot were applied: if the members have changed since the candidacy
-    /// was as `before`, its promises are void. A replica that is still a voter begins a new ballot.
+    /// Runs after entries or a snapshot were applied. `before` is the earlier result of
+    /// `candidacy`. If the membership has changed since then, the collected promises are void, and
+    /// a replica that is still a voter begins a new ballot.
     pub(crate) fn renew_candidacy(&mut self, before: Option<(Ballot, Slot)>) {
         if before.is_none() || before == self.candidacy() {
             return;
@@ -230,7 +235,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// On a resend tick: a leader asks the successor that is due to take over.
+    /// Runs on each resend tick. If a handover is due, the leader asks the chosen voter to take
+    /// over.
     pub(crate) fn hand_over_if_due(&mut self) {
         match self.replica.measured.flow.unwrap_or_default().successor {
             Successor::Unmeasured => self.hand_over_if_removed(),
@@ -239,7 +245,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// A leader that will not vote any more hands over.
+    /// Hands over the leadership if this leader is not a voter in the latest configuration.
     fn hand_over_if_removed(&mut self) {
         let leads = matches!(self.state.role, Role::Leading(_));
         if leads && self.state.executor.level() > 0 && !self.all_configurations().latest().1.is_voter(self.id) {
@@ -269,35 +275,35 @@ mod tests {
     use super::*;
     use crate::replica::Options;
 
-    /// Voters 0 and 1, and perhaps others.
-    fn named(others: &[(usize, MemberRole)]) -> Vec<(Id, MemberRole)> {
+    /// A member list with the voters 0 and 1, followed by `others`.
+    fn members_with(others: &[(usize, MemberRole)]) -> Vec<(Id, MemberRole)> {
         let first = [(0, MemberRole::Voter), (1, MemberRole::Voter)];
         first.iter().chain(others).map(|(node, role)| (Id::from(*node), *role)).collect()
     }
 
     #[test]
-    fn members_rule_after_the_horizon_and_are_changed_one_step_at_a_time() {
+    fn changes_take_effect_after_the_horizon_and_one_at_a_time() {
         use MemberRole::{Learner, Voter};
         let settings = Settings::of_file(&Configuration::of_voters(2), &Options::default());
-        let changed = settings.with_members(10, 0, &named(&[(2, Learner)])).expect("a learner is added");
+        let changed = settings.with_members(10, 0, &members_with(&[(2, Learner)])).expect("a learner is added");
         assert_eq!((changed.since, changed.next_number), (11, 3));
         let effective_from = 11 + settings.horizon;
         let count = |slot| changed.configurations.at(slot).members.len();
         assert_eq!((count(effective_from - 1), count(effective_from)), (2, 3));
         let complete = changed.complete_at();
         assert_eq!(complete, effective_from + settings.horizon);
-        assert_eq!(changed.with_members(complete - 1, 11, &named(&[(2, Voter)])), None, "it is not complete");
-        let voting = changed.with_members(complete, 11, &named(&[(2, Voter)])).expect("the learner votes");
-        let gone = voting.with_members(2 * complete, complete + 1, &named(&[])).expect("it is removed");
+        assert_eq!(changed.with_members(complete - 1, 11, &members_with(&[(2, Voter)])), None, "it is not complete");
+        let voting = changed.with_members(complete, 11, &members_with(&[(2, Voter)])).expect("the learner votes");
+        let gone = voting.with_members(2 * complete, complete + 1, &members_with(&[])).expect("it is removed");
         let mut refused = vec![
-            settings.with_members(10, 0, &named(&[(2, Voter)])),
-            settings.with_members(10, 1, &named(&[(2, Learner)])),
-            settings.with_members(10, 0, &named(&[(1, Voter)])),
+            settings.with_members(10, 0, &members_with(&[(2, Voter)])),
+            settings.with_members(10, 1, &members_with(&[(2, Learner)])),
+            settings.with_members(10, 0, &members_with(&[(1, Voter)])),
             settings.with_members(10, 0, &[(Id::from(0), Learner)]),
-            settings.with_members(10, 0, &named(&[(NODE_MAX, Learner)])),
+            settings.with_members(10, 0, &members_with(&[(NODE_MAX, Learner)])),
         ];
-        refused.push(gone.with_members(4 * complete, gone.since, &named(&[(2, Learner)])));
+        refused.push(gone.with_members(4 * complete, gone.since, &members_with(&[(2, Learner)])));
         assert!(refused.iter().all(Option::is_none), "{refused:?}");
-        assert!(gone.with_members(4 * complete, gone.since, &named(&[(3, Learner)])).is_some());
+        assert!(gone.with_members(4 * complete, gone.since, &members_with(&[(3, Learner)])).is_some());
     }
 }

@@ -1,10 +1,10 @@
-//! Disaster recovery: builds a new cluster from one node's store after a majority of the old
-//! cluster is permanently lost.
+//! Disaster recovery: builds a new cluster from one node's disk after a majority of the old cluster
+//! is permanently lost.
 //!
 //! The node becomes the only member. It keeps its decided entries and its votes. As a quorum by
 //! itself, it leads, proposes the undecided entries that it voted for, and fills the holes between
-//! them with no-ops. Nodes apply those entries beforehand instead, so that they have the results
-//! with which they were answered.
+//! them with no-ops. Real nodes apply those entries before the recovery instead
+//! ([`Replica::decide_votes`]), so that the entries have the results that clients were given.
 //!
 //! From the node's first undecided slot on, the new log may differ from the old one, so it may
 //! contradict any answer that depended on those slots:
@@ -66,8 +66,9 @@ impl<S: StateMachine> Replica<S> {
         executor
     }
 
-    /// `stored` with all its votes applied. Nodes pass this to [`Replica::recover`]: a vote that is
-    /// applied later meets other members and revisions than those with which it was answered.
+    /// Returns `stored` with all its votes decided and applied. Nodes pass the result to
+    /// [`Replica::recover`]. If a vote were applied after the recovery, it would see other members
+    /// and revisions than when its client was answered.
     #[doc(hidden)]
     pub fn decide_votes(&self, id: Id, stored: Arc<Durable<S>>) -> Durable<S> {
         let snapshot = self.state_after_votes(id, stored.clone());
@@ -78,7 +79,8 @@ impl<S: StateMachine> Replica<S> {
 
 impl Settings {
     /// Gives a recovered cluster, which has not started yet, its own ID. Adds a learner for each
-    /// pair of addresses, for peers and for clients. They vote once they have caught up.
+    /// element of `added`, which holds a peer address and a client address. These learners become
+    /// voters once they have caught up.
     #[doc(hidden)]
     pub fn begin_again(&mut self, cluster_id: u64, added: &[[Arc<str>; 2]]) {
         let mut configuration = self.latest().clone();
@@ -89,7 +91,7 @@ impl Settings {
             self.registered
                 .push((node, Registration { rpc, http, promotion: Promotion::Votes, store: Arc::default() }));
         }
-        (self.cluster_id, self.configurations) = (cluster_id, Configurations::new(configuration));
+        self.cluster_id = cluster_id; self.configurations = Configurations::new(configuration);
     }
 }
 

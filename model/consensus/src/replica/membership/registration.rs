@@ -1,5 +1,5 @@
-//! A member's registration in the log: its addresses, the identity of its store, and, for a
-//! learner, whether the leader makes it a voter once it has caught up.
+//! A member's registration in the log: its addresses, its disk ID, and, for a learner, whether the
+//! leader makes it a voter once it has caught up.
 //!
 //! No rule of the protocol depends on registrations. They are replicated so that the runtime sees
 //! the same ones on all nodes.
@@ -10,18 +10,18 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::sync::Arc;
 
-/// The length limit for each string in a registration, in bytes. It leaves room for an address: a
+/// The length limit for each string in a registration, in bytes. It is enough for an address: a
 /// host name of at most 253 bytes, and a port.
 pub const TEXT_MAX: usize = 260;
 
 /// The data that one member has registered in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Registration {
-    /// The address at which other nodes reach it: `host:port`.
+    /// The address at which other nodes reach the member: `host:port`.
     pub rpc: Arc<str>,
-    /// The address at which clients reach it: `host:port`.
+    /// The address at which clients reach the member: `host:port`.
     pub http: Arc<str>,
-    /// The number of its store, in hexadecimal. Empty until the node has told it.
+    /// The member's disk ID, in hexadecimal. Empty until the member has reported it.
     pub store: Arc<str>,
     /// Whether and how a learner is promoted.
     pub promotion: Promotion,
@@ -30,22 +30,22 @@ pub struct Registration {
 /// The leader's action once a learner has caught up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Promotion {
-    /// Nothing: it stays a learner.
+    /// The member stays a learner.
     #[default]
     Never,
-    /// It votes.
+    /// The learner becomes a voter.
     Votes,
-    /// It votes in the place of this member, which is removed.
+    /// The learner becomes a voter in place of this member, which is removed.
     Replaces(Id),
 }
 
 impl Registration {
-    /// Whether no text is longer than it may be.
+    /// Whether each string is at most [`TEXT_MAX`] bytes long.
     pub fn is_short(&self) -> bool {
         [&self.rpc, &self.http, &self.store].iter().all(|text| text.len() <= TEXT_MAX)
     }
 
-    /// The size in a message, in bytes, at most.
+    /// An upper bound on the encoded size, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         32 + self.rpc.len() + self.http.len() + self.store.len()
     }
@@ -54,7 +54,7 @@ impl Registration {
 impl Settings {
     /// The registration of `node`, if it has one.
     pub fn registration(&self, node: Id) -> Option<&Registration> {
-        self.registered.iter().find(|(of, _)| *of == node).map(|(_, registration)| registration)
+        self.registered.iter().find(|(member, _)| *member == node).map(|(_, registration)| registration)
     }
 
     /// Returns the settings that result when the entry in `slot` stores `registration` for `node`.

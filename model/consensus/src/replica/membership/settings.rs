@@ -9,8 +9,8 @@
 //!   of them changes no other setting.
 //!
 //! The cluster's level is never lowered. A leader proposes to raise it only once every member has
-//! said that it supports the next level ([`super::level`]). Until the level is raised, each node
-//! can be downgraded to the previous release. A new cluster starts above level 0: see
+//! reported that it supports the next level ([`super::level`]). Until the level is raised, each
+//! node can be downgraded to the previous release. A new cluster starts above level 0: see
 //! [`super::founding`].
 
 use super::configuration::{Configuration, Configurations, Role};
@@ -34,7 +34,7 @@ pub const LEVEL: u32 = 1;
 /// and a node sets `horizon` to at most twice this limit.
 pub const WINDOW_MAX: u64 = 32;
 
-/// The furthest horizon.
+/// The upper limit on `horizon`, in slots.
 const HORIZON_MAX: u64 = 1 << 16;
 
 /// The replicated settings, which determine how entries are applied from level 1 on.
@@ -49,7 +49,7 @@ pub struct Settings {
     /// The members, and the limits on sessions, of each slot.
     #[serde(with = "listed")]
     pub configurations: Configurations,
-    /// The lowest node number that no member has ever had, nor any after it.
+    /// The next unused node number. No member has ever had this number or a higher one.
     pub next_number: usize,
     /// The members' registrations, sorted by node number.
     pub registered: Vec<(Id, Registration)>,
@@ -124,7 +124,7 @@ impl Settings {
         }
     }
 
-    /// The configuration after every change so far. Its members may rule only from a later slot on.
+    /// The configuration after every change so far. It may take effect only at a later slot.
     pub fn latest(&self) -> &Configuration {
         self.configurations.latest().1
     }
@@ -135,14 +135,14 @@ impl Settings {
         configurations.flat_map(|configuration| configuration.members.keys().copied()).collect()
     }
 
-    /// The size in a message, in bytes, at most.
+    /// An upper bound on the encoded size, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let members = |(_, configuration): (Slot, &Configuration)| 32 + 16 * configuration.members.len();
         let registered = self.registered.iter().map(|(_, registration)| registration.bytes()).sum::<usize>();
         64 + self.configurations.iter().map(members).sum::<usize>() + registered
     }
 
-    /// All settings as changes.
+    /// The current value of each changeable setting, as a [`Change`].
     pub fn values(&self) -> [Change; 4] {
         let Configuration { sessions_max, replies_max, .. } = *self.latest();
         [
@@ -153,7 +153,7 @@ impl Settings {
         ]
     }
 
-    /// Whether every setting has a value that it may have.
+    /// Whether every setting is within its allowed range.
     pub fn are_valid(&self) -> bool {
         self.configurations.iter().all(|(_, configuration)| configuration.voters().next().is_some())
             && (self.window..=HORIZON_MAX).contains(&self.horizon)
@@ -173,9 +173,9 @@ impl Settings {
                 Change::RepliesMax(count) => replies_max = count,
             }
         }
-        let falls = replies_max < self.latest().replies_max;
+        let lowers_replies_max = replies_max < self.latest().replies_max;
         next.configurations.limit(sessions_max, replies_max);
-        (!falls && next.are_valid()).then_some(next)
+        (!lowers_replies_max && next.are_valid()).then_some(next)
     }
 }
 
@@ -184,7 +184,8 @@ mod listed {
     use super::{Configuration, Configurations, Id, Role, Slot};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    /// The first slot, the members, and the limits on sessions.
+    /// The serialized form of a configuration: its first slot, its members, `sessions_max` and
+    /// `replies_max`.
     type Listed = (Slot, Vec<(Id, Role)>, usize, u64);
 
     pub(crate) fn serialize<S: Serializer>(configurations: &Configurations, to: S) -> Result<S::Ok, S::Error> {
@@ -210,7 +211,8 @@ impl<S: StateMachine> Executor<S> {
         self.settings.as_ref().map_or(0, |settings| settings.level)
     }
 
-    /// The configurations that hold: those of the log, or `file` at level 0.
+    /// The configurations in effect: those of the log, or at level 0 those of the configuration
+    /// `file`.
     pub fn configurations<'a>(&'a self, file: &'a Configurations) -> &'a Configurations {
         self.settings.as_ref().map_or(file, |settings| &settings.configurations)
     }
@@ -270,7 +272,8 @@ impl<S: StateMachine> Executor<S> {
         is_allowed
     }
 
-    /// Lets other members rule, if an entry in `slot` may name them. Returns whether it did.
+    /// Applies the membership change of the entry in `slot`, if it is allowed. Returns whether it
+    /// was.
     pub(crate) fn change_members(&mut self, slot: Slot, based_on: Slot, members: &[(Id, Role)]) -> bool {
         let changed = self.settings.as_ref().and_then(|settings| settings.with_members(slot, based_on, members));
         let is_allowed = changed.is_some();
@@ -281,7 +284,7 @@ impl<S: StateMachine> Executor<S> {
         is_allowed
     }
 
-    /// Registers a member, if an entry in `slot` may do so. Returns whether it did.
+    /// Applies the registration of the entry in `slot`, if it is allowed. Returns whether it was.
     pub(crate) fn register(&mut self, slot: Slot, based_on: Slot, node: Id, registration: &Registration) -> bool {
         let settings = self.settings.as_ref();
         let changed = settings.and_then(|settings| settings.with_registration(slot, based_on, node, registration));
@@ -299,10 +302,10 @@ impl<S: StateMachine> Executor<S> {
     /// Replaces the current settings with `settings`. If more sessions are open than the new limit
     /// allows, ends the least recently used ones.
     fn set(&mut self, settings: Settings) {
-        let beyond = self.sessions.len().saturating_sub(settings.latest().sessions_max);
+        let excess = self.sessions.len().saturating_sub(settings.latest().sessions_max);
         let mut by_use: Vec<_> = self.sessions.iter().map(|(id, session)| (session.used, *id)).collect();
         by_use.sort_unstable();
-        for (_, id) in by_use.into_iter().take(beyond) {
+        for (_, id) in by_use.into_iter().take(excess) {
             CoveragePoint::SessionBeyondLimit.hit();
             self.sessions.remove(&id);
         }

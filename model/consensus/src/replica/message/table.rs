@@ -13,14 +13,15 @@ use std::slice;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Properties<'a, C: Value, R: Value, Q: Value, P: Value, I: Value> {
-    /// The name of its kind, as traces have it.
+    /// The name of the message's kind, as it appears in traces.
     pub name: &'static str,
     /// The lowest feature level that a node must support to read a message of this kind. See
     /// [`Message::level`] for a message with its content.
     pub level: u32,
-    /// Whether nodes send it to each other. What a client or an operator asks stays within a node.
+    /// Whether nodes send the message to each other. Messages of clients and operators stay within
+    /// a node.
     pub between_nodes: bool,
-    /// What it carries.
+    /// The message's payload.
     pub payload: Payload<'a, C, R, Q, P, I>,
 }
 
@@ -28,13 +29,13 @@ pub struct Properties<'a, C: Value, R: Value, Q: Value, P: Value, I: Value> {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Payload<'a, C: Value, R: Value, Q: Value, P: Value, I: Value> {
-    /// Nothing but numbers.
+    /// No payload: the message has only ballots, slots and other numbers.
     Numbers,
     /// A client's request.
     Request(&'a Request<C, Q>),
     /// The outcome of a client's request.
     Outcome,
-    /// Operations that are in no entry yet.
+    /// Operations that have not been proposed yet.
     Operations(&'a [Operation<C>]),
     /// Entries of the log.
     Entries(&'a [Entry<C>]),
@@ -88,7 +89,8 @@ impl<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> Message<C, R, Q
         let Properties { level, payload, .. } = self.properties();
         match payload {
             Payload::Operations(operations) => operations.iter().map(Operation::level).fold(level, u32::max),
-            // A leader proposes what is new only once every member knows it.
+            // Entries need no higher level, because a leader proposes a new kind of operation only
+            // once every member supports it.
             _ => level,
         }
     }

@@ -15,8 +15,9 @@ use crate::replica::message::{Message, Vote};
 use crate::replica::operation::{Entry, entry_bytes};
 use stateright::actor::Id;
 
-/// An acceptor whose undecided votes have this many bytes votes for an entry that is larger than a
-/// batch only in its first undecided slot. So a promise, which reports them all, fits in a message.
+/// The limit on the total size of an acceptor's undecided votes, in bytes. It ensures that a
+/// promise, which reports all these votes, fits in one message. The limit applies only to entries
+/// that are larger than a batch, and never in the first undecided slot.
 #[doc(hidden)]
 pub const VOTES_BYTES_MAX: usize = 24 << 20;
 
@@ -111,9 +112,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             CoveragePoint::AcceptBeyondHorizon.hit();
             return false;
         }
-        is_repeated || !(slot > durable.decided && self.overfills_promise(entry))
+        let is_first_undecided = slot == durable.decided; is_repeated || is_first_undecided || !self.overfills_promise(entry)
     }
 
+    /// Whether `entry` is larger than a batch, and a vote for it would exceed [`VOTES_BYTES_MAX`].
     fn overfills_promise(&self, entry: &Entry<S::Command>) -> bool {
         let durable = &self.state.durable;
         let bytes = entry_bytes::<S>(entry);

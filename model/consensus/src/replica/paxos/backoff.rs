@@ -5,7 +5,8 @@
 //! as its leader, as a follower, or as an acceptor that has promised it. Unanswered pre-votes give
 //! up nothing, so a long partition does not leave a long timeout.
 //!
-//! A [`Backoff`] is kept beside the replica's state, by whoever runs its timers.
+//! A [`Backoff`] is not part of the replica's state. The code that runs the replica's timers owns
+//! it.
 
 use super::ballot::Ballot;
 use crate::coverage::LaterPoint;
@@ -40,7 +41,7 @@ impl Backoff {
         self.doublings /= 2;
     }
 
-    /// The timeout in force. It begins at `first`, and grows up to `cap`.
+    /// The current election timeout. It begins at `first`, and grows up to `cap`.
     pub fn timeout(&self, first: Duration, cap: Duration) -> Duration {
         first.saturating_mul(2u32.saturating_pow(self.doublings)).min(cap).max(first)
     }

@@ -23,8 +23,8 @@ use std::collections::BTreeSet;
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// The election timer fired. A leader steps down if it has not heard a quorum since the timer
     /// fired before. Any other voter tries to lead, or tries again. A learner stops following its
-    /// leader. If it may have been a voter, it tells the voters its promise, which may be what
-    /// keeps it from following.
+    /// leader. If it may have been demoted, it also reports its promised ballot to the voters,
+    /// because that promise may be what keeps it from following.
     pub(crate) fn on_election_timeout(&mut self) {
         self.arm_election();
         if !self.is_voter() {
@@ -124,7 +124,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// A message that tells this replica's promise. It is a `PreVote` request, since those carry
+    /// A message that reports this replica's promise. It is a `PreVote` request, since those carry
     /// the sender's promised ballot.
     fn promise_as_pre_vote(&self) -> MessageOf<S> {
         Message::PreVote { ballot: self.next_ballot(), promised: self.state.durable.promised }

@@ -31,11 +31,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let (_, configuration) = configurations.latest();
         let others = configuration.voters().filter(|voter| *voter != self.id && to.is_none_or(|to| to == *voter));
         // A voter that is heard, and has voted for the latest proposals, needs to fetch the least.
-        let follows = |voter: &Id| {
+        let preference = |voter: &Id| {
             let voted = leader.proposals.values().filter(|proposal| proposal.votes.contains(voter)).count();
             (leader.contacts.contains(voter), voted, Reverse(*voter))
         };
-        if let Some(successor) = others.max_by_key(follows) {
+        if let Some(successor) = others.max_by_key(preference) {
             let ballot = leader.ballot;
             let decided = self.state.durable.decided;
             self.out.send(successor, Message::TakeOver { ballot, decided });
@@ -49,8 +49,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// `decided` is the leader's first undecided slot. A follower that is far behind that slot
     /// ignores the request: it would have to catch up before it could lead.
     pub(crate) fn on_take_over(&mut self, ballot: Ballot, decided: Slot) {
-        let lacks_much = !self.is_within_horizon(decided);
-        if lacks_much || self.state.following != Some(ballot) || !self.is_voter() {
+        let is_far_behind = !self.is_within_horizon(decided);
+        if is_far_behind || self.state.following != Some(ballot) || !self.is_voter() {
             CoveragePoint::TakeOverOutdated.hit();
             return;
         }

@@ -50,8 +50,8 @@ pub struct Leader<C: Value> {
     /// The read rounds in progress, keyed by their numbers. The value is the round's read index
     /// and its reads, each with the node that asked.
     pub rounds: BTreeMap<u64, (Slot, Vec<(Id, ReadId)>)>,
-    /// For each member, the highest feature level that it supports, if it has said so since the
-    /// election timer last fired.
+    /// For each member, the highest feature level that it supports, if it has reported that since
+    /// the election timer last fired.
     #[serde(default)]
     pub levels: BTreeMap<Id, u32>,
     /// The learners that are close enough to be promoted to voters. Since the election timer last
@@ -144,8 +144,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Sends heartbeats, and resends the `Accept` of undecided proposals to the voters that have
     /// not voted for them.
     ///
-    /// The flow chooses among them for the other voters. Without one, and
-    /// for this node's own vote, the oldest are resent, up to
+    /// Flow control chooses which proposals go to the other voters. Without flow control, and for
+    /// this node's own vote, the oldest proposals are resent, up to
     /// [`crate::replica::Options::bytes_max`] bytes.
     pub(crate) fn resend_leader(&mut self) {
         self.send_heartbeats();
@@ -158,9 +158,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             }
             for (index, (slot, proposal)) in leader.proposals.iter().enumerate() {
                 for voter in self.all_configurations().clone().at(*slot).voters() {
-                    let is_named = |it: Proposals| it.voter == voter && (it.from..it.below).contains(slot);
+                    let is_selected = |due: Proposals| due.voter == voter && (due.from..due.below).contains(slot);
                     let is_due = match self.flow() {
-                        Some(flow) if voter != self.id => flow.proposals.is_some_and(is_named),
+                        Some(flow) if voter != self.id => flow.proposals.is_some_and(is_selected),
                         _ => index < count,
                     };
                     if is_due && !proposal.votes.contains(&voter) {
@@ -173,7 +173,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// The state of this leader, for a change. Panics if the replica does not lead.
+    /// Returns the leader's state for modification. Panics if the replica does not lead.
     pub(crate) fn leader_mut(&mut self) -> &mut Leader<S::Command> {
         let Role::Leading(leader) = &mut self.state.to_mut().role else { unreachable!("asked of a leader only") };
         leader

@@ -49,7 +49,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// lead in that ballot.
     pub(crate) fn decide_chosen(&mut self) -> bool {
         let ballot = self.state.durable.promised;
-        let mut any = false;
+        let mut has_decided = false;
         while let Role::Leading(leader) = &self.state.role {
             let chosen =
                 |slot: Slot, proposal: &Proposal<_>| self.all_configurations().at(slot).is_quorum(&proposal.votes);
@@ -58,7 +58,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 Some(proposal) if chosen(slot, proposal) => {
                     let entry = proposal.entry.clone();
                     self.learn(slot, entry);
-                    any = true;
+                    has_decided = true;
                 }
                 _ => {
                     if leader.proposals.iter().any(|(slot, proposal)| chosen(*slot, proposal)) {
@@ -68,7 +68,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 }
             }
         }
-        any && self.state.durable.promised == ballot
+        has_decided && self.state.durable.promised == ballot
     }
 
     /// Records `entry` as decided in `slot`, which must be the first undecided slot. That need not
@@ -84,8 +84,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Follows the leader that sends a heartbeat, and acknowledges it, unless a higher ballot is
-    /// promised. The sender must then hear of that promise, which this replica tells only to the
-    /// voters that it knows. So it fetches the entries that made the sender a voter.
+    /// promised. The sender must then hear of that promise, but this replica reports promises only
+    /// to the voters that it knows. So it fetches the entries that made the sender a voter.
     ///
     /// All slots below `decided` are decided. If this replica voted in such a slot **in the
     /// leader's ballot**, the entry that it voted for is the decided one. A vote in another ballot

@@ -19,7 +19,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Puts a round of reads of node `src` among those that wait for the leader's next round.
+    /// Queues a request of node `src` for a read index. The leader's next round of heartbeats
+    /// confirms it.
     pub(crate) fn enqueue_read(&mut self, src: Id, read: ReadId) {
         let Role::Leading(leader) = &self.state.role else {
             return;
@@ -37,7 +38,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.out.set_timer(Timer::Flush, crate::replica::IMMEDIATELY);
     }
 
-    /// Begins a round for the waiting reads, or returns when to try again if that depends on time.
+    /// Begins a round of heartbeats for the waiting reads. If an earlier round is in flight and
+    /// flow control asks for a delay (`wait`), returns that delay instead.
     pub(crate) fn begin_round(&mut self, wait: Option<Duration>) -> Option<Duration> {
         let Role::Leading(leader) = &self.state.role else { return None };
         LaterPoint::RoundsFull.hit_if(leader.rounds.len() as u64 >= self.state.executor.window(&self.replica.options));

@@ -12,7 +12,7 @@
 //! **A read.** A round of heartbeats shows that a quorum had promised no higher ballot when the
 //! read began. A follower says that of itself with its request: it *vouches* for the leader. It
 //! follows a ballot of the receiver, so it has promised no higher one. The receiver's ballots only
-//! rise, so the request need not name the ballot. Only the leader judges whether the two are a
+//! rise, so the request need not name the ballot. Only the leader checks whether the two are a
 //! quorum, because the follower may have missed a change of the members.
 //!
 //! A follower can thus be ahead of its leader. So every read waits for all that the leader has
@@ -28,7 +28,8 @@ use crate::replica::{Handler, Role};
 use stateright::actor::Id;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// The leader's own vote in `slot` is synced. Sends it to the voters that can decide with it.
+    /// Sends the leader's own vote in `slot`, which is synced, to each voter that forms a quorum
+    /// with the leader.
     pub(crate) fn share_vote(&mut self, ballot: Ballot, slot: Slot) {
         if self.steady_leader().is_none() {
             return;
@@ -41,12 +42,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Handles the vote of the leader of `ballot`. It comes first from there, then from this node.
+    /// Handles the vote of the leader of `ballot`. The vote arrives twice: first from the leader,
+    /// and then from this node itself, once its own vote is synced.
     pub(crate) fn on_shared_vote(&mut self, src: Id, ballot: Ballot, slot: Slot) {
         let follows = self.replica.mode.takes_shortcuts && self.state.following == Some(ballot);
         let has_voted = self.state.durable.accepted.get(&slot) == Some(&ballot);
         LaterPoint::SharedVoteOfSecondBallot.hit_if(
-            follows && self.state.durable.accepted.get(&slot).is_some_and(|it| it.node == ballot.node && *it < ballot),
+            follows && self.state.durable.accepted.get(&slot).is_some_and(|voted| voted.node == ballot.node && *voted < ballot),
         );
         LaterPoint::SharedVoteUnfollowed.hit_if(has_voted && !follows);
         if !(follows && has_voted && self.is_quorum_with(ballot.node, slot)) {
@@ -67,8 +69,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.replica.mode.takes_shortcuts && self.state.following.is_some_and(|leader| leader.node == peer)
     }
 
-    /// Sends the read index for a `read` with which `src` vouches for this leader, unless that
-    /// takes a round of heartbeats. Returns whether it has.
+    /// Answers `read` with a read index at once, if `src` vouches for this leader and the two form
+    /// a quorum. Returns false if the read needs a round of heartbeats instead.
     pub(crate) fn answers_at_once(&mut self, src: Id, read: ReadId) -> bool {
         let Some(slot) = self.steady_leader().map(|leader| leader.next) else { return false };
         let is_confirmed = src == read.origin && self.is_quorum_with(src, slot);
@@ -85,14 +87,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.all_configurations().at(slot).is_quorum(&[self.id, peer].into())
     }
 
-    /// This replica as a leader that takes shortcuts. It takes none while the members change: a
-    /// node that knows of a removal before the leader does would stop listening to it, or be
-    /// switched off.
+    /// The leader's state, if this replica leads and may take shortcuts. It takes none while the
+    /// members change: a node that learns of a removal before the leader does would stop listening
+    /// to the leader, or be switched off.
     fn steady_leader(&self) -> Option<&Leader<S::Command>> {
         let Role::Leading(leader) = &self.state.role else { return None };
         LaterPoint::ShortcutAwaitsMembers.hit_if(self.replica.mode.takes_shortcuts && self.awaits_members());
         let mut proposed = leader.proposals.values().flat_map(|proposal| proposal.entry.operations());
-        let is_change = |it: &Operation<_>| matches!(it, Operation::InSession { act: Act::ChangeMembers { .. }, .. });
+        let is_change = |operation: &Operation<_>| matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. });
         (self.replica.mode.takes_shortcuts && !self.awaits_members() && !proposed.any(is_change)).then_some(leader)
     }
 }

@@ -2,8 +2,8 @@
 //! changes nothing, so that retransmission converges.
 //!
 //! After each step in which a replica receives a prepare or an accept, the rule runs the handler
-//! once more with the same message, and compares the state and the replies to the sender with those
-//! of the first delivery.
+//! once more with the same message. It compares the state, and the replies to the sender, with
+//! those of the first delivery.
 
 use super::judged::Judged;
 use super::seen::Seen;
@@ -14,7 +14,8 @@ use paxos_model::replica::{Replica, State};
 use paxos_model::trace::{Input, step};
 use stateright::actor::Id;
 
-/// How the replica treats the same message differently the second time.
+/// Reports a replica that changes its state, or answers differently, when the step's prepare or
+/// accept is delivered a second time.
 pub fn answered_otherwise<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
     let (src, message) = seen.delivered()?;
     if !matches!(message, Message::Prepare { .. } | Message::Accept { .. }) {
@@ -22,14 +23,14 @@ pub fn answered_otherwise<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>, a
     }
     let input = Input::Deliver { src, msg: message.clone() };
     let second = step(replica, seen.node, Some(after), seen.stored_after, &input);
-    let told = || display::message::<S>(message);
+    let request = || display::message::<S>(message);
     if second.state.is_some_and(|state| state != *after) {
-        return Some(format!("changes its state again when {} arrives a second time", told()));
+        return Some(format!("changes its state again when {} arrives a second time", request()));
     }
     let to_sender = |(dst, message): &(Id, MessageOf<S>)| (*dst == src).then(|| message.clone());
     let first: Vec<MessageOf<S>> = seen.sends.iter().filter_map(to_sender).collect();
-    let again: Vec<MessageOf<S>> = cluster::split(second.outputs, |_, _| {}).1.iter().filter_map(to_sender).collect();
+    let repeated: Vec<MessageOf<S>> = cluster::split(second.outputs, |_, _| {}).1.iter().filter_map(to_sender).collect();
     let answers = |all: &[MessageOf<S>]| display::listed(all, display::message::<S>);
-    (first != again)
-        .then(|| format!("answers {} with {}, and the second time with {}", told(), answers(&first), answers(&again)))
+    (first != repeated)
+        .then(|| format!("answers {} with {}, and the second time with {}", request(), answers(&first), answers(&repeated)))
 }

@@ -1,13 +1,13 @@
-//! The answers that a node gives to its clients.
+//! Rules about the answers that a node gives to its clients.
 //!
 //! - `one-answer`: every request that a node receives is answered exactly once, unless the node
 //!   crashes.
 //! - `answers-fit`: every answer fits its request, and an outcome is called unknown only if the
 //!   node cannot know it.
 //!
-//! Both are judged on each step of a node: on the requests that wait before it, those that wait
-//! after it, and the answers sent in it. Whether an answer reaches its client is not judged here.
-//! `linearizable` checks that the answer is right for the system as a whole.
+//! Both rules check each step of a node. They look at the requests that are pending before and
+//! after the step, and at the answers that it sends. They do not check whether an answer reaches
+//! its client. `linearizable` checks that the answer is right for the system as a whole.
 
 use super::audit::{AuditOf, Tagged};
 use super::judged::Judged;
@@ -38,7 +38,7 @@ pub fn reads_starve<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<S
         .then(|| format!("leads and has {} reads waiting, but begins no round for them", leader.reads.len()))
 }
 
-/// The requests that wait at a node: the client, and its number for the request.
+/// The requests that are pending at a node, each as the client and the client's request number.
 fn waiting<S: Judged>(state: &State<S>) -> impl Iterator<Item = (Id, u64)> {
     let gateway = &state.gateway;
     let clients = gateway.writes.values().map(|write| write.client);
@@ -57,18 +57,19 @@ pub fn miscounted<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &Stat
         Message::Reply { number, .. } => Some((*client, *number)),
         _ => None,
     });
-    let mut had: Vec<(Id, u64)> = waiting(after).chain(replies).collect();
+    let mut accounted: Vec<(Id, u64)> = waiting(after).chain(replies).collect();
     due.sort_unstable();
-    had.sort_unstable();
-    let count = |of: &(Id, u64), list: &[(Id, u64)]| list.iter().filter(|request| *request == of).count();
-    let lost = due.iter().find(|request| count(request, &due) > count(request, &had));
-    let extra = had.iter().find(|request| count(request, &had) > count(request, &due));
-    let told = |(client, number): &(Id, u64)| format!("request #{number} of client {}", usize::from(*client));
-    lost.map(|request| format!("neither answers {} nor keeps it waiting", told(request)))
-        .or_else(|| extra.map(|request| format!("answers {}, or keeps it waiting, once too often", told(request))))
+    accounted.sort_unstable();
+    let count = |wanted: &(Id, u64), list: &[(Id, u64)]| list.iter().filter(|request| *request == wanted).count();
+    let lost = due.iter().find(|request| count(request, &due) > count(request, &accounted));
+    let extra = accounted.iter().find(|request| count(request, &accounted) > count(request, &due));
+    let describe = |(client, number): &(Id, u64)| format!("request #{number} of client {}", usize::from(*client));
+    lost.map(|request| format!("neither answers {} nor keeps it waiting", describe(request)))
+        .or_else(|| extra.map(|request| format!("answers {}, or keeps it waiting, once too often", describe(request))))
 }
 
-/// No client waits for an operation that the node knows to be done.
+/// Reports a node that keeps waiting for something that it knows to be done: a client's operation,
+/// or the opening of its own session.
 pub fn known<S: Judged>(node: Id, state: &State<S>) -> Option<String> {
     let gateway = &state.gateway;
     let executor = &state.executor;
@@ -79,12 +80,12 @@ pub fn known<S: Judged>(node: Id, state: &State<S>) -> Option<String> {
     if let Some((id, _)) = gateway.named.keys().find(done) {
         return Some(format!("keeps a client waiting for operation {id:?}, which is done"));
     }
-    let mine = gateway.incarnation.map(|life| (node, life));
+    let mine = gateway.incarnation.map(|incarnation| (node, incarnation));
     let open = executor.sessions.values().any(|session| session.owner.is_some() && session.owner == mine);
     (open && gateway.session == NodeSession::Opening).then(|| "waits for its own session, which is open".into())
 }
 
-/// A request does not wait beyond its deadline.
+/// Reports a request that is still pending after its deadline timer has fired.
 pub fn overdue<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
     let Input::Timeout(Timer::Deadline(number)) = seen.input else { return None };
     let waits = after.gateway.writes.contains_key(number) || after.gateway.reads.contains_key(number);
@@ -143,12 +144,12 @@ pub fn imagines_hand_on<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after:
     Some(format!("counts {} as handed on, but did not hand it on", operation(imagined)))
 }
 
-/// The operation that a client waits for, in words.
+/// Describes a pending write for an error message.
 fn operation<S: Judged>(write: &PendingWrite<S>) -> String {
     write.id.map_or_else(|| "a write".into(), |(id, _)| format!("operation {id:?}"))
 }
 
-/// The numbers that a node gives to operations in its own session only rise.
+/// Reports a node whose next sequence number in its own session decreases.
 pub fn numbers_fall<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     match (before.gateway.session, after.gateway.session) {
         (NodeSession::Open(session, next), NodeSession::Open(later, number))
@@ -179,7 +180,8 @@ fn named<M: Specified>(
     Some((write.id.map(|(id, _)| id), write.by_node))
 }
 
-/// How an answer does not fit its request, if it does not.
+/// Reports an answer that does not fit its request. `attempt` is the client's request number, and
+/// `item` is the entry of the client's script that the request belongs to.
 pub fn misfit<M: Specified>(
     (rules, record): (&Configuration, &RecordOf<M>),
     seen: &Seen<'_, AuditOf<M>>,
@@ -191,7 +193,7 @@ pub fn misfit<M: Specified>(
     let write = named(seen, before, client, attempt);
     let fits = match (&item.want, outcome, write) {
         (WantOf::Read(query) | WantOf::LocalRead(query), Outcome::Answer { applied, answer }, None) => {
-            answer_at((rules, record), (before, after), *applied, query).as_ref() == Some(answer)
+            answer_at(rules, record, before, after, *applied, query).as_ref() == Some(answer)
         }
         (WantOf::Read(_) | WantOf::LocalRead(_), Outcome::Refused(why), None) => *why != Refusal::SessionExpired,
         (
@@ -228,7 +230,7 @@ pub fn misfit<M: Specified>(
                 Outcome::Refused(Refusal::Busy | Refusal::Deadline) => !handed_on(before, client, attempt),
                 Outcome::Unknown(why) => {
                     let answered = |name: OperationId| after.executor.answer(&name, by_node).is_some();
-                    let may_be = !by_node || *why == Uncertainty::Deadline || is_lost_sight_of(seen, after, name);
+                    let may_be = !by_node || *why == Uncertainty::Deadline || is_skipped_by_snapshot(seen, after, name);
                     may_be && !name.is_some_and(answered)
                 }
                 Outcome::Answer { .. } => false,
@@ -237,7 +239,7 @@ pub fn misfit<M: Specified>(
         _ => false,
     };
     let name = write.and_then(|(name, _)| name);
-    let fits = fits && is_caused(seen, (before, after), (client, attempt), name, outcome);
+    let fits = fits && is_caused(seen, before, after, (client, attempt), name, outcome);
     (!fits).then(|| {
         let client = usize::from(client);
         let want = item.want.in_words();
@@ -252,8 +254,7 @@ pub fn misfit<M: Specified>(
 /// request with `Deadline` only in the step in which that request's deadline timer fires.
 fn is_caused<M: Specified>(
     seen: &Seen<'_, AuditOf<M>>,
-    (before, after): (&State<AuditOf<M>>, &State<AuditOf<M>>),
-    attempt: (Id, u64),
+    before: &State<AuditOf<M>>, after: &State<AuditOf<M>>, attempt: (Id, u64),
     name: Option<OperationId>,
     outcome: &OutcomeOf<AuditOf<M>>,
 ) -> bool {
@@ -297,7 +298,7 @@ fn is_caused<M: Specified>(
 /// operation `name` does not exist afterwards. The snapshot may cover the operation's slot, which
 /// the node then never applies itself. The session would hold the operation's answer; without it,
 /// the node cannot tell whether the operation was applied.
-fn is_lost_sight_of<M: Specified>(
+fn is_skipped_by_snapshot<M: Specified>(
     seen: &Seen<'_, AuditOf<M>>,
     after: &State<AuditOf<M>>,
     name: Option<OperationId>,
@@ -311,9 +312,7 @@ fn is_lost_sight_of<M: Specified>(
 /// an intermediate state. Returns `None` if the step did not pass through that state, or if a slot
 /// needed to rebuild it has no chosen value.
 fn answer_at<M: Specified>(
-    (rules, record): (&Configuration, &RecordOf<M>),
-    (before, after): (&State<AuditOf<M>>, &State<AuditOf<M>>),
-    applied: Slot,
+    rules: &Configuration, record: &RecordOf<M>, before: &State<AuditOf<M>>, after: &State<AuditOf<M>>, applied: Slot,
     query: &M::Query,
 ) -> Option<M::Answer> {
     let executor = &after.executor;
@@ -330,7 +329,7 @@ fn answer_at<M: Specified>(
     Some(earlier.machine.query(query))
 }
 
-/// Whether the node knows that it has handed on this attempt, which waited before the step.
+/// Whether the node had forwarded or queued this pending write before the step.
 fn handed_on<M: Specified>(before: &State<AuditOf<M>>, client: Id, attempt: u64) -> bool {
     let attempt = |write: &&PendingWrite<AuditOf<M>>| (write.client.id, write.client.number) == (client, attempt);
     before.gateway.writes.values().find(attempt).is_some_and(|write| write.handed_on)
@@ -347,7 +346,7 @@ fn holds<M: Specified>(
     by_node: bool,
     opened: Option<SessionId>,
 ) -> bool {
-    let is_it = |operation: &Operation<Tagged<M::Command>>| match operation {
+    let is_wanted = |operation: &Operation<Tagged<M::Command>>| match operation {
         Operation::Open { .. } => false,
         Operation::InSession { id, by_node: of_node, act, .. } => {
             (*id, *of_node) == (name, by_node) && (opened.is_none() || *act == Act::OpenSession)
@@ -356,8 +355,8 @@ fn holds<M: Specified>(
     match opened {
         Some(SessionId { slot, position }) => {
             let operation = record.decided(slot).and_then(|entry| entry.operations().get(position as usize));
-            slot < applied && operation.is_some_and(is_it)
+            slot < applied && operation.is_some_and(is_wanted)
         }
-        None => (0..applied).filter_map(|slot| record.decided(slot)).any(|entry| entry.operations().iter().any(is_it)),
+        None => (0..applied).filter_map(|slot| record.decided(slot)).any(|entry| entry.operations().iter().any(is_wanted)),
     }
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// A command that can be told from all others.
+/// A command with a tag that distinguishes it from all other commands.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Tagged<C = Command> {
     /// The number of the command, unique in its scope.
@@ -24,9 +24,9 @@ pub struct Tagged<C = Command> {
     pub command: C,
 }
 
-/// The key-value store with the counts.
+/// The key-value store, wrapped to count how often each command is applied.
 pub type Audit = AuditOf<Kv>;
-/// The place of an item in a snapshot of the key-value store.
+/// The key of an item in a snapshot of the key-value store.
 pub type AuditKey = AuditKeyOf<<Kv as StateMachine>::Place>;
 /// An item in a snapshot of the key-value store.
 pub type Item = ItemOf<<Kv as StateMachine>::Item>;
@@ -34,7 +34,7 @@ pub type Item = ItemOf<<Kv as StateMachine>::Item>;
 /// An entry of the log in the scopes of the machine `M`.
 pub type EntryOf<M> = Entry<Tagged<<M as StateMachine>::Command>>;
 
-/// A machine with the counts.
+/// Wraps the state machine `M`, and counts how often each command is applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct AuditOf<M> {
     /// The machine under test. The field keeps its released name, `kv`, for every machine.
@@ -43,10 +43,11 @@ pub struct AuditOf<M> {
     pub counts: BTreeMap<u8, u8>,
 }
 
-/// After the command with this tag, the state affords a snapshot only every eight slots.
+/// Once the command with this tag is applied, the state allows a snapshot only every eight slots.
 #[doc(hidden)]
 pub const LARGE: u8 = 253;
-/// After the command with this tag, the state cannot be stored until it is applied a second time.
+/// Once the command with this tag is applied, the state cannot be stored until the command is
+/// applied a second time.
 #[doc(hidden)]
 pub const UNSTORABLE: u8 = 254;
 

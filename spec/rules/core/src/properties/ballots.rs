@@ -22,19 +22,19 @@ pub(crate) fn ballot<S: StateMachine>(state: &State<S>) -> Option<Ballot> {
     }
 }
 
-/// The slot from which the latest members rule. Each change raises it.
-fn ruling<S: StateMachine>(state: &State<S>) -> Slot {
+/// The first slot in which the latest members are in effect. Each membership change raises it.
+fn latest_members_from<S: StateMachine>(state: &State<S>) -> Slot {
     state.executor.settings.as_ref().map_or(0, |settings| settings.configurations.latest().0)
 }
 
 /// Whether a replica has applied a membership change between two of its states.
 pub(crate) fn learns_of_change<S: StateMachine>(before: &State<S>, after: &State<S>) -> bool {
-    ruling(after) > ruling(before)
+    latest_members_from(after) > latest_members_from(before)
 }
 
-/// How a step breaks the rule, if it does.
+/// Reports a candidate or leader that keeps its ballot after it learns of a membership change.
 pub(super) fn outlives_change<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
-    let kept = ballot(seen.before).filter(|before| ballot(seen.after) == Some(*before))?;
+    let unchanged = ballot(seen.before).filter(|before| ballot(seen.after) == Some(*before))?;
     learns_of_change(seen.before, seen.after)
-        .then(|| format!("learns of a membership change, and goes on with the promises for ballot {kept}"))
+        .then(|| format!("learns of a membership change, and goes on with the promises for ballot {unchanged}"))
 }

@@ -27,17 +27,17 @@ use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, Snapsho
 use paxos_model::replica::{Options, Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::Id;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Describes the first limit that the replica exceeds, either in its state after the step or in the
 /// messages that it sends. Returns `None` if it keeps all limits.
 pub fn broken<S: Judged>(limits: (&Options, &Configuration), seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
-    broken_within(limits, Measurements::default(), seen, state)
+    let (options, configuration) = limits; broken_within(options, configuration, Measurements::default(), seen, state)
 }
 
-/// The same for a replica that has `measured` inputs, which take the place of some options.
+/// Like [`broken`], for a replica whose `measured` inputs override some of its options.
 pub(crate) fn broken_within<S: Judged>(
-    (options, configuration): (&Options, &Configuration),
+    options: &Options, configuration: &Configuration,
     measured: Measurements,
     seen: &Seen<'_, S>,
     state: &State<S>,
@@ -45,19 +45,19 @@ pub(crate) fn broken_within<S: Judged>(
     let credit = if measured.lacks_memory { Some(0) } else { measured.credit };
     let Measurements { flow, window, .. } = measured;
     let delivered = seen.delivered().map(|(_, message)| message);
-    // The founding entry has a fixed size, and cannot be split.
-    let is_founding = |message: &_| matches!(message, Message::Accept { slot, entry, .. } if founds(*slot, entry));
-    let messages = || seen.sends.iter().map(|(_, message)| message).filter(|message| !is_founding(*message));
-    held(options, configuration, state)
-        .or_else(|| outlived(state))
+    // The bootstrap entry has a fixed size, and cannot be split.
+    let is_bootstrap = |message: &_| matches!(message, Message::Accept { slot, entry, .. } if founds(*slot, entry));
+    let messages = || seen.sends.iter().map(|(_, message)| message).filter(|message| !is_bootstrap(*message));
+    state_over_limit(options, configuration, state)
+        .or_else(|| stale_bookkeeping(state))
         .or_else(|| beyond_window_bytes(options, seen, state))
-        .or_else(|| too_eager(options, flow, seen, state).filter(|_| !lacks_credit(credit, seen)))
-        .or_else(|| messages().find_map(|message| sent::<S>(options, delivered, message)))
-        .or_else(|| messages().find_map(|message| together::<S>(options, window, message)))
-        .or_else(|| too_much_again(options, flow, seen))
+        .or_else(|| early_partial_batch(options, flow, seen, state).filter(|_| !lacks_credit(credit, seen)))
+        .or_else(|| messages().find_map(|message| message_over_limit::<S>(options, delivered, message)))
+        .or_else(|| messages().find_map(|message| message_too_large::<S>(options, window, message)))
+        .or_else(|| resends_too_much(options, flow, seen))
 }
 
-fn held<S: Judged>(options: &Options, configuration: &Configuration, state: &State<S>) -> Option<String> {
+fn state_over_limit<S: Judged>(options: &Options, configuration: &Configuration, state: &State<S>) -> Option<String> {
     let gateway = &state.gateway;
     let sessions = &state.executor.sessions;
     let replies = sessions.values().map(|session| session.done.len()).max();
@@ -91,8 +91,9 @@ fn held<S: Judged>(options: &Options, configuration: &Configuration, state: &Sta
     beyond.map(|(what, count, max)| format!("has {count} {what}, but at most {max} are allowed"))
 }
 
-/// Bookkeeping ends with the thing that it is kept for, and nothing is queued or proposed twice.
-fn outlived<S: Judged>(state: &State<S>) -> Option<String> {
+/// Reports bookkeeping that outlives its request or proposal, and anything that is queued or
+/// proposed twice.
+fn stale_bookkeeping<S: Judged>(state: &State<S>) -> Option<String> {
     let gateway = &state.gateway;
     let waits = |(name, number): (&(OperationId, bool), &u64)| {
         gateway.writes.get(number).is_some_and(|write| write.id.map(|(id, _)| (id, write.by_node)) == Some(*name))
@@ -112,8 +113,8 @@ fn outlived<S: Judged>(state: &State<S>) -> Option<String> {
     }
     let mut queued: Vec<OperationKey> = leader.queue.iter().map(Operation::key).collect();
     queued.sort_unstable();
-    let again = queued.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| &pair[0]);
-    if let Some(key) = again.or_else(|| queued.iter().find(|key| proposed.contains(key))) {
+    let duplicate = queued.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| &pair[0]);
+    if let Some(key) = duplicate.or_else(|| queued.iter().find(|key| proposed.contains(key))) {
         return Some(format!("has queued or proposed {} twice", display::operation_key(key)));
     }
     let mut reads: Vec<_> = leader.rounds.values().flat_map(|(_, reads)| reads).chain(&leader.reads).collect();
@@ -132,7 +133,7 @@ fn bytes<S: Judged>(operation: &Operation<S::Command>) -> usize {
     operation_bytes::<S>(operation).max(text)
 }
 
-/// The bytes that an item of a snapshot takes at least: those of its key and value.
+/// A lower bound on the size of a snapshot item: the bytes of its key and value.
 fn piece_bytes<S: Judged>((place, piece): &(SnapshotKeyOf<S>, SnapshotItemOf<S>)) -> usize {
     match (place, piece) {
         (SnapshotKey::Item(place), SnapshotItem::Item(item)) => S::item_text(place, item),
@@ -141,13 +142,13 @@ fn piece_bytes<S: Judged>((place, piece): &(SnapshotKeyOf<S>, SnapshotItemOf<S>)
     }
 }
 
-/// How a message exceeds the limit in bytes. A single item may exceed it; several items may not.
-fn together<S: Judged>(options: &Options, window: Option<Window>, message: &MessageOf<S>) -> Option<String> {
-    let of = |operations: &[Operation<S::Command>]| operations.iter().map(bytes::<S>).sum::<usize>();
+/// Reports a message that exceeds the byte limit. A message with a single item may exceed it.
+fn message_too_large<S: Judged>(options: &Options, window: Option<Window>, message: &MessageOf<S>) -> Option<String> {
+    let size_of_batch = |operations: &[Operation<S::Command>]| operations.iter().map(bytes::<S>).sum::<usize>();
     let (count, bytes) = match row(message).load {
-        Load::Proposed(entry) => (entry.operations().len(), of(entry.operations())),
-        Load::Forwarded(operations) => (operations.len(), of(operations)),
-        Load::Decisions(entries) => (entries.len(), entries.iter().map(|entry| of(entry.operations())).sum()),
+        Load::Proposed(entry) => (entry.operations().len(), size_of_batch(entry.operations())),
+        Load::Forwarded(operations) => (operations.len(), size_of_batch(operations)),
+        Load::Decisions(entries) => (entries.len(), entries.iter().map(|entry| size_of_batch(entry.operations())).sum()),
         Load::Chunk(pieces) => (pieces.len(), pieces.iter().map(piece_bytes::<S>).sum()),
         Load::Nothing | Load::Votes(_) => return None,
     };
@@ -162,13 +163,13 @@ fn together<S: Judged>(options: &Options, window: Option<Window>, message: &Mess
 /// Reports a replica that resends more than `bytes_max` bytes of operations to one node when its
 /// resend timer fires. Such a burst could overload a slow node. The limit does not apply if only
 /// one `Accept` or `Forward` is resent to that node, or if the `flow` names that node.
-fn too_much_again<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<'_, S>) -> Option<String> {
+fn resends_too_much<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<'_, S>) -> Option<String> {
     if *seen.input != Input::Timeout(Timer::Resend) {
         return None;
     }
     // A candidate that becomes the leader in this step sends its proposals for the first time.
     let led = matches!(seen.before.role, Role::Leading(_));
-    let mut again: VecMap<Id, (usize, usize)> = VecMap::new();
+    let mut resent: VecMap<Id, (usize, usize)> = VecMap::new();
     let named = flow.map_or([None; 2], |flow| [flow.route, flow.proposals.map(|proposals| proposals.voter)]);
     for (dst, message) in seen.sends.iter().filter(|(dst, _)| !named.contains(&Some(*dst))) {
         let operations: &[_] = match row(message).load {
@@ -176,43 +177,39 @@ fn too_much_again<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<
             Load::Forwarded(operations) => operations,
             Load::Nothing | Load::Proposed(_) | Load::Votes(_) | Load::Decisions(_) | Load::Chunk(_) => continue,
         };
-        let (count, taken) = again.get_or_insert_with(*dst, Default::default);
+        let (count, taken) = resent.get_or_insert_with(*dst, Default::default);
         *count += 1;
         *taken += operations.iter().map(bytes::<S>).sum::<usize>();
     }
-    let beyond = again.into_iter().find(|(_, (count, taken))| *count > 1 && *taken > options.bytes_max);
+    let beyond = resent.into_iter().find(|(_, (count, taken))| *count > 1 && *taken > options.bytes_max);
     beyond.map(|(dst, (count, taken))| {
         format!("sends {count} messages of {taken} bytes to node {} again at once", usize::from(dst))
     })
 }
 
-/// A leader proposes further operations only while its undecided entries are within the byte limit.
-/// No-ops add no bytes, and a new leader must propose again whatever was reported.
+/// Reports a leader that proposes more operations while its undecided entries exceed
+/// `window_bytes_max`. No-ops add no bytes. A new leader's repeated proposals are exempt, because
+/// it must propose whatever was reported.
 fn beyond_window_bytes<S: Judged>(options: &Options, seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
     let (Role::Leading(before), Role::Leading(leader)) = (&seen.before.role, &state.role) else { return None };
     if *seen.input != Input::Timeout(Timer::Flush) {
         return None;
     }
-    let of = |entry: &Entry<S::Command>| entry.operations().iter().map(bytes::<S>).sum::<usize>();
+    let size_of_entry = |entry: &Entry<S::Command>| entry.operations().iter().map(bytes::<S>).sum::<usize>();
     let (last, _) = leader.proposals.range(before.next..).rfind(|(_, proposal)| proposal.entry != Entry::Noop)?;
-    let earlier = leader.proposals.range(..last).map(|(_, proposal)| of(&proposal.entry)).sum::<usize>();
+    let earlier = leader.proposals.range(..last).map(|(_, proposal)| size_of_entry(&proposal.entry)).sum::<usize>();
     (earlier > options.window_bytes_max)
         .then(|| format!("proposes a further entry while {earlier} bytes are undecided"))
 }
 
-/// Whether a leader had more operations queued than its credit covers, so that it may cut a batch.
+/// Whether the leader had more bytes queued than its space credit covers. It may then propose a
+/// partial batch.
 fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
     let (Role::Leading(before), Role::Leading(after)) = (&seen.before.role, &seen.after.role) else { return false };
     credit.is_some_and(|credit| {
         // A flush first queues the requests of the leader's own clients, and may drop values.
         let proposed: usize = after.proposals.range(before.next..).map(|(_, proposal)| proposal.bytes).sum();
-        let own: usize = seen
-            .before
-            .gateway
-            .writes
-            .values()
-            .filter(|write| !write.handed_on)
-            .map(|write| {
+        let unqueued_writes = seen.before.gateway.writes.values().filter(|write| !write.handed_on); let own: usize = unqueued_writes.map(|write| {
                 let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 0 };
                 operation_bytes::<S>(&Operation::InSession {
                     id,
@@ -220,10 +217,7 @@ fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
                     acknowledged_below: 0,
                     act: write.act.clone(),
                 })
-            })
-            .sum();
-        let [had, has] = [before, after].map(|leader| leader.queue.iter().map(operation_bytes::<S>).sum::<usize>());
-        credit < (had + own).max(proposed + has) as u64
+            }).sum(); let queued_bytes = |queue: &VecDeque<_>| queue.iter().map(operation_bytes::<S>).sum::<usize>(); let bytes_before = queued_bytes(&before.queue) + own; let bytes_after = proposed + queued_bytes(&after.queue); credit < bytes_before.max(bytes_after) as u64
     })
 }
 
@@ -232,7 +226,7 @@ fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
 /// A leader may propose such a partial batch only if that empties its queue and leaves at most
 /// `pipeline` slots undecided. No-ops are exempt from the `pipeline` limit, because the leader
 /// needs them to complete a membership change. So is a batch that the flow lets overlap.
-fn too_eager<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
+fn early_partial_batch<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
     let Role::Leading(leader) = &state.role else { return None };
     let (last, proposal) = leader.proposals.last_key_value()?;
     let proposes = |(_, message): &_| matches!(message, Message::Accept { slot, .. } if slot == last);
@@ -255,7 +249,7 @@ fn too_eager<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<'_, S
     })
 }
 
-fn sent<S: Judged>(options: &Options, delivered: Option<&MessageOf<S>>, message: &MessageOf<S>) -> Option<String> {
+fn message_over_limit<S: Judged>(options: &Options, delivered: Option<&MessageOf<S>>, message: &MessageOf<S>) -> Option<String> {
     match message {
         Message::Accept { slot, entry, .. } if entry.operations().len() > options.batch_max => Some(format!(
             "proposes {} operations in slot {slot}, but at most {} are allowed",

@@ -21,7 +21,8 @@ use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The effect of a step on the record. The rules that need the record see nothing else of the step.
+/// The effect of a step on the recorded history. The rules that use the history see nothing else of
+/// the step.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Effect<M: Specified = Kv> {
     /// The node that took the step.
@@ -48,7 +49,7 @@ pub struct Effect<M: Specified = Kv> {
     pub answering: Option<Box<Answering<M>>>,
 }
 
-/// A whole step. The rules on answers compare much of it.
+/// A copy of a whole step that answered a client. The rules on answers need most of its fields.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Answering<M: Specified = Kv> {
     node: Id,
@@ -61,7 +62,7 @@ pub struct Answering<M: Specified = Kv> {
 }
 
 impl<M: Specified> Effect<M> {
-    /// The effect of a step.
+    /// Extracts the effect of a step.
     pub fn of(seen: &Seen<'_, AuditOf<M>>) -> Self {
         let stored_before = stored_or_empty(seen.stored_before);
         let stored_after = stored_or_empty(seen.stored_after);

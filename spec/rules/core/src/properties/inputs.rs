@@ -1,5 +1,5 @@
-//! A step does what its mode and its measurements say, no more and no less. What it sends is a part
-//! of `bounded`, and what it saves is a part of `promises-kept`.
+//! Checks that a step does exactly what the replica's mode and measurements require. The checks of
+//! its messages belong to the rule `bounded`, and those of its saves to `promises-kept`.
 
 use super::judged::Judged;
 use super::seen::Seen;
@@ -9,7 +9,7 @@ use paxos_model::replica::message::{Act, Message, Operation, operation_bytes};
 use paxos_model::replica::{Role, Timer};
 use paxos_model::trace::Input;
 
-/// The decisions that a step must save, and does not.
+/// Reports a step that is required to save its decisions, but does not.
 pub(super) fn unsaved<S: Judged>(mode: Mode, measured: &Measurements, seen: &Seen<'_, S>) -> Option<String> {
     let stored = seen.stored_after.as_ref().map_or(0, |stored| stored.decided);
     if measured.is_full || stored == seen.after.durable.decided {
@@ -24,16 +24,16 @@ pub(super) fn unsaved<S: Judged>(mode: Mode, measured: &Measurements, seen: &See
         .then(|| "does not save its decisions, although its store needs the space".into())
 }
 
-/// How the messages of a step depart from its credit, its flow or its window.
-pub(super) fn unheeded<S: Judged>(measured: &Measurements, seen: &Seen<'_, S>) -> Option<String> {
+/// Reports messages that ignore the step's space credit, flow or window.
+pub(super) fn ignores_measurements<S: Judged>(measured: &Measurements, seen: &Seen<'_, S>) -> Option<String> {
     match seen.input {
         _ if seen.after.differs.is_some() => None,
         Input::Timeout(Timer::Flush) => beyond_credit(measured, seen).or_else(|| off_route(measured.flow?, seen)),
         Input::Timeout(Timer::Resend) => {
             let flow = measured.flow?;
-            off_route(flow, seen).or_else(|| other_proposals(flow, seen)).or_else(|| other_requests(flow, seen))
+            off_route(flow, seen).or_else(|| wrong_resent_proposals(flow, seen)).or_else(|| wrong_resent_requests(flow, seen))
         }
-        Input::Deliver { .. } => other_chunks(measured.window?, seen),
+        Input::Deliver { .. } => wrong_chunks(measured.window?, seen),
         Input::Start | Input::Timeout(_) => None,
     }
 }
@@ -46,7 +46,7 @@ fn beyond_credit<S: Judged>(measured: &Measurements, seen: &Seen<'_, S>) -> Opti
         for operation in proposal.entry.operations() {
             bytes += operation_bytes::<S>(operation) as u64;
             if bytes > credit
-                && matches!(operation, Operation::InSession { act: Act::Apply(it), .. } if S::adds_data(it))
+                && matches!(operation, Operation::InSession { act: Act::Apply(command), .. } if S::adds_data(command))
             {
                 return Some(format!("proposes {bytes} bytes up to a value in slot {slot}, with a credit of {credit}"));
             }
@@ -61,29 +61,29 @@ fn off_route<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
     Some(format!("sends requests to node {}, which is not its route", usize::from(*dst)))
 }
 
-/// A leader's tick repeats to other nodes only the proposals that its flow names. The voter gets
-/// all of them that lack its vote; whether it is a voter shows in the settings.
-fn other_proposals<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
+/// Checks that a leader's resend tick repeats exactly the proposals that its flow names. If the
+/// settings make the named node a voter, it must be sent each of them that lacks its vote.
+fn wrong_resent_proposals<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
     let Role::Leading(leader) = &seen.before.role else { return None };
     let mut sent = Vec::new();
     for (dst, message) in seen.sends.iter().filter(|(dst, _)| *dst != seen.node) {
         let Message::Accept { slot, .. } = message else { continue };
-        if flow.proposals.is_none_or(|it| it.voter != *dst || *slot < it.from || *slot >= it.below) {
+        if flow.proposals.is_none_or(|due| due.voter != *dst || *slot < due.from || *slot >= due.below) {
             return Some(format!("repeats its proposal in slot {slot} to node {}, undue", usize::from(*dst)));
         }
         sent.push(*slot);
     }
-    let Proposals { voter, from, below } = flow.proposals.filter(|it| it.voter != seen.node)?;
+    let Proposals { voter, from, below } = flow.proposals.filter(|due| due.voter != seen.node)?;
     let settings = seen.before.executor.settings.as_ref();
-    let votes_in = |slot| settings.map_or(!sent.is_empty(), |it| it.configurations.at(slot).is_voter(voter));
+    let votes_in = |slot| settings.map_or(!sent.is_empty(), |settings| settings.configurations.at(slot).is_voter(voter));
     let mut due =
-        leader.proposals.iter().filter(|(slot, it)| (from..below).contains(slot) && !it.votes.contains(&voter));
+        leader.proposals.iter().filter(|(slot, proposal)| (from..below).contains(slot) && !proposal.votes.contains(&voter));
     let (slot, _) = due.find(|(slot, _)| votes_in(**slot) && !sent.contains(slot))?;
     Some(format!("does not repeat its proposal in slot {slot}, which is due at node {}", usize::from(voter)))
 }
 
-/// A follower's tick repeats every request that is due, and no other command.
-fn other_requests<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
+/// Checks that a follower's resend tick repeats every request that is due, and no other command.
+fn wrong_resent_requests<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
     if flow.route.is_none() || matches!(seen.after.role, Role::Leading(_)) {
         return None;
     }
@@ -109,14 +109,14 @@ fn other_requests<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
             _ => {}
         }
     }
-    let is_left = |stage| matches!(stage, ReadStage::Asked(it) | ReadStage::From(it, _) if !rounds.contains(&it));
+    let is_not_repeated = |stage| matches!(stage, ReadStage::Asked(round) | ReadStage::From(round, _) if !rounds.contains(&round));
     let (number, _) =
-        gateway.reads.iter().find(|(number, read)| **number < flow.requests_below && is_left(read.stage))?;
+        gateway.reads.iter().find(|(number, read)| **number < flow.requests_below && is_not_repeated(read.stage))?;
     Some(format!("does not repeat its read {number}, which is due"))
 }
 
-/// The chunks of a step follow each other without a gap, until the window is full or all is sent.
-fn other_chunks<S: Judged>(window: Window, seen: &Seen<'_, S>) -> Option<String> {
+/// Checks that a step sends consecutive chunks, until the window is full or nothing is left.
+fn wrong_chunks<S: Judged>(window: Window, seen: &Seen<'_, S>) -> Option<String> {
     let (_, Message::Fetch { from, .. } | Message::Heartbeat { decided: from, .. }) = seen.delivered()? else {
         return None;
     };
@@ -146,12 +146,12 @@ fn other_chunks<S: Judged>(window: Window, seen: &Seen<'_, S>) -> Option<String>
         .then(|| format!("sends {count} chunks into a window of {}", window.chunks))
 }
 
-/// The measurements of a step, as they follow its name in a counterexample.
+/// Formats the measurements of a step, as a suffix for its description in a counterexample.
 pub(crate) fn in_words(measured: &Measurements) -> String {
     let Measurements { credit, saves_decisions, is_full, takes_snapshot, lacks_memory, tail, tail_bytes, flow, window } =
         *measured;
-    let mut words = Vec::new();
-    let mut add = |text: Option<String>| words.extend(text);
+    let mut parts = Vec::new();
+    let mut add = |text: Option<String>| parts.extend(text);
     add(credit.map(|bytes| format!("a credit of {bytes} bytes")));
     add(saves_decisions.then(|| "little space".into()));
     add(is_full.then(|| "a full disk".into()));
@@ -172,7 +172,7 @@ pub(crate) fn in_words(measured: &Measurements) -> String {
     {
         add(Some(route.map_or("no route".into(), |node| format!("a route through node {}", usize::from(node)))));
         add((requests_below < u64::MAX).then(|| format!("requests below {requests_below} due")));
-        add(proposals.map(|it| format!("slots {}..{} due at node {}", it.from, it.below, usize::from(it.voter))));
+        add(proposals.map(|due| format!("slots {}..{} due at node {}", due.from, due.below, usize::from(due.voter))));
         add(batch_bytes.map(|bytes| format!("batches of {bytes} bytes")));
         add(next_batch.map(|wait| format!("the next batch in {} ms", wait.as_millis())));
         add(next_round.map(|wait| format!("the next round in {} ms", wait.as_millis())));
@@ -186,5 +186,5 @@ pub(crate) fn in_words(measured: &Measurements) -> String {
         add((next > 0).then(|| format!("the slots below {next} under way")));
         add((items > 0).then(|| format!("{items} items of snapshot {snapshot} under way")));
     }
-    if words.is_empty() { String::new() } else { format!(", with {}", words.join(", ")) }
+    if parts.is_empty() { String::new() } else { format!(", with {}", parts.join(", ")) }
 }

@@ -5,6 +5,9 @@
 //! The clauses are those of [`crate::refinement::invariant`]. They speak of the *abstract state*:
 //! what acceptors have stored, and every message that was ever sent.
 //!
+//! The clauses are those of [`crate::refinement::invariant`]. They speak of the *abstract state*:
+//! what acceptors have stored, and every message that was ever sent.
+//!
 //! # What a state of a scope shows of the abstract state
 //!
 //! - What the acceptors have stored.
@@ -15,7 +18,7 @@
 //! A replica may forget decisions in a crash, so a state does not show every decision ever made.
 //! The rule uses the chosen values from the record in their place.
 //!
-//! # What is not judged here
+//! # What is not checked here
 //!
 //! In most scopes the record forgets the proposals and votes for a value once that value is chosen.
 //! This rule then sees a vote only if an acceptor still stores or reports it. It sees a proposal
@@ -26,7 +29,7 @@
 //!
 //! # How it is made fast
 //!
-//! Each clause looks at one [`Topic`] only, and is judged once for each set of facts on that topic.
+//! Each clause looks at one [`Topic`] only, and is checked once for each set of facts on that topic.
 //! Most states share these sets. A test checks that the clauses find nothing more when they see all
 //! facts of a state together. Values are compared by their hashes.
 
@@ -45,7 +48,7 @@ use paxos_model::replica::configuration::Configuration;
 use std::collections::BTreeSet;
 
 impl Topic {
-    /// The clauses that look at this topic.
+    /// The names of the invariant's clauses that read this topic.
     #[doc(hidden)]
     pub fn clauses(self) -> &'static [&'static str] {
         match self {
@@ -78,7 +81,7 @@ pub fn broken<'a>(
     first_broken(configuration, forgets, topic.clauses(), &facts.collect::<Vec<_>>())
 }
 
-/// The first of the clauses `asked` that does not hold for these facts together.
+/// The first of the clauses named in `asked` that fails for the union of the facts in `shown`.
 fn first_broken(
     configuration: &Configuration,
     forgets: bool,
@@ -129,12 +132,13 @@ fn first_broken(
         ruling => collect(ruling.iter().map(|(from, voters)| (*from, majorities(voters)))),
     };
     let domain = Domain::of_quorums(quorums, ballots.into_iter().collect(), 0..end);
-    // If votes are forgotten, a quorum for a chosen value was counted when it voted.
+    // If the history drops votes, this clause cannot be checked. The quorum for a chosen value was
+    // counted when it voted.
     let is_asked = |name: &str| asked.contains(&name) && !(forgets && name == DECIDED_IS_CHOSEN);
     clauses().into_iter().find(|(name, holds)| is_asked(name) && !holds(&known, &domain)).map(|(name, _)| name)
 }
 
-/// The clause that does not hold for all these facts together, whatever their topics.
+/// The first clause that fails for the union of all these facts, regardless of their topics.
 #[doc(hidden)]
 pub fn broken_together(configuration: &Configuration, forgets: bool, shown: &[&Facts]) -> Option<&'static str> {
     first_broken(configuration, forgets, &clauses::<Value>().map(|(name, _)| name), shown)

@@ -1,4 +1,4 @@
-//! Judges each step that a node takes during a check, and keeps a record of the run so far.
+//! Checks each step that a node takes, and keeps a record of the run so far.
 //!
 //! Most rules here compare a step with the record: with the votes, the decisions and the answers of
 //! all nodes so far. The rules that need no history are in the module [`step`]. Each violation
@@ -31,7 +31,7 @@ use stateright::actor::Id;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Judges the steps of one scope.
+/// The checker for the steps of one scope.
 #[derive(Clone, Debug)]
 pub struct Judge<M: Specified = Kv> {
     /// The replica, exactly as it is deployed.
@@ -42,7 +42,7 @@ pub struct Judge<M: Specified = Kv> {
     pub configuration: Configuration,
     /// All replicas, whether they are members or not.
     pub everybody: Configuration,
-    /// Whether some operation names members.
+    /// Whether any operation in the scope changes the members.
     pub names_members: bool,
     /// The replica's other limits.
     pub options: Options,
@@ -51,7 +51,7 @@ pub struct Judge<M: Specified = Kv> {
     /// The operations that [`Client::Source`](super::participants::Client::Source) clients send.
     /// Such a client has no script: it puts fixed messages into the network at the start.
     pub operations: Vec<Operation<Tagged<M::Command>>>,
-    /// The highest feature level that each replica has said to support.
+    /// The highest feature level that each replica supports.
     pub levels: BTreeMap<Id, u32>,
     /// Whether any client of the scope reads locally.
     pub reads_locally: bool,
@@ -76,8 +76,9 @@ impl<M: Specified> Judge<M> {
             let command = self.command(*tag);
             broken.push((Rule::RefusedIsNeverApplied, format!("`{command}` was refused, and is applied all the same")));
         }
-        // The window limits the proposals that extend the log. A leader must repeat earlier ones,
-        // even if the window has shrunk since, or if it has not yet applied that it grew.
+        // The window limits only the proposals that extend the log. A leader must repeat earlier
+        // proposals even if the window has shrunk since, or if it has not yet applied the change
+        // that enlarged it.
         let last = record.proposals.last().map(|(slot, ..)| *slot).max(record.chosen.keys().next_back().copied());
         let proposed = effect.proposed.iter().map(|(slot, ..)| *slot).filter(|slot| Some(*slot) > last);
         let window = effect.settings.as_ref().map_or(self.options.window, |settings| settings.window);
@@ -97,8 +98,8 @@ impl<M: Specified> Judge<M> {
         self.differing.get(&node).unwrap_or(&self.replica)
     }
 
-    /// Like [`Self::broken_anyway`], for a step of `replica`. A run `has_early_snapshots` if a node
-    /// may take one at any slot, to free memory.
+    /// Like [`Self::broken_anyway`], for a step of `replica`. Set `has_early_snapshots` if a node
+    /// may take a snapshot at any slot, to free memory.
     pub(crate) fn broken_by(
         &self,
         replica: &Replica<AuditOf<M>>,
@@ -111,7 +112,8 @@ impl<M: Specified> Judge<M> {
                 format!("node {} stops, because its state at slot {slot} is said to differ", usize::from(seen.node));
             broken.push((Rule::Prefix, why));
         }
-        // The settings in the log are those of all nodes, whatever their files say.
+        // Once the log has settings, they apply to all nodes, whatever their configuration files
+        // say.
         let is_common = self.differing.is_empty() || seen.after.executor.settings.is_some();
         // A node that joins may be sent the applied state of any slot, and may pass it on.
         let joins = self.everybody.members.len() > self.configuration.members.len();
@@ -127,24 +129,25 @@ impl<M: Specified> Judge<M> {
         broken
     }
 
-    /// The voters under the first slot in which they rule, if some operation names members.
+    /// Each set of voters with the first slot in which it is in effect. Empty unless the scope
+    /// changes the members.
     pub fn ruling(&self, record: &RecordOf<M>) -> Vec<(Slot, Vec<Id>)> {
         let decided = (0..).find(|slot| record.decided(*slot).is_none()).unwrap_or(0);
         self.logged(record).map(|logged| logged.ruling(decided)).unwrap_or_default()
     }
 
-    /// The settings that the chosen values imply, if some operation names members.
+    /// The settings that the chosen values imply. `None` unless the scope changes the members.
     pub fn logged(&self, record: &RecordOf<M>) -> Option<LoggedSettings> {
         let log = (0..).map_while(|slot| record.decided(slot).map(|entry| (slot, entry)));
         if self.names_members { sessions::settings(log, &self.configuration) } else { None }
     }
 
-    /// The configuration of a slot.
+    /// The members and limits that apply to `slot`.
     fn rules(&self, logged: Option<&LoggedSettings>, slot: Slot) -> Cow<'_, Configuration> {
         logged.map_or(Cow::Borrowed(&self.configuration), |logged| Cow::Owned(logged.at(slot)))
     }
 
-    /// Whether a node proposes in slots of which it knows the wrong members.
+    /// Reports a node that proposes in a slot while it assumes the wrong members for that slot.
     fn observe_members(&self, logged: Option<&LoggedSettings>, effect: &Effect<M>, broken: &mut Vec<(Rule, String)>) {
         let known = |slot| match &effect.settings {
             Some(settings) => &settings.configurations.at(slot).members,
@@ -181,7 +184,7 @@ impl<M: Specified> Judge<M> {
         }
         for (slot, ballot, entry) in &effect.proposed {
             record.propose(*slot, *ballot, entry);
-            // `founded-if-new` judges the founding entry, for which a quorum suffices.
+            // A quorum suffices for the bootstrap entry, which `founded-if-new` checks.
             if !founding::founds(*slot, entry)
                 && let Some((level, member)) = settings::unsupported(&self.levels, entry)
             {
@@ -246,11 +249,11 @@ impl<M: Specified> Judge<M> {
         }
     }
 
-    /// The command with this tag, in words.
+    /// Describes the command with this tag.
     fn command(&self, tag: u8) -> String {
         let wants = self.scripts.values().flatten().map(|item| &item.want);
         let mut commands =
-            wants.filter(|want| matches!(want, WantOf::Command(it) | WantOf::Named(_, it) if it.tag == tag));
+            wants.filter(|want| matches!(want, WantOf::Command(command) | WantOf::Named(_, command) if command.tag == tag));
         commands.next().map_or_else(|| format!("command {tag}"), WantOf::in_words)
     }
 
@@ -322,7 +325,7 @@ impl<M: Specified> Judge<M> {
         }
     }
 
-    /// Lists the operations whose answers no order explains, each with its answer.
+    /// Describes a violation of linearizability, by listing the operations and their answers.
     fn unexplained(&self, record: &RecordOf<M>) -> String {
         let operations = record.operations.iter().filter_map(|((client, index), progress)| {
             let item = self.item(*client, *index).filter(|item| progress.invoked && operation(item).is_some())?;
@@ -354,21 +357,20 @@ impl<M: Specified> Judge<M> {
             if let Some(why) = answers::misfit(rules, seen, states, (*client, *number), item, outcome) {
                 broken.push((Rule::AnswersFit, format!("node {} {why}", usize::from(seen.node))));
             }
-            self.observe_reply(record, (*client, index, *number), item, outcome, seen, broken);
+            self.observe_reply(record, (*client, *number), item, outcome, seen, broken);
         }
     }
 
     fn observe_reply(
         &self,
         record: &mut RecordOf<M>,
-        (client, index, number): (Id, usize, u64),
+        (client, number): (Id, u64),
         item: &ItemOf<M>,
         outcome: &OutcomeOf<AuditOf<M>>,
         seen: &Seen<'_, AuditOf<M>>,
         broken: &mut Vec<(Rule, String)>,
     ) {
-        let in_history = operation(item).is_some();
-        let ret = match outcome {
+        let index = item_of(number); let in_history = operation(item).is_some(); let ret = match outcome {
             Outcome::Done(Done::Applied(reply)) => Some(RetOf::Reply(reply.clone())),
             Outcome::Done(Done::Opened(session)) => Some(RetOf::Session(*session)),
             Outcome::Done(Done::Expired | Done::Set { .. }) => None,
@@ -435,7 +437,8 @@ impl<M: Specified> Judge<M> {
     }
 }
 
-/// The operation as the history sees it. Sessions and local reads are judged by other rules.
+/// The operation as the linearizability history records it. Returns `None` for sessions, settings
+/// and local reads, which other rules check.
 pub(crate) fn operation<M: Specified>(item: &ItemOf<M>) -> Option<OpOf<M>> {
     match &item.want {
         WantOf::Command(command) | WantOf::Named(_, command) => Some(OpOf::Command(command.command.clone())),

@@ -1,4 +1,4 @@
-//! The state machines whose replicas can be judged.
+//! The trait for state machines whose replicas can be checked.
 
 use super::audit::{AuditKeyOf, AuditOf, ItemOf, Tagged};
 use super::specified::Specified;

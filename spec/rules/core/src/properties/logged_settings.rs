@@ -27,11 +27,11 @@ pub struct LoggedSettings {
     window: u64,
     horizon: u64,
     snapshot_every: u64,
-    /// The limits on sessions. The members in here are not looked at.
+    /// The limits on sessions. The members in this value are ignored.
     pub limits: Configuration,
-    /// Who was named, under the first slot in which they rule.
+    /// Each set of members, with the first slot in which it is in effect.
     members: Vec<(Slot, Members)>,
-    /// Every lower number was given to some member.
+    /// The next unused node number. Every lower number has been given to some member.
     next_number: usize,
     registered: VecMap<Id, Registration>,
 }
@@ -74,8 +74,9 @@ impl LoggedSettings {
         }
     }
 
-    /// The settings after an operation in `slot` has raised the level above 1, if `to` names all
-    /// who are members in some later slot. Nothing but the level changes.
+    /// The settings after an operation in `slot` has raised the level above 1. Only the level
+    /// changes. Returns `None` unless `to` has the next level, and lists every member of every
+    /// later slot.
     fn raised_again(&self, slot: Slot, to: &Settings) -> Option<Self> {
         let is_named = |node: &Id| to.configurations.iter().any(|(_, named)| named.members.contains_key(node));
         let ruling = self.members.iter().rposition(|(from, _)| *from <= slot + 1).unwrap_or(0);
@@ -108,7 +109,8 @@ impl LoggedSettings {
         (all.is_valid() && all.limits.replies_max >= self.limits.replies_max).then_some(all)
     }
 
-    /// The settings after an operation in `slot` has named members, if it may do so.
+    /// The settings after an operation in `slot` has changed the members, or `None` if the change
+    /// is not allowed.
     pub fn renamed(&self, slot: Slot, based_on: Slot, named: &[(Id, Role)]) -> Option<Self> {
         let (_, present) = self.latest();
         let members: Members = collect(named.iter().copied());
@@ -126,7 +128,8 @@ impl LoggedSettings {
         is_allowed.then_some(next)
     }
 
-    /// The settings after an operation in `slot` has registered a member, if it may do so.
+    /// The settings after an operation in `slot` has registered a member, or `None` if that is not
+    /// allowed.
     pub fn registered(&self, slot: Slot, based_on: Slot, node: Id, registration: &Registration) -> Option<Self> {
         let (_, present) = self.latest();
         let Registration { rpc, http, store, promotion: _ } = registration;
@@ -143,13 +146,13 @@ impl LoggedSettings {
         self.since
     }
 
-    /// The members that were named last, with the first slot in which they are in effect.
+    /// The latest members, with the first slot in which they are in effect.
     #[doc(hidden)]
     pub fn latest(&self) -> &(Slot, Members) {
         self.members.last().expect("somebody rules from the beginning")
     }
 
-    /// The number of decided slots with which the latest membership change is complete.
+    /// The number of decided slots at which the latest membership change is complete.
     #[doc(hidden)]
     pub fn complete_at(&self) -> Slot {
         if self.members.len() == 1 { 0 } else { self.latest().0 + self.horizon }
@@ -183,8 +186,9 @@ impl LoggedSettings {
         Configuration { members, ..self.limits.clone() }
     }
 
-    /// How a replica that has applied the slots below `applied` has other settings, if it does.
-    /// This covers what nodes and operators ask of the settings, such as when a change is complete.
+    /// Describes how `settings` differ from this reference, at a replica that has applied the slots
+    /// below `applied`. Derived values are compared too, such as when a membership change is
+    /// complete.
     pub fn differ(&self, applied: Slot, settings: &Settings) -> Option<String> {
         let numbers = [
             ("feature level", settings.level.into(), self.level.into()),
@@ -220,7 +224,7 @@ impl LoggedSettings {
         }) {
             return Some(format!("is wrong about the number or the registration of node {}", usize::from(node)));
         }
-        // Between these slots, neither side changes its configuration.
+        // It suffices to compare the slots at which either side changes its configuration.
         let firsts = settings.configurations.iter().map(|(from, _)| from);
         let mut slots = firsts.chain(self.members.iter().map(|(from, _)| *from)).map(|from| from.max(applied));
         let slot = slots.find(|slot| {

@@ -21,7 +21,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A message of the scopes of a machine.
+/// A message between participants when the state machine is `M`.
 pub type MsgOf<M> = MessageOf<AuditOf<M>>;
 /// A message between participants when the state machine is the key-value store. Like every alias
 /// here without the suffix `Of`, it fixes the machine to `Kv`.
@@ -48,7 +48,7 @@ pub enum WantOf<M: Specified> {
     ExpireUnused(u64),
     /// Raise the feature level.
     RaiseLevel(Arc<Settings>),
-    /// Let these members rule, if the settings are still those since this slot.
+    /// Change to these members, provided that the settings have not changed since this slot.
     Members(u64, Vec<(Id, Role)>),
     /// Apply a command.
     Command(Tagged<M::Command>),
@@ -100,7 +100,7 @@ pub enum ClientOf<M: Specified> {
     Source(Vec<(Id, MsgOf<M>)>),
 }
 
-/// How far a client has come.
+/// A client's position in its script.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ClientState {
     /// The index of the present operation in its script.
@@ -113,7 +113,8 @@ pub struct ClientState {
     pub stopped: bool,
 }
 
-/// Request numbers are the index of the operation times this, plus the number of the attempt.
+/// The maximum number of attempts per operation. A request number is the operation's index times
+/// this, plus the number of the attempt.
 pub(crate) const ATTEMPTS: u64 = 10;
 
 /// The index in the client's script that a request number belongs to.

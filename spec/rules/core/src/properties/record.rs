@@ -19,12 +19,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// For each slot and ballot, the nodes that voted for each entry.
 pub type Votes<C = Tagged> = BTreeMap<(Slot, Ballot), BTreeMap<Entry<C>, BTreeSet<Id>>>;
 
-/// The record of a scope of the key-value store.
+/// The recorded history of a run with the key-value store.
 pub type Record = RecordOf<Kv>;
-/// How far an operation of the key-value store has come.
+/// The status of a client's operation on the key-value store.
 pub type Progress = ProgressOf<Kv>;
 
-/// How far a client's operation has come.
+/// The status of a client's operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ProgressOf<M: Specified> {
     /// The attempts that reached a node and were not refused.
@@ -33,13 +33,13 @@ pub struct ProgressOf<M: Specified> {
     pub refused: BTreeSet<u64>,
     /// Whether an attempt has reached a node.
     pub invoked: bool,
-    /// Whether the client was told an outcome.
+    /// Whether the client has received an outcome.
     pub returned: bool,
-    /// The outcome that the client was told first.
+    /// The first outcome that the client received.
     pub done: Option<RetOf<M>>,
 }
 
-/// The record.
+/// The history of a run: its votes, proposals, chosen values and client operations.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RecordOf<M: Specified> {
     /// All votes. If `collapse` is set, those for chosen values are left out.
@@ -51,7 +51,7 @@ pub struct RecordOf<M: Specified> {
     pub chosen: BTreeMap<Slot, BTreeSet<EntryOf<M>>>,
     /// A digest of the applied state after each number of applied slots.
     pub applied: BTreeMap<Slot, u64>,
-    /// The requests and answers that `linearizable` judges.
+    /// The requests and answers that `linearizable` checks.
     pub history: LinearizabilityTester<u8, M::Sequential>,
     /// The clients' operations, by client and index in its script.
     pub operations: BTreeMap<(Id, usize), ProgressOf<M>>,

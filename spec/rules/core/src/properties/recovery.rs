@@ -1,6 +1,6 @@
 //! `recovery`: whatever a node has stored, [`Replica::recover`] makes a working cluster of it.
 //!
-//! The property is judged on each stored state of each node, in the scopes whose bounds say so:
+//! The property is checked on each stored state of each node, in the scopes whose bounds say so:
 //!
 //! 1. The node starts as the only member, with the applied state and the settings that it had. No
 //!    number of an old member is free.
@@ -41,11 +41,12 @@ pub(crate) const RECOVERY: &str = "recovery";
 const CLIENT: usize = 1000;
 /// The rounds of timers within which each request must be done.
 const ROUNDS_MAX: usize = 1000;
-/// A change is complete after twice the horizon. With a longer horizon, waiting for that would take
-/// most of the time of a search.
+/// The largest horizon with which the new node is promoted. A membership change takes twice the
+/// horizon, so a longer one would take most of the search's time.
 const HORIZON_MAX: u64 = 4;
 
-/// Says how the cluster that is recovered from what `node` has `stored` fails, if it does.
+/// Recovers a cluster from what `node` has `stored`, and describes how that cluster fails, if it
+/// does.
 pub(crate) fn broken<M: Specified>(
     replica: &Replica<AuditOf<M>>,
     node: Id,
@@ -60,15 +61,15 @@ pub(crate) fn broken<M: Specified>(
         if stored.accepted.is_empty() { Ok(()) } else { recover(replica, node, &decided) }
     };
     let ran = coverage::unseen(|| catch_unwind(AssertUnwindSafe(both)));
-    let why = ran.unwrap_or_else(|said| Err(format!("a handler panics: {}", panic_text(&*said)))).err()?;
+    let why = ran.unwrap_or_else(|payload| Err(format!("a handler panics: {}", panic_text(&*payload)))).err()?;
     Some(format!("A cluster is recovered from what node {} has stored, and {why}.", usize::from(node)))
 }
 
 fn recover<M: Specified>(replica: &Replica<AuditOf<M>>, node: Id, stored: &Stored<AuditOf<M>>) -> Result<(), String> {
     let old = replica.on_start(node, &Some(stored.clone()), &mut Out::new());
     let recovered = Arc::new(replica.recover(node, Durable::clone(stored)));
-    let mut cluster = Cluster::<M>::new(replica, node, recovered);
-    keeps(replica, node, &old, &cluster.nodes[&node])?;
+    let mut cluster = RecoveredCluster::<M>::new(replica, node, recovered);
+    check_recovered_state(replica, node, &old, &cluster.nodes[&node])?;
 
     let (command, query) = M::probe();
     let write = Request::Write { session: None, act: Act::Apply(Tagged { tag: 0, command }) };
@@ -79,17 +80,18 @@ fn recover<M: Specified>(replica: &Replica<AuditOf<M>>, node: Id, stored: &Store
 
     let joiner = Id::from(cluster.settings().next_number);
     cluster.start(joiner, None);
-    cluster.name(joiner, MemberRole::Learner)?;
+    cluster.set_role(joiner, MemberRole::Learner)?;
     cluster.serve(joiner, Request::Read(query), "a read at a new node")?;
     if cluster.settings().horizon <= HORIZON_MAX {
-        cluster.name(joiner, MemberRole::Voter)?;
+        cluster.set_role(joiner, MemberRole::Voter)?;
         cluster.serve(joiner, write, "a write at a new voter")?;
     }
     Ok(())
 }
 
-/// Compares the state in which the survivor starts with the one in which it would have restarted.
-fn keeps<M: Specified>(
+/// Checks that the recovered state `new` keeps what it must of `old`, the state after a plain
+/// restart.
+fn check_recovered_state<M: Specified>(
     replica: &Replica<AuditOf<M>>,
     node: Id,
     old: &State<AuditOf<M>>,
@@ -98,12 +100,12 @@ fn keeps<M: Specified>(
     let settings = new.executor.settings.as_deref().ok_or("it has no settings")?;
     let file = Settings::of_file(replica.configurations.at(0), &replica.options);
     let had = old.executor.settings.as_deref().unwrap_or(&file);
-    let is_alone = |(_, of): (Slot, &Configuration)| of.members.len() == 1 && of.is_voter(node);
+    let is_alone = |(_, only): (Slot, &Configuration)| only.members.len() == 1 && only.is_voter(node);
     let applied = |state: &State<AuditOf<M>>| Executor { settings: None, ..state.executor.clone() };
-    let limits = |of: &Settings| (of.level, of.horizon, of.values());
-    let own = had.registered.iter().filter(|(of, _)| *of == node);
-    let was = &old.durable;
-    let is = &new.durable;
+    let limits = |settings: &Settings| (settings.level, settings.horizon, settings.values());
+    let own = had.registered.iter().filter(|(member, _)| *member == node);
+    let old_durable = &old.durable;
+    let new_durable = &new.durable;
     let demands = [
         (settings.configurations.iter().all(is_alone), "it is not the only member"),
         (settings.complete_at() == 0, "it waits for a membership change"),
@@ -112,15 +114,15 @@ fn keeps<M: Specified>(
         (settings.since == new.executor.applied, "its settings do not date from the recovery"),
         (settings.next_number >= had.next_number.max(usize::from(node) + 1), "a number that was used is free"),
         (settings.registered.iter().eq(own), "it has other registrations than its own"),
-        (is.promised >= was.promised && is.incarnation >= was.incarnation, "it may use a number again"),
-        (is.arriving.is_none(), "it keeps a part of a snapshot of the old cluster"),
-        (is.first() == is.decided, "it keeps entries that others would apply with the old members"),
+        (new_durable.promised >= old_durable.promised && new_durable.incarnation >= old_durable.incarnation, "it may use a number again"),
+        (new_durable.arriving.is_none(), "it keeps a part of a snapshot of the old cluster"),
+        (new_durable.first() == new_durable.decided, "it keeps entries that others would apply with the old members"),
     ];
     demands.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, why)| Err(why.into()))
 }
 
-/// The new cluster. Messages to other nodes are lost.
-struct Cluster<M: Specified> {
+/// The recovered cluster. Messages to nodes outside of it are lost.
+struct RecoveredCluster<M: Specified> {
     replica: Replica<AuditOf<M>>,
     survivor: Id,
     nodes: VecMap<Id, State<AuditOf<M>>>,
@@ -133,11 +135,11 @@ struct Cluster<M: Specified> {
     applied: VecMap<Slot, Executor<AuditOf<M>>>,
 }
 
-impl<M: Specified> Cluster<M> {
+impl<M: Specified> RecoveredCluster<M> {
     fn new(old: &Replica<AuditOf<M>>, survivor: Id, recovered: Stored<AuditOf<M>>) -> Self {
         let mut replica = Replica::new(Configuration::of_voters(0), old.options.clone()).in_mode(old.mode());
         replica.level = old.level;
-        let mut cluster = Cluster {
+        let mut cluster = RecoveredCluster {
             replica,
             survivor,
             nodes: VecMap::new(),
@@ -158,8 +160,8 @@ impl<M: Specified> Cluster<M> {
         self.nodes[&self.survivor].executor.settings.clone().expect("a level is never lowered")
     }
 
-    /// Waits until the members may change, and gives `joiner` this role beside the survivor.
-    fn name(&mut self, joiner: Id, role: MemberRole) -> Result<(), String> {
+    /// Waits until the last membership change is complete, and then adds `joiner` with this role.
+    fn set_role(&mut self, joiner: Id, role: MemberRole) -> Result<(), String> {
         let is_complete = |this: &Self| this.nodes[&this.survivor].durable.decided >= this.settings().complete_at();
         self.run_until("a membership change", is_complete)?;
         let members = vec![(self.survivor, MemberRole::Voter), (joiner, role)];
@@ -180,10 +182,11 @@ impl<M: Specified> Cluster<M> {
         }
     }
 
-    /// Handles the inputs in order. Timers other than the flush timer fire when none is left.
+    /// Runs the cluster until `is_done` holds. Election and resend timers fire only when no message
+    /// is left.
     fn run_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) -> Result<(), String> {
         for _ in 0..ROUNDS_MAX {
-            if !cluster::try_settle(self, |it| &mut it.network, Self::step)? {
+            if !cluster::try_settle(self, |this| &mut this.network, Self::step)? {
                 break;
             } else if is_done(self) {
                 return Ok(());
@@ -209,7 +212,7 @@ impl<M: Specified> Cluster<M> {
             let Message::Accept { slot, entry, .. } = message else { continue };
             self.proposed.get_or_insert_with(*slot, || entry.clone());
         }
-        self.answers.extend(self.network.send(node, &mut stepped, |it| it).into_iter().map(|(_, outcome)| outcome));
+        let answers = self.network.send(node, &mut stepped, |message| message); self.answers.extend(answers.into_iter().map(|(_, outcome)| outcome));
         self.nodes.insert(node.into(), stepped.state.into_owned());
         Ok(())
     }

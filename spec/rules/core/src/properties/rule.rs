@@ -1,8 +1,8 @@
-//! The rules that a step can break: what each guarantees, how it is judged, and what it does not
-//! see.
+//! The rules that a step can break: what each guarantees, how it is checked, and what it cannot
+//! detect.
 //!
-//! Every rule is judged on each step of each replica in a scope. Most of them are judged on the
-//! recorded steps of deployed nodes as well: see `paxos_spec::replay`.
+//! Every rule is checked on each step of each replica in a scope. Most are also checked on the
+//! recorded steps of deployed nodes: see `paxos_spec::replay`.
 
 use super::audit::AuditOf;
 use super::effect::Effect;
@@ -12,15 +12,14 @@ use super::specified::Specified;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Done, Message, Outcome, OutcomeOf, Request};
 
-/// A rule that is judged on steps. Each has a bit in the mask of rules that a step broke.
+/// A rule that is checked on steps. Each rule has one bit in the mask of violated rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u32)]
 pub enum Rule {
     /// `agreement`: at most one value is chosen in each slot. A value is chosen once a quorum has
     /// voted for it in one ballot.
     ///
-    /// The votes are counted as they are cast, whatever the replicas themselves believe to be
-    /// decided.
+    /// The votes are counted as they are cast, regardless of what the replicas consider decided.
     Agreement,
     /// `decided-is-chosen`: a replica treats a value as decided only if the value is chosen.
     ///
@@ -163,18 +162,18 @@ impl Rule {
         }
     }
 
-    /// The rule's bit.
+    /// The rule's bit in a mask of rules.
     pub fn bit(self) -> u32 {
         1 << self as u32
     }
 
-    /// The rules that a step gives something to judge, each by its bit.
+    /// The mask of the rules that this step exercises.
     pub fn asked<M: Specified>(seen: &Seen<'_, AuditOf<M>>, effect: &Effect<M>) -> u32 {
-        let answers = |is_it: fn(&OutcomeOf<AuditOf<M>>) -> bool| {
-            let answers = |message: &MsgOf<M>| matches!(message, Message::Reply { outcome, .. } if is_it(outcome));
+        let answers = |is_match: fn(&OutcomeOf<AuditOf<M>>) -> bool| {
+            let answers = |message: &MsgOf<M>| matches!(message, Message::Reply { outcome, .. } if is_match(outcome));
             seen.sends.iter().any(|(_, message)| answers(message))
         };
-        let came = |is_it: fn(&MsgOf<M>) -> bool| seen.delivered().is_some_and(|(_, message)| is_it(message));
+        let received = |is_match: fn(&MsgOf<M>) -> bool| seen.delivered().is_some_and(|(_, message)| is_match(message));
         let has = |executor: &Executor<AuditOf<M>>| executor.applied > 0;
         Rule::ALL
             .into_iter()
@@ -189,18 +188,18 @@ impl Rule {
                 Rule::ExactlyOnce => !effect.counts.is_empty(),
                 Rule::RefusedIsNeverApplied => answers(|outcome| matches!(outcome, Outcome::Refused(_))),
                 Rule::LocalReadsNeverGoBack => {
-                    came(|message| matches!(message, Message::Request { request: Request::LocalRead(_), .. }))
+                    received(|message| matches!(message, Message::Request { request: Request::LocalRead(_), .. }))
                 }
                 Rule::OneAnswer | Rule::AnswersFit => answers(|_| true),
                 Rule::SameAnswerAgain => {
-                    came(|message| matches!(message, Message::Prepare { .. } | Message::Accept { .. }))
+                    received(|message| matches!(message, Message::Prepare { .. } | Message::Accept { .. }))
                 }
                 Rule::Snapshots => has(&seen.after.durable.snapshot) || !seen.after.serving.is_empty(),
                 Rule::SentOnce => !seen.sends.is_empty(),
                 Rule::LevelIsSupported => {
                     seen.after.executor.level() > seen.before.executor.level()
                         || seen.before.executor.level() == 0
-                            && came(|message| matches!(message, Message::AskLevel { .. }))
+                            && received(|message| matches!(message, Message::AskLevel { .. }))
                 }
                 Rule::Members => {
                     let settings = seen.after.executor.settings.as_ref();

@@ -9,26 +9,26 @@ use paxos_model::trace::Input;
 use stateright::actor::Id;
 use std::ptr;
 
-/// One step of one replica.
+/// One step of one replica: its input, its state and storage before and after, and its messages.
 pub struct Seen<'a, S: StateMachine = Audit> {
     /// The node of the replica.
     pub node: Id,
-    /// The input that the replica took in.
+    /// The input that caused the step.
     pub input: &'a Input<MessageOf<S>, Timer>,
-    /// Its state before the step.
+    /// The replica's state before the step.
     pub before: &'a State<S>,
-    /// Its storage before the step.
+    /// The replica's storage before the step.
     pub stored_before: &'a Option<Stored<S>>,
-    /// Its state after the step.
+    /// The replica's state after the step.
     pub after: &'a State<S>,
-    /// Its storage after the step.
+    /// The replica's storage after the step.
     pub stored_after: &'a Option<Stored<S>>,
-    /// The messages that it sent, each with its destination.
+    /// The messages that the replica sent, each with its destination.
     pub sends: &'a [(Id, MessageOf<S>)],
 }
 
 impl<S: StateMachine> Seen<'_, S> {
-    /// The message that the replica took in, with its sender.
+    /// The sender and the message, if the step's input is a message.
     pub fn delivered(&self) -> Option<(Id, &MessageOf<S>)> {
         match self.input {
             Input::Deliver { src, msg } => Some((*src, msg)),
@@ -54,7 +54,8 @@ impl<S: StateMachine> Seen<'_, S> {
 /// How much of a replica's state the rules examine after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
-    /// All of it. The states of a scope are small.
+    /// The rules examine the whole state. This is affordable because the states of a scope are
+    /// small.
     Everywhere,
     /// The rules examine only the parts of the state that the step may have changed. A deployed
     /// node has too many log entries and keys to examine them all after each step.

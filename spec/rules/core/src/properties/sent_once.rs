@@ -17,9 +17,9 @@ pub fn sent_twice<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Option
     if seen.sends.is_empty() {
         return None;
     }
-    let again = step(replica, seen.node, Some(seen.before), seen.stored_before, seen.input);
+    let rerun = step(replica, seen.node, Some(seen.before), seen.stored_before, seen.input);
     let mut sent = VecSet::new();
-    again.outputs.iter().find_map(|output| {
+    rerun.outputs.iter().find_map(|output| {
         let Command::Send(dst, message) = output else { return None };
         let is_new = sent.insert((*dst, message));
         (!is_new).then(|| {

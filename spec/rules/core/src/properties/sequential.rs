@@ -14,7 +14,7 @@ use stateright::semantics::SequentialSpec;
 
 /// An operation of a client of the key-value store.
 pub type Op = OpOf<Kv>;
-/// The outcome that a client of the key-value store was told.
+/// The outcome that a client of the key-value store received.
 pub type Ret = RetOf<Kv>;
 
 /// An operation of a client.
@@ -26,7 +26,7 @@ pub enum OpOf<M: StateMachine> {
     Query(M::Query),
 }
 
-/// The outcome that a client was told.
+/// The outcome that a client received.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RetOf<M: StateMachine> {
     /// A command was carried out, with this reply.
@@ -51,7 +51,7 @@ impl<M: Words> RetOf<M> {
     }
 }
 
-/// A machine that says by itself what it should answer.
+/// Wraps a state machine so that it serves as its own sequential specification.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Itself<M>(M);
 
@@ -71,7 +71,8 @@ impl<M: StateMachine> SequentialSpec for Itself<M> {
     }
 }
 
-/// The keys with their values and versions, and the floor: the version of every key that is absent.
+/// The reference model of the key-value store: the keys with their values and versions, and the
+/// *floor*, which is the version of every absent key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Store {
     entries: VecMap<String, (String, u64)>,

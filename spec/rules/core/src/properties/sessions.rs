@@ -33,23 +33,23 @@ impl LoggedSession {
         let LoggedSession { id, owner, used, acknowledged_below, done } = self;
         let owner = owner.map_or_else(
             || "a client".into(),
-            |(node, life)| format!("node {} in incarnation {life}", usize::from(node)),
+            |(node, opened_in)| format!("node {} in incarnation {opened_in}", usize::from(node)),
         );
         let done = display::listed(done, |sequence| sequence.to_string());
         format!("{id:?} of {owner}, used in slot {used}, acknowledged below {acknowledged_below}, done: {done}")
     }
 }
 
-/// The reference implementation: what the entries of a log so far imply.
+/// The reference model: the sessions, command counts and settings that a log implies.
 #[derive(Clone, Default)]
 #[doc(hidden)]
-pub struct Twin {
+pub struct ReferenceModel {
     sessions: Vec<LoggedSession>,
     counts: BTreeMap<u8, u8>,
     pub settings: Option<LoggedSettings>,
 }
 
-impl Twin {
+impl ReferenceModel {
     /// Reads the entry of the next slot. `limits` are those at feature level 0.
     pub fn apply<C: Value>(&mut self, slot: Slot, entry: &Entry<Tagged<C>>, limits: &Configuration) {
         let limits = self.settings.as_ref().map_or(limits, |settings| &settings.limits).clone();
@@ -59,20 +59,20 @@ impl Twin {
     }
 
     fn open(&mut self, id: SessionId, owner: Option<(Id, u64)>, limits: &Configuration) {
-        self.leave(limits.sessions_max - 1);
+        self.evict_down_to(limits.sessions_max - 1);
         self.sessions.push(LoggedSession { id, owner, used: id.slot, acknowledged_below: 1, done: BTreeSet::new() });
     }
 
-    /// Ends the sessions beyond `count` that were used least recently.
-    fn leave(&mut self, count: usize) {
+    /// Evicts the least recently used sessions until at most `count` are left.
+    fn evict_down_to(&mut self, count: usize) {
         self.sessions.sort_by_key(|session| (session.used, session.id));
         let beyond = self.sessions.len().saturating_sub(count);
         self.sessions.drain(..beyond);
     }
 
-    /// Takes over settings.
+    /// Adopts `settings`, and evicts the sessions beyond the new limit.
     fn set(&mut self, settings: LoggedSettings) {
-        self.leave(settings.limits.sessions_max);
+        self.evict_down_to(settings.limits.sessions_max);
         self.settings = Some(settings);
     }
 
@@ -84,8 +84,8 @@ impl Twin {
         match operation {
             Operation::Open { node, incarnation } => {
                 let of_node =
-                    |session: &LoggedSession| session.owner.filter(|(owner, _)| owner == node).map(|(_, life)| life);
-                if self.sessions.iter().filter_map(of_node).all(|life| life < *incarnation) {
+                    |session: &LoggedSession| session.owner.filter(|(owner, _)| owner == node).map(|(_, opened_in)| opened_in);
+                if self.sessions.iter().filter_map(of_node).all(|opened_in| opened_in < *incarnation) {
                     self.sessions.retain(|session| of_node(session).is_none());
                     self.open(here, Some((*node, *incarnation)), limits);
                 }
@@ -134,12 +134,12 @@ impl Twin {
 }
 
 /// Reads a log from its first slot on. `limits` are those at feature level 0.
-fn read<'a, C: Value>(log: impl Iterator<Item = (Slot, &'a Entry<Tagged<C>>)>, limits: &Configuration) -> Twin {
-    let mut twin = Twin::default();
+fn read<'a, C: Value>(log: impl Iterator<Item = (Slot, &'a Entry<Tagged<C>>)>, limits: &Configuration) -> ReferenceModel {
+    let mut reference = ReferenceModel::default();
     for (slot, entry) in log {
-        twin.apply(slot, entry, limits);
+        reference.apply(slot, entry, limits);
     }
-    twin
+    reference
 }
 
 /// The settings that a log implies; `None` at feature level 0.
@@ -150,7 +150,7 @@ pub fn settings<'a, C: Value>(
     read(log, limits).settings
 }
 
-/// How the sessions of a replica differ from those that its log implies, if they do.
+/// Describes how a replica's sessions differ from those that its log implies, if they do.
 pub fn broken<'a, M: Specified>(
     log: impl Iterator<Item = (Slot, &'a EntryOf<M>)>,
     executor: &Executor<AuditOf<M>>,
@@ -159,10 +159,10 @@ pub fn broken<'a, M: Specified>(
     differ(&mut read(log, limits), executor)
 }
 
-/// How the applied state of a replica differs from `twin`, if it does.
+/// Describes how a replica's applied state differs from the reference model, if it does.
 #[doc(hidden)]
-pub fn differ<M: Specified>(twin: &mut Twin, executor: &Executor<AuditOf<M>>) -> Option<String> {
-    twin.sessions.sort_by_key(|session| session.id);
+pub fn differ<M: Specified>(reference: &mut ReferenceModel, executor: &Executor<AuditOf<M>>) -> Option<String> {
+    reference.sessions.sort_by_key(|session| session.id);
     let session = |(id, session): (&SessionId, &paxos_model::replica::executor::Session<AuditOf<M>>)| LoggedSession {
         id: *id,
         owner: session.owner,
@@ -171,13 +171,13 @@ pub fn differ<M: Specified>(twin: &mut Twin, executor: &Executor<AuditOf<M>>) ->
         done: session.done.keys().copied().collect(),
     };
     let sessions: Vec<LoggedSession> = executor.sessions.iter().map(session).collect();
-    if sessions != twin.sessions {
-        let missing = twin.sessions.iter().find(|session| !sessions.contains(session));
-        let extra = sessions.iter().find(|session| !twin.sessions.contains(session));
-        let told = |session: Option<&LoggedSession>| session.map_or_else(|| "none".into(), LoggedSession::in_words);
-        return Some(format!("has another session than the log implies: {}, not {}", told(extra), told(missing)));
+    if sessions != reference.sessions {
+        let missing = reference.sessions.iter().find(|session| !sessions.contains(session));
+        let extra = sessions.iter().find(|session| !reference.sessions.contains(session));
+        let describe = |session: Option<&LoggedSession>| session.map_or_else(|| "none".into(), LoggedSession::in_words);
+        return Some(format!("has another session than the log implies: {}, not {}", describe(extra), describe(missing)));
     }
-    let differ = match (&executor.settings, &twin.settings) {
+    let differ = match (&executor.settings, &reference.settings) {
         (Some(settings), Some(implied)) => implied.differ(executor.applied, settings),
         (None, None) => None,
         _ => Some("has another feature level than the log implies".into()),
@@ -186,13 +186,13 @@ pub fn differ<M: Specified>(twin: &mut Twin, executor: &Executor<AuditOf<M>>) ->
         return differ;
     }
     let counts = &executor.machine.counts;
-    if *counts == twin.counts {
+    if *counts == reference.counts {
         return None;
     }
     let times = |counts: &BTreeMap<u8, u8>, tag: u8| counts.get(&tag).copied().unwrap_or(0);
-    let differs = |tag: &u8| times(counts, *tag) != times(&twin.counts, *tag);
-    let tag = counts.keys().chain(twin.counts.keys()).copied().find(differs).unwrap_or_default();
+    let differs = |tag: &u8| times(counts, *tag) != times(&reference.counts, *tag);
+    let tag = counts.keys().chain(reference.counts.keys()).copied().find(differs).unwrap_or_default();
     let has = times(counts, tag);
-    let implied = times(&twin.counts, tag);
+    let implied = times(&reference.counts, tag);
     Some(format!("has applied command {tag} {has} times, but the log implies {implied}"))
 }

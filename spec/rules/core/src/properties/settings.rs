@@ -5,16 +5,16 @@
 //!
 //! `level-is-supported` requires that:
 //!
-//! - The level is raised only once every member supports the new level. A new cluster is founded
-//!   by a quorum instead: see [`super::founding`].
+//! - The level is raised only once every member supports the new level. A new cluster is
+//!   bootstrapped by a quorum instead: see [`super::founding`].
 //! - No replica applies a level that it does not support.
 //! - A replica at level 0 sends only messages that the first release understands. The messages
 //!   needed to raise the level are exempt.
 //!
-//! This file also checks the half of `members` that is about promotions. A leader promotes only the
-//! learners that it has noted as caught up. It notes a learner only on a recent report of a slot
-//! within the horizon. And a learner reports only slots that it has decided. So a promotion rests
-//! on the learner's real state, though each step is checked by itself.
+//! This file also checks the part of `members` that concerns promotions. A leader promotes only
+//! learners that it has marked as caught up. It marks a learner only after a recent report of a
+//! slot within the horizon. A learner reports only slots that it has decided. So a promotion
+//! depends on the learner's real state, although each step is checked by itself.
 
 use super::founding;
 use super::judged::Judged;
@@ -31,19 +31,21 @@ use stateright::actor::Id;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The options that hold for a replica whose own ones are `options`.
+/// The options in force at a replica: its own `options`, overridden by any settings in its log.
 pub fn options_of<'a, S: Judged>(options: &'a Options, state: &State<S>) -> Cow<'a, Options> {
     let Some(settings) = &state.executor.settings else { return Cow::Borrowed(options) };
     let Settings { window, horizon, snapshot_every, .. } = **settings;
     Cow::Owned(Options { window, horizon, snapshot_every, ..options.clone() })
 }
 
-/// The limits on sessions that hold for a replica whose file has `configuration`.
+/// The session limits in force at a replica: those in its log, or else `configuration` from its
+/// file.
 pub fn configuration_of<'a, S: Judged>(configuration: &'a Configuration, state: &'a State<S>) -> &'a Configuration {
     state.executor.settings.as_ref().map_or(configuration, |settings| settings.latest())
 }
 
-/// How a step breaks the rule at a replica that supports the levels up to `supported`, if it does.
+/// Describes how a step violates `level-is-supported`, if it does. `supported` is the replica's
+/// highest feature level.
 pub fn beyond_level<S: Judged>(supported: u32, seen: &Seen<'_, S>) -> Option<String> {
     let level = seen.after.executor.level();
     if level > supported {
@@ -75,12 +77,12 @@ fn leader_of<S: Judged>(state: &State<S>) -> Option<&Leader<S::Command>> {
     if let Role::Leading(leader) = &state.role { Some(leader) } else { None }
 }
 
-/// How a step helps to promote a learner that has not caught up, if it does.
+/// Reports a step that helps to promote a learner that has not caught up.
 pub fn unready_voter<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
     overstated(seen).or_else(|| noted_without_report(seen)).or_else(|| promoted_unnoted(seen))
 }
 
-/// Whether a replica reports more decided slots than it has.
+/// Reports a replica that claims more decided slots than it has.
 fn overstated<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
     let has = seen.after.durable.decided;
     seen.sends.iter().find_map(|(_, message)| match message {
@@ -91,8 +93,8 @@ fn overstated<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
     })
 }
 
-/// Whether a leader takes a node for caught up without a report that says so. A report counts in
-/// its own ballot, and until the leader's election timer fires.
+/// Reports a leader that marks a node as caught up without a report from that node. A report is
+/// valid only in its own ballot, and only until the leader's election timer fires.
 fn noted_without_report<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
     let leader = leader_of(seen.after)?;
     let settings = seen.after.executor.settings.as_ref()?;
@@ -105,13 +107,13 @@ fn noted_without_report<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
         }
         _ => false,
     };
-    let is_founded = |node: &Id| before.is_some_and(|before| before.caught_up.contains(node)) || reports(*node);
-    let node = usize::from(*leader.caught_up.iter().find(|node| !is_founded(node))?);
+    let is_justified = |node: &Id| before.is_some_and(|before| before.caught_up.contains(node)) || reports(*node);
+    let node = usize::from(*leader.caught_up.iter().find(|node| !is_justified(node))?);
     Some(format!("takes node {node} for caught up, which has not lately reported a slot within the horizon"))
 }
 
-/// Whether a leader queues or proposes a new promotion of a learner that it has not noted as caught
-/// up. What it takes over from earlier ballots is not new.
+/// Reports a leader that queues or proposes the promotion of a learner that it has not marked as
+/// caught up. Proposals that it repeats from earlier ballots are exempt.
 fn promoted_unnoted<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
     let leader = leader_of(seen.after)?;
     let members = &seen.after.executor.settings.as_ref()?.latest().members;

@@ -5,7 +5,7 @@
 //! - A sender tracks what each receiver still needs, and how many bytes that is. These figures must
 //!   match the actual log and snapshots.
 //!
-//! The rule is judged on each step of a replica, and covers both the sender and the receiver of a
+//! The rule is checked on each step of a replica, and covers both the sender and the receiver of a
 //! transfer. A *part* is the chunk of a snapshot that one `Part` message carries.
 //!
 //! Another rule, `prefix`, checks that all replicas have the same state at the same slot.
@@ -23,7 +23,7 @@ use paxos_model::replica::{Options, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::Id;
 
-/// How a step breaks the rule, if it does.
+/// Describes how a step violates the rule `snapshots`, if it does.
 pub fn broken<S: Judged>(
     options: &Options,
     seen: &Seen<'_, S>,
@@ -31,60 +31,60 @@ pub fn broken<S: Judged>(
     after: &State<S>,
     extent: Extent,
 ) -> Option<String> {
-    broken_within((options, Measurements::default()), seen, before, after, extent)
+    broken_within(options, Measurements::default(), seen, before, after, extent)
 }
 
-/// The same for a replica that has `measured` inputs, such as a window or a lack of memory.
+/// Like [`broken`], for a replica with `measured` inputs, such as a window or a lack of memory.
 pub(crate) fn broken_within<S: Judged>(
-    (options, measured): (&Options, Measurements),
+    options: &Options, measured: Measurements,
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
     extent: Extent,
 ) -> Option<String> {
     let patience = options.patience.min(options.source_patience);
-    let impatient = measured.lacks_memory.then(|| Options { patience, ..options.clone() });
-    broken_in_memory((impatient.as_ref().unwrap_or(options), measured), seen, before, after, extent)
+    let short_timeouts = measured.lacks_memory.then(|| Options { patience, ..options.clone() });
+    broken_in_memory(short_timeouts.as_ref().unwrap_or(options), measured, seen, before, after, extent)
         .or_else(|| if measured.is_full { None } else { not_saved(seen, before, after) })
 }
 
 fn broken_in_memory<S: Judged>(
-    (options, measured): (&Options, Measurements),
+    options: &Options, measured: Measurements,
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
     extent: Extent,
 ) -> Option<String> {
     if options.snapshot_every == 0 && after.durable.snapshot.applied == 0 {
-        return asks_no_more(seen, after);
+        return fetch_not_repeated(seen, after);
     }
     if extent == Extent::Everywhere
         && after.executor.applied != before.executor.applied
-        && let Some(why) = falls_apart(&after.executor)
+        && let Some(why) = round_trip_mismatch(&after.executor)
     {
         return Some(why);
     }
     let is_early = measured.takes_snapshot && after.durable.snapshot.applied == after.executor.applied;
-    let counts_tick = *seen.input == Input::Timeout(Timer::Resend) && !measured.flow.is_some_and(|it| it.awaits_chunk);
+    let counts_tick = *seen.input == Input::Timeout(Timer::Resend) && !measured.flow.is_some_and(|flow| flow.awaits_chunk);
     goes_back(seen, before, after)
-        .or_else(|| elsewhere((options, is_early), seen, before, after, extent))
-        .or_else(|| cut_elsewhere((options, &measured, counts_tick), seen, before, after))
-        .or_else(|| gone_too_soon(seen, after))
-        .or_else(|| given_up(options, seen, before, after))
-        .or_else(|| not_continued(measured.window, seen, before))
+        .or_else(|| misplaced_snapshot(options, is_early, seen, before, after, extent))
+        .or_else(|| wrong_truncation(options, &measured, counts_tick, seen, before, after))
+        .or_else(|| truncated_too_early(seen, after))
+        .or_else(|| discarded_too_early(options, seen, before, after))
+        .or_else(|| wrong_chunk(measured.window, seen, before))
         .or_else(|| miscounted(before, after, extent))
-        .or_else(|| helped_on((options, counts_tick), seen, before, after))
-        .or_else(|| hurried(seen, before, after).filter(|_| measured.window.is_none()))
-        .or_else(|| forgotten(options, seen, before, after))
-        .or_else(|| asks_no_more(seen, after))
-        .or_else(|| seen.sends.iter().find_map(|(_, message)| unfounded(measured.is_full, seen, message)))
+        .or_else(|| wrong_transfer_timeout(options, counts_tick, seen, before, after))
+        .or_else(|| resent_too_early(seen, before, after).filter(|_| measured.window.is_none()))
+        .or_else(|| wrong_snapshot_source(options, seen, before, after))
+        .or_else(|| fetch_not_repeated(seen, after))
+        .or_else(|| seen.sends.iter().find_map(|(_, message)| asks_before_storing(measured.is_full, seen, message)))
 }
 
-/// A replica takes over no snapshot that is older than what it has decided.
+/// Reports a replica whose decided slots decrease, as they would if it installed an old snapshot.
 fn goes_back<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
-    let was = before.durable.decided;
-    let is = after.durable.decided;
-    (is < was && !seen.is_restart()).then(|| format!("knew {was} slots to be decided, and goes back to {is}"))
+    let decided_before = before.durable.decided;
+    let decided_after = after.durable.decided;
+    (decided_after < decided_before && !seen.is_restart()).then(|| format!("knew {decided_before} slots to be decided, and goes back to {decided_after}"))
 }
 
 /// The slot at which the replica's latest snapshot should be: the last multiple of `snapshot_every`
@@ -125,8 +125,8 @@ pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Opt
 ///
 /// A deployed node starts with the snapshot that its storage has chosen, which may be of any slot.
 /// It keeps that one until it reaches the next multiple, and so one that `is_early`.
-fn elsewhere<S: Judged>(
-    (options, is_early): (&Options, bool),
+fn misplaced_snapshot<S: Judged>(
+    options: &Options, is_early: bool,
     seen: &Seen<'_, S>,
     before: &State<S>,
     state: &State<S>,
@@ -165,8 +165,8 @@ fn elsewhere<S: Judged>(
 ///
 /// A member is too far behind if the log entries that it still needs exceed its byte budget. The
 /// budget is the option `kept_bytes` plus the snapshot bytes that the member has already received.
-fn cut_elsewhere<S: Judged>(
-    (options, measured, counts_tick): (&Options, &Measurements, bool),
+fn wrong_truncation<S: Judged>(
+    options: &Options, measured: &Measurements, counts_tick: bool,
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -180,31 +180,31 @@ fn cut_elsewhere<S: Judged>(
     let first = durable.first();
     let needed = after.serving.values().map(|served| served.needs()).min().unwrap_or(slot);
     let bytes = |slot| before.durable.log.get(&slot).or(durable.log.get(&slot)).map(entry_bytes::<S>);
-    let left = |(node, served): (&Id, &OutgoingTransfer<S>)| {
+    let wrongly_kept_or_dropped = |(node, served): (&Id, &OutgoingTransfer<S>)| {
         // If this node had no vote in a slot, it may receive the slot's entry and truncate it in
         // the same step. The entry is then in the log neither before nor after the step. Its size
         // is unknown, so this transfer is not checked.
         let needs = (served.needs()..slot).map(bytes).sum::<Option<usize>>()?;
-        let is_left = !after.serving.contains_key(node);
+        let is_dropped = !after.serving.contains_key(node);
         let is_silent = counts_tick && served.silent >= options.patience;
-        (is_left != (is_silent || needs > options.kept_bytes + served.given)).then(|| {
+        (is_dropped != (is_silent || needs > options.kept_bytes + served.given)).then(|| {
             let other = usize::from(*node);
-            let verb = if is_left { "stops" } else { "goes on" };
+            let verb = if is_dropped { "stops" } else { "goes on" };
             let max = options.kept_bytes + served.given;
             format!("{verb} keeping the log for node {other}, which needs {needs} bytes of at most {max}")
         })
     };
-    if let Some(why) = before.serving.iter().find_map(left) {
+    if let Some(why) = before.serving.iter().find_map(wrongly_kept_or_dropped) {
         return Some(why);
     }
-    let kept = (first..slot).rev().scan(0, |bytes, slot| {
+    let tail_sizes = (first..slot).rev().scan(0, |bytes, slot| {
         *bytes += durable.log.get(&slot).map_or(0, entry_bytes::<S>);
         Some((slot, *bytes))
     });
     let tail_slots = measured.tail.unwrap_or(options.tail);
     let tail_bytes = measured.tail_bytes.unwrap_or(options.tail_bytes);
     let within = |(at, bytes): &(u64, usize)| slot - at <= tail_slots && *bytes <= tail_bytes;
-    let tail = kept.take_while(within).last().map_or(slot, |(at, _)| at);
+    let tail = tail_sizes.take_while(within).last().map_or(slot, |(at, _)| at);
     if first < tail.min(needed) {
         return Some(format!("keeps slot {first} in the log, which nobody needs beside the snapshot of slot {slot}"));
     }
@@ -232,7 +232,7 @@ fn miscounted<S: Judged>(before: &State<S>, after: &State<S>, extent: Extent) ->
         };
         let counted = (served.behind, served.given);
         let behind = behind.sum::<usize>();
-        let given = given;
+        
         (counted != (behind, given)).then(|| {
             let node = usize::from(*node);
             let (lacks, has) = counted;
@@ -243,9 +243,9 @@ fn miscounted<S: Judged>(before: &State<S>, after: &State<S>, extent: Extent) ->
     })
 }
 
-/// The log still has the slot that a member which is being helped will ask for next. A node that
-/// joins asks for slot 0, and needs no entry before its snapshot.
-fn gone_too_soon<S: Judged>(seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
+/// Reports a replica that truncates a slot which a lagging member will ask for next. A joining node
+/// asks for slot 0, but needs no entry before its snapshot.
+fn truncated_too_early<S: Judged>(seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
     let first = state.durable.first();
     if let Some((src, Message::Fetch { from, .. })) = seen.delivered()
         && let Some(served) = state.serving.get(&src)
@@ -272,7 +272,7 @@ fn gone_too_soon<S: Judged>(seen: &Seen<'_, S>, state: &State<S>) -> Option<Stri
 /// - The sender starts to send a later snapshot.
 ///
 /// After a restart it must keep the chunks that are on its disk, which may be a new one.
-fn given_up<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
+fn discarded_too_early<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let stored = stored_or_empty(seen.stored_before);
     let had = if seen.is_restart() { &stored.arriving } else { &before.durable.arriving };
     let was = had.as_ref()?;
@@ -291,8 +291,8 @@ fn given_up<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>,
 /// Checks that a sender drops an outgoing transfer after `patience` resend ticks without progress.
 /// The transfer's field `silent` counts these ticks, so each tick must raise it, unless a chunk is
 /// under way. It may fall only when the receiver asks for later data.
-fn helped_on<S: Judged>(
-    (options, counts_tick): (&Options, bool),
+fn wrong_transfer_timeout<S: Judged>(
+    options: &Options, counts_tick: bool,
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -301,7 +301,8 @@ fn helped_on<S: Judged>(
     let aged = |(node, earlier): (&Id, &OutgoingTransfer<S>)| {
         let now = after.serving.get(node);
         let ages = now.map(|served| served.silent) == Some(earlier.silent + 1).filter(|age| *age <= options.patience);
-        // An early snapshot may end the transfer in the same tick, which `cut_elsewhere` judges.
+        // An early snapshot may end the transfer in the same tick. `wrong_truncation` checks that
+        // case.
         let is_cut = now.is_none() && after.durable.snapshot.applied > before.durable.snapshot.applied;
         (counts_tick && !ages && !is_cut).then(|| {
             let other = usize::from(*node);
@@ -326,7 +327,7 @@ fn helped_on<S: Judged>(
 /// Checks that a replica remembers which node sent the latest chunk of its incoming snapshot. If
 /// the transfer stalls, the replica's `Fetch` requests must alternate between that node and the
 /// leader.
-fn forgotten<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
+fn wrong_snapshot_source<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     match seen.delivered()? {
         (src, Message::Part { slot, after: place, .. }) => {
             let was = before.durable.arriving.as_ref().map_or(Slot::MAX, |was| was.executor.applied);
@@ -353,8 +354,9 @@ fn forgotten<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>
     }
 }
 
-/// After a resend tick, a replica may ask again for what it has asked for before.
-fn asks_no_more<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
+/// Reports a replica that still waits for an earlier `Fetch` after a resend tick, without sending
+/// it again.
+fn fetch_not_repeated<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
     let asks = || seen.sends.iter().any(|(_, message)| matches!(message, Message::Fetch { .. }));
     (*seen.input == Input::Timeout(Timer::Resend) && after.fetching && !asks())
         .then(|| "still waits for an earlier fetch after a resend tick, and does not ask again".into())
@@ -373,7 +375,7 @@ fn asks_no_more<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<Strin
 /// From feature level 1 on, the requester may be a node that joins. It is sent a snapshot in place
 /// of slot 0: the applied state, unless the latest snapshot has the settings. Which nodes must be
 /// treated so is left to `prefix`.
-fn not_continued<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
+fn wrong_chunk<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
     let passed = match seen.delivered() {
         Some((_, Message::Fetch { from, .. } | Message::Heartbeat { decided: from, .. })) => *from,
         _ => 0,
@@ -385,11 +387,11 @@ fn not_continued<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: 
     let Some((src, Message::Fetch { from, arriving })) = seen.delivered() else { return None };
     let has = |executor: &Executor<S>| arriving.as_ref().is_some_and(|arrived| arrived.slot == executor.applied);
     let due = |latest: &Executor<S>, first: Slot| {
-        let kept = before.serving.get(&src).and_then(|served| match &served.sent {
+        let in_progress = before.serving.get(&src).and_then(|served| match &served.sent {
             Sent::Parts(snapshot, after) if has(snapshot) || !has(latest) => Some((snapshot, after, served)),
             _ => None,
         });
-        let snapshot = kept.map_or(latest, |(snapshot, ..)| snapshot);
+        let snapshot = in_progress.map_or(latest, |(snapshot, ..)| snapshot);
         let after = arriving.as_ref().filter(|_| has(snapshot)).and_then(|arrived| arrived.after.clone());
         if let Some(window) = window {
             let items = if window.snapshot == snapshot.applied { window.items } else { 0 };
@@ -399,8 +401,8 @@ fn not_continued<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: 
             let is_due = window.chunks > 0 && window.next.max(*from) < first.min(snapshot.applied);
             return is_due.then_some((snapshot.applied, after));
         }
-        let on_its_way = kept.is_some_and(|(_, sent, served)| after <= *sent && served.silent < served.again);
-        (*from < first && *from < snapshot.applied && !on_its_way).then_some((snapshot.applied, after))
+        let is_in_flight = in_progress.is_some_and(|(_, sent, served)| after <= *sent && served.silent < served.again);
+        (*from < first && *from < snapshot.applied && !is_in_flight).then_some((snapshot.applied, after))
     };
     let latest = &before.durable.snapshot;
     let first = before.durable.first();
@@ -421,7 +423,7 @@ fn not_continued<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: 
 }
 
 /// Without a window, the pause before a chunk is resent doubles each time, up to 16 resend ticks.
-fn hurried<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
+fn resent_too_early<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     seen.sends.iter().find_map(|(dst, message)| {
         let Message::Part { slot, after: place, .. } = message else { return None };
         let earlier = before.serving.get(dst)?;
@@ -452,25 +454,26 @@ fn not_saved<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>)
     (changed && !saved).then(|| "takes a part of a snapshot, but does not save it".into())
 }
 
-/// Whether memory and storage may have different chunks after this step. Only a node whose disk
-/// `is_full` may take a chunk without saving it. Later steps may leave it at that, or catch up by
-/// the log instead, until the next save or restart.
+/// Whether memory and storage may hold different chunks after this step. Only a node whose disk is
+/// full may accept a chunk without saving it. Until its next save or restart, later steps may keep
+/// that chunk or catch up from the log instead.
 pub(super) fn may_have_unsaved_chunks<S: Judged>(is_full: bool, seen: &Seen<'_, S>) -> bool {
     let before = &seen.before.durable;
     let after = &seen.after.durable;
     let takes_one = is_full && matches!(seen.delivered(), Some((_, Message::Part { .. })));
-    let had_some = || before.arriving.as_ref() != seen.stored_before.as_ref().and_then(|it| it.arriving.as_ref());
+    let had_some = || before.arriving.as_ref() != seen.stored_before.as_ref().and_then(|stored| stored.arriving.as_ref());
     let takes_none = || after.arriving.is_none() || after.arriving == before.arriving;
     (takes_one || had_some() && takes_none() && !seen.is_restart()) && seen.stored_after == seen.stored_before
 }
 
-/// A replica asks for the next part only after it has stored everything before it.
-fn unfounded<S: Judged>(is_full: bool, seen: &Seen<'_, S>, message: &MessageOf<S>) -> Option<String> {
+/// Reports a replica that asks for the next chunk of a snapshot before it has stored the earlier
+/// ones.
+fn asks_before_storing<S: Judged>(is_full: bool, seen: &Seen<'_, S>, message: &MessageOf<S>) -> Option<String> {
     let Message::Fetch { arriving: Some(arrived), .. } = message else { return None };
     let stored = stored_or_empty(seen.stored_after);
     let has = if may_have_unsaved_chunks(is_full, seen) { &seen.after.durable } else { &stored }.arriving.as_ref();
-    let founded = has.is_some_and(|has| (has.executor.applied, &has.after) == (arrived.slot, &arrived.after));
-    (!founded).then(|| {
+    let is_stored = has.is_some_and(|has| (has.executor.applied, &has.after) == (arrived.slot, &arrived.after));
+    (!is_stored).then(|| {
         format!("asks for the rest of the snapshot of slot {}, but has not stored the part before", arrived.slot)
     })
 }
@@ -478,7 +481,7 @@ fn unfounded<S: Judged>(is_full: bool, seen: &Seen<'_, S>, message: &MessageOf<S
 /// Checks that splitting the applied state into snapshot items and restoring it gives the same
 /// state, and describes any difference. Also checks that the splitting can resume after any item,
 /// and then yields exactly the items that follow it.
-fn falls_apart<S: Judged>(executor: &Executor<S>) -> Option<String> {
+fn round_trip_mismatch<S: Judged>(executor: &Executor<S>) -> Option<String> {
     let pieces: Vec<_> = executor.pieces(None).collect();
     let mut whole = Executor { applied: executor.applied, ..Executor::default() };
     for (index, (place, piece)) in pieces.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! What the check must know of a state machine, beside what the replica must.
+//! The traits that a state machine must implement to be model-checked, in addition to
+//! `StateMachine`.
 
 use super::judged::Judged;
 use super::sequential::{Itself, OpOf, RetOf, Store};
@@ -37,8 +38,8 @@ pub trait Checkable: StateMachine {
         Ok(())
     }
 
-    /// The same for a rule about two states, such as "a transfer keeps the total". `command` has
-    /// led from `before` to this state, and has got `reply`.
+    /// Like [`Self::invariant`], for a rule about two states, such as "a transfer keeps the total".
+    /// `command` has led from `before` to this state, and has returned `reply`.
     fn postcondition(&self, _before: &Self, _command: &Self::Command, _reply: &Self::Reply) -> Result<(), String> {
         Ok(())
     }
@@ -57,9 +58,10 @@ pub trait Checkable: StateMachine {
     }
 }
 
-/// A state machine whose answers can be judged.
+/// A state machine with a sequential specification, against which its answers are checked.
 pub trait Specified: Judged {
-    /// A second machine, which does one operation after the other. It says what they should answer.
+    /// The sequential specification: a second machine that executes one operation at a time, and
+    /// gives the expected answers.
     type Sequential: SequentialSpec<Op = OpOf<Self>, Ret = RetOf<Self>>
         + Clone
         + Debug
@@ -82,7 +84,8 @@ pub trait Specified: Judged {
         (Self::sample(0), Self::question(0))
     }
 
-    /// Whether a reply says that the command changed nothing, because its client knew too little.
+    /// Whether `reply` reports a conflict: the command changed nothing, because its client's view
+    /// was out of date.
     fn is_conflict(_reply: &Self::Reply) -> bool {
         false
     }
@@ -112,10 +115,10 @@ impl Specified for Kv {
     }
 }
 
-/// A size that a machine gives may leave out this many bytes of what is written.
+/// A size that a machine reports may be this many bytes below the serialized size.
 pub(crate) const SIZE_SLACK: usize = 16;
 
-/// The number of bytes in which nodes write `value`, in their stores and in messages.
+/// The serialized size of `value` in bytes, on disk and in messages.
 pub(crate) fn written(value: &impl Serialize) -> usize {
     paxos_model::encoding::encoded_bytes(value)
 }

@@ -1,8 +1,8 @@
-//! The rules that a replica keeps in every step, whatever happened before.
+//! The rules that can be checked on a single step, without the history of the run.
 //!
-//! They hold for every state machine, so the steps of a scope and the steps that a deployed node
-//! recorded are judged by the same code. Each rule explains a violation by a phrase that continues
-//! "node 1 …", as in "votes in slot 0 at ballot 1.0, below its promise 2.1".
+//! They hold for every state machine, so the same code checks the steps of a scope and the steps
+//! that a deployed node recorded. Each rule explains a violation by a phrase that continues "node 1
+//! …", as in "votes in slot 0 at ballot 1.0, below its promise 2.1".
 
 pub use super::judged::Judged;
 pub use super::seen::{Extent, Seen};
@@ -30,7 +30,7 @@ fn breaks_promises_with<S: Judged>(is_full: bool, seen: &Seen<'_, S>) -> Option<
         .or_else(|| transition::heeds_another_ballot(seen, seen.before))
 }
 
-/// The rules that a step breaks whatever happened before it, each with a sentence that says how.
+/// Checks all rules that need no history. Returns each violated rule with an explanation.
 #[inline(never)]
 pub fn broken_anyway<S: Judged>(
     replica: &Replica<S>,
@@ -65,14 +65,14 @@ pub fn broken_anyway<S: Judged>(
         (Rule::TimersAsLong, timers::otherwise_long(replica, seen)),
         (
             Rule::Bounded,
-            bounds::broken_within((options, limits), measured, seen, after)
-                .or_else(|| inputs::unheeded(&measured, seen)),
+            bounds::broken_within(options, limits, measured, seen, after)
+                .or_else(|| inputs::ignores_measurements(&measured, seen)),
         ),
         (Rule::SentOnce, sent_once::sent_twice(replica, seen)),
         (Rule::LevelIsSupported, settings::beyond_level(replica.level, seen)),
         (Rule::Members, settings::unready_voter(seen)),
         (Rule::Members, ballots::outlives_change(seen)),
-        (Rule::Snapshots, snapshots::broken_within((options, measured), seen, before, after, extent)),
+        (Rule::Snapshots, snapshots::broken_within(options, measured, seen, before, after, extent)),
         // Skip the last two rules if the step changed nothing and sent nothing. Such a step
         // corresponds to no action of the abstract protocol, and repeating it would do nothing
         // either.

@@ -47,10 +47,10 @@ pub fn otherwise_long<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Op
         Input::Deliver { .. } | Input::Timeout(Timer::Flush | Timer::Deadline(_)) => return None,
     };
     let options = &replica.options;
-    let again = step(replica, seen.node, Some(seen.before), seen.stored_before, seen.input);
-    again.outputs.iter().find_map(|output| {
+    let rerun = step(replica, seen.node, Some(seen.before), seen.stored_before, seen.input);
+    rerun.outputs.iter().find_map(|output| {
         let Command::SetTimer(timer, range) = output else { return None };
-        let should = match timer {
+        let expected = match timer {
             Timer::Election => options.election.clone(),
             Timer::Resend => options.resend..options.resend,
             Timer::Flush => Duration::ZERO..Duration::ZERO,
@@ -59,18 +59,18 @@ pub fn otherwise_long<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Op
                 timeout..timeout
             }
         };
-        (*range != should).then(|| {
+        (*range != expected).then(|| {
             format!(
                 "sets the timer for the {} to {} instead of {}",
                 display::timer(timer),
                 in_words(range),
-                in_words(&should)
+                in_words(&expected)
             )
         })
     })
 }
 
-/// The duration of a timer: `100 ms`, or `between 300 and 600 ms`.
+/// Formats the duration of a timer: `100 ms`, or `between 300 and 600 ms`.
 fn in_words(range: &Range<Duration>) -> String {
     let [start, end] = [range.start, range.end].map(|time| time.div_duration_f64(Duration::from_millis(1)));
     if range.start == range.end { format!("{start} ms") } else { format!("between {start} and {end} ms") }

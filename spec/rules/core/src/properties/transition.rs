@@ -1,8 +1,8 @@
 //! `promises-kept`: an acceptor never goes back on a promise or a vote, and it announces neither
 //! before it has stored it.
 //!
-//! The rule is judged on each step of a replica, from what is stored before and after the step,
-//! what is in memory after it, and what is sent in it. It does not judge whether a vote is
+//! The rule is checked on each step of a replica, from what is stored before and after the step,
+//! what is in memory after it, and what is sent in it. It does not check whether a vote is
 //! justified; `refines-spec` does.
 
 use super::judged::Judged;
@@ -35,7 +35,7 @@ pub fn stored_or_empty<S: Judged>(stored: &Option<Stored<S>>) -> Stored<S> {
     stored.clone().unwrap_or_default()
 }
 
-/// How a step breaks the rule, if it does.
+/// Describes how a step violates `promises-kept`, if it does.
 pub fn broken<S: Judged>(step: &ReplicaStep<'_, S>) -> Option<String> {
     broken_with(false, step)
 }
@@ -61,8 +61,8 @@ pub fn heeds_another_ballot<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) ->
         (_, Stance::ToPoller(_) | Stance::ToCandidate(_) | Stance::ToLeader(_)) => false,
         (_, Stance::Neutral | Stance::Polls(_) | Stance::Owns(_)) => true,
     };
-    let heeded = !seen.sends.is_empty() || seen.before != seen.after;
-    (!wanted && heeded)
+    let has_acted = !seen.sends.is_empty() || seen.before != seen.after;
+    (!wanted && has_acted)
         .then(|| format!("acts on {}, but has not asked for it in its present ballot", display::message::<S>(message)))
 }
 
@@ -183,9 +183,9 @@ fn announced<S: Judged>(step: &ReplicaStep<'_, S>, message: &MessageOf<S>) -> Op
                 ));
             }
             for vote in votes {
-                let kept = stored.accepted.get(&vote.slot) == Some(&vote.ballot)
+                let is_stored = stored.accepted.get(&vote.slot) == Some(&vote.ballot)
                     && stored.log.get(&vote.slot) == Some(&vote.entry);
-                if !kept {
+                if !is_stored {
                     return Some(format!("reports a vote in slot {} that it has not stored", vote.slot));
                 }
             }

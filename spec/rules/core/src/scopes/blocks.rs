@@ -1,4 +1,4 @@
-//! The beginnings and the clients that many scopes of the catalogue share.
+//! Building blocks that many scopes share: options, setup scripts and clients.
 
 use super::prefix::Play;
 use super::witness::Witness;
@@ -12,10 +12,10 @@ use paxos_model::replica::{Options, Timer};
 use stateright::actor::Id;
 use std::time::Duration;
 
-/// Only election timers run out: ballots and votes are left.
+/// Only election timers fire, which leaves just ballots and votes to explore.
 pub const CORE: Timers = Timers { election: true, step_down: false, resend: false, deadline: false };
 
-/// Options with small limits, so that a scope reaches each limit that it is about.
+/// Options with small limits, so that a scope can reach the limits that it tests.
 pub fn options() -> Options {
     Options {
         election: Duration::from_millis(300)..Duration::from_millis(600),
@@ -90,12 +90,13 @@ pub fn elect() -> Play {
     Play::Fire(0, Timer::Election)
 }
 
-/// No node restarts.
+/// A base scope in which no node restarts.
 pub fn quiet<M: Specified>(name: &'static str, description: &'static str) -> ScopeOf<M> {
     ScopeOf { restarts: Some(0), restarting: vec![], ..base(name, description) }
 }
 
-/// Node 0 leads three replicas without a rival, and has six slots to get a command done.
+/// A scope in which node 0 leads three replicas without a rival, and has six slots to complete a
+/// command.
 pub fn trio(name: &'static str, description: &'static str) -> Scope {
     let witnesses = vec![Witness::CommandDone];
     Scope { elections: vec![0; 3], slots: 6, prefix: vec![elect()], witnesses, ..quiet(name, description) }
@@ -126,7 +127,7 @@ pub fn takeover(name: &'static str, description: &'static str) -> Scope {
 }
 
 impl<M: Specified> ScopeOf<M> {
-    /// One of `nodes` may restart, once.
+    /// Allows one restart, of any one of `nodes`.
     #[doc(hidden)]
     pub fn with_restart(self, nodes: &[usize]) -> Self {
         ScopeOf { restarts: Some(1), restarting: nodes.to_vec(), ..self }
@@ -155,12 +156,12 @@ pub fn writer(tag: u8, node: usize) -> Client {
     script([item(Want::Command(put(tag, "k", &char::from(b'a' + tag - 1).to_string(), None)), &[node])])
 }
 
-/// Writes the first version of the key `k`.
+/// A request to `node` that writes version 1 of the key `k`.
 pub fn put_at(node: usize) -> Item {
     item(Want::Command(put(1, "k", "a", Some(1))), &[node])
 }
 
-/// A client that writes under a number of the session that a node has opened in slot 0.
+/// A faulty client that writes with a sequence number of the session which a node opened in slot 0.
 pub fn stranger(sequence: u64, tag: u8, node: usize) -> Client {
     let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };
     script([item(Want::Named(id, put(tag, "z", "z", None)), &[node])])

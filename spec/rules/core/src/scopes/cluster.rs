@@ -1,5 +1,5 @@
-//! Runs replicas that exchange their messages in order: in coarse steps, in scripts, and once the
-//! faults have ended. A caller adds its own disks, losses and judge.
+//! Runs replicas that exchange their messages in order. Coarse steps, setup scripts and liveness
+//! checks use this. The caller supplies its own disks, message losses and checks.
 
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::configuration::Configuration;
@@ -14,17 +14,17 @@ use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
 
-/// Hosts that take more steps than this in one go never stop.
+/// Hosts that take more than this many steps in a row are assumed never to stop.
 const STEPS_MAX: usize = 20_000;
 
 pub(crate) type InputOf<S> = Input<MessageOf<S>, Timer>;
 
-/// A replica as nodes run it.
+/// A replica in the mode that deployed nodes use.
 pub fn current_replica<S: StateMachine>(configuration: Configuration, options: Options) -> Replica<S> {
     Replica::new(configuration, options).in_mode(Mode::CURRENT)
 }
 
-/// What a step of a replica has led to.
+/// The result of one step of a replica.
 pub struct Stepped<'a, S: StateMachine> {
     pub state: Cow<'a, State<S>>,
     pub saved: Option<Arc<Durable<S>>>,
@@ -32,7 +32,7 @@ pub struct Stepped<'a, S: StateMachine> {
     pub(crate) will_flush: bool,
 }
 
-/// One step of a running replica. It changes a state that it owns in place.
+/// Runs one step of a running replica. An owned `state` is changed in place.
 pub fn step<'a, S: StateMachine>(
     replica: &Replica<S>,
     node: Id,
@@ -50,10 +50,10 @@ pub fn step<'a, S: StateMachine>(
     Stepped { state, saved, sends, will_flush }
 }
 
-/// The same at a node that has found out which peers it `reaches`, and repeats only to them.
+/// Like [`step`], for a node that knows which peers it `reaches`, and retransmits only to those.
 pub fn step_among<'a, S: StateMachine>(
     replica: &Replica<S>,
-    (node, reaches): (Id, &dyn Fn(Id) -> bool),
+    node: Id, reaches: &dyn Fn(Id) -> bool,
     state: Cow<'a, State<S>>,
     input: InputOf<S>,
 ) -> Stepped<'a, S> {
@@ -65,7 +65,8 @@ pub fn step_among<'a, S: StateMachine>(
     step(&informed, node, state, input)
 }
 
-/// The last save and the messages of a step. `on_timer` learns if a timer is set or cancelled.
+/// Splits the outputs of a step into its last save and its messages. Calls `on_timer` with each
+/// timer, and with true if it is set or false if it is cancelled.
 pub fn split<M, R, S>(
     outputs: impl IntoIterator<Item = Output<M, Timer, R, S>>,
     mut on_timer: impl FnMut(Timer, bool),
@@ -84,14 +85,13 @@ pub fn split<M, R, S>(
     (saved, sends)
 }
 
-/// One step or restart of a host that keeps its disk and its timers. Returns its messages, whether
-/// it has saved, and whether it has a new state.
+/// Runs one step or restart of a host, and updates its state, storage and timers. Calls `on_set`
+/// for each timer that the step sets.
 pub fn advance<A: Actor<Timer = Timer>>(
-    (actor, host): (&A, usize),
-    (state, stored, timers): (&mut A::State, &mut Option<A::Storage>, &mut BTreeSet<Timer>),
+    actor: &A, host: usize, state: &mut A::State, stored: &mut Option<A::Storage>, timers: &mut BTreeSet<Timer>,
     input: &Input<A::Msg, Timer>,
     mut on_set: impl FnMut(&Timer),
-) -> (Vec<(Id, A::Msg)>, bool, bool) {
+) -> Advanced<A::Msg> {
     let taken = trace::step(actor, host.into(), Some(state), stored, input);
     match input {
         Input::Start => timers.clear(),
@@ -102,10 +102,14 @@ pub fn advance<A: Actor<Timer = Timer>>(
         timers.remove(&timer);
         timers.extend(is_set.then_some(timer).inspect(&mut on_set));
     });
-    (sends, saved.map(|it| *stored = Some(it)).is_some(), taken.state.map(|it| *state = it).is_some())
-}
+    let has_saved = saved.is_some(); if has_saved { *stored = saved; } let has_changed = taken.state.is_some(); if let Some(next) = taken.state { *state = next; } Advanced { sends, has_saved, has_changed } }
 
-/// What is left to do.
+/// The result of [`advance`].
+pub struct Advanced<M> { pub sends: Vec<(Id, M)>, pub has_saved: bool,
+/// Whether the handler produced a new state.
+pub has_changed: bool }
+
+/// The messages and flush timers that have not been handled yet.
 #[derive(Clone, Debug, Hash)]
 pub struct Network<M> {
     /// The messages in flight, with the hosts that send and receive them.
@@ -121,7 +125,8 @@ impl<M> Default for Network<M> {
 }
 
 impl<M> Network<M> {
-    /// Takes the messages and the timer of a step of `host`. Returns its answers to clients.
+    /// Queues the messages and the flush timer of a step of `host`. Returns the step's answers to
+    /// clients.
     pub(crate) fn send<S: StateMachine>(
         &mut self,
         host: usize,
@@ -140,8 +145,8 @@ impl<M> Network<M> {
     }
 }
 
-/// Hands each message to its host in order, and fires a flush timer when none is left. Returns
-/// whether the hosts have come to rest.
+/// Delivers the messages in order, and fires a flush timer whenever none is left. Returns whether
+/// the hosts became idle within `STEPS_MAX` steps.
 pub(crate) fn try_settle<W, M, E>(
     world: &mut W,
     network: impl Fn(&mut W) -> &mut Network<M>,
@@ -159,7 +164,7 @@ pub(crate) fn try_settle<W, M, E>(
     Ok(false)
 }
 
-/// The same where a panic is a violation.
+/// Like [`try_settle`], but panics if the hosts never become idle. The panic counts as a violation.
 pub(crate) fn settle<W, M>(
     world: &mut W,
     network: impl Fn(&mut W) -> &mut Network<M>,
@@ -172,9 +177,8 @@ pub(crate) fn settle<W, M>(
     assert!(is_at_rest, "the hosts never stop sending");
 }
 
-/// The same for hosts that keep no network between exchanges. `handle` sends into a new one.
-pub fn exchange<M>(first: (usize, Input<M, Timer>), mut handle: impl FnMut(&mut Network<M>, usize, Input<M, Timer>)) {
+/// Like `settle`, on a new, empty network. Begins by giving `input` to `host`.
+pub fn exchange<M>(host: usize, input: Input<M, Timer>, mut handle: impl FnMut(&mut Network<M>, usize, Input<M, Timer>)) {
     let mut network = Network::default();
-    handle(&mut network, first.0, first.1);
-    settle(&mut network, |it| it, handle);
+    handle(&mut network, host, input); settle(&mut network, |network| network, handle);
 }

@@ -13,35 +13,35 @@ use std::fmt::{Debug, Display};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-/// A few hosts and their judge.
+/// A world of a few hosts, with its own checker, that advances in coarse steps.
 pub trait Coarse: Clone + 'static {
-    /// What is fixed about a host.
+    /// The fixed configuration of a host.
     type Seat: Clone + Debug + Send + Sync;
     /// A step.
     type Action: Clone + Debug + Display + Send + Sync;
-    /// What the bounds call the steps.
+    /// The word for these steps in the description of a scope's bounds.
     const STEPS: &'static str;
 
-    /// The properties that the judge knows.
+    /// The properties that this world checks.
     fn properties() -> Vec<&'static str>;
 
     /// The world before any step.
     fn new(seats: &[Self::Seat]) -> Self;
 
-    /// Takes a step, and returns what the judge has found in it.
+    /// Performs `action`, and returns the results of checking it.
     fn apply(&mut self, action: &Self::Action) -> Findings;
 
-    /// A hash of all that can change.
+    /// A hash of all mutable state.
     fn fingerprint(&self) -> u64;
 
-    /// Another such hash for each `salt`.
+    /// A hash of all mutable state that differs for each `salt`.
     #[doc(hidden)]
     fn salted(&self, salt: u64) -> u64 {
         salted(salt, &self.fingerprint())
     }
 
-    /// The model of `scope`. Our worlds return `scope.model()` here, which also has it
-    /// compiled in this optimised crate.
+    /// The stateright model of `scope`. The worlds in this crate return `scope.model()`, so that
+    /// the model is compiled here, with optimisation.
     #[doc(hidden)]
     fn model(scope: &CoarseScope<Self>) -> SpaceModel {
         scope.model_with(|_| None)
@@ -53,18 +53,19 @@ pub trait Coarse: Clone + 'static {
         String::new()
     }
 
-    /// Judges what becomes of `hosts` if faults end in this state.
+    /// Checks that `hosts` recover if all faults end in this state.
     fn judge_recovery(&self, _hosts: &[usize]) -> Findings {
         Findings::default()
     }
 
-    /// The steps that are possible now, and count against no number of [`CoarseScope::moves`].
+    /// The steps that are possible now and use up no budget in [`CoarseScope::moves`].
     #[doc(hidden)]
     fn free_steps(&self) -> Vec<Self::Action> {
         Vec::new()
     }
 
-    /// What bounds the free steps after `script`, in words; `None` if this world has none.
+    /// Describes the bounds on the free steps after `script`. `None` if this world has no free
+    /// steps.
     #[doc(hidden)]
     fn free_bounds(_script: &[Self::Action]) -> Option<String> {
         None
@@ -75,7 +76,7 @@ pub trait Coarse: Clone + 'static {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct CoarseScope<W: Coarse> {
-    /// Its name.
+    /// The scope's name.
     pub name: &'static str,
     /// What the scope checks, in one sentence.
     pub description: &'static str,
@@ -87,32 +88,34 @@ pub struct CoarseScope<W: Coarse> {
     pub script: Vec<W::Action>,
     /// Sets of actions, each with the number of steps that a run may take from it.
     pub moves: Vec<(u8, Vec<W::Action>)>,
-    /// The hosts of which [`Coarse::judge_recovery`] must hold in each state, if any.
+    /// The hosts for which [`Coarse::judge_recovery`] must pass in each state. Empty to skip that
+    /// check.
     pub recovering: Vec<usize>,
-    /// What must happen in some run.
+    /// The witnesses that some run must reach.
     pub witnesses: Vec<&'static str>,
 }
 
 type Shared = Box<dyn Any + Send + Sync>;
 
-struct Visit<W: Coarse> {
-    /// Without it, the script and the path are played again.
+struct SearchState<W: Coarse> {
+    /// If `None`, the world is rebuilt by replaying the script and `path`.
     world: Option<Shared>,
     /// How many steps are left of each set of actions.
     left: Vec<u8>,
     path: Vec<W::Action>,
 }
 
-struct Worlds<W: Coarse> {
+struct CoarseSpace<W: Coarse> {
     scope: CoarseScope<W>,
-    /// [`Coarse`] does not require that threads can share a world.
+    /// Boxes a world so that threads can share it, or returns `None`. [`Coarse`] does not require
+    /// `Sync`.
     share: fn(W) -> Option<Shared>,
-    /// What the script has violated. Its witnesses do not count.
+    /// The violations during the script. Witnesses that the script reaches do not count.
     of_script: Findings,
 }
 
-impl<W: Coarse> Worlds<W> {
-    fn world<'a>(&self, visit: &'a Visit<W>) -> Cow<'a, W> {
+impl<W: Coarse> CoarseSpace<W> {
+    fn world<'a>(&self, visit: &'a SearchState<W>) -> Cow<'a, W> {
         visit.world.as_deref().and_then(|world| world.downcast_ref()).map(Cow::Borrowed).unwrap_or_else(|| {
             let mut world = W::new(&self.scope.seats);
             self.scope.script.iter().chain(&visit.path).for_each(|action| drop(world.apply(action)));
@@ -125,16 +128,16 @@ impl<W: Coarse> Worlds<W> {
     }
 }
 
-impl<W: Coarse> Space for Worlds<W> {
-    type State = Visit<W>;
-    /// With the set against whose number it counts.
+impl<W: Coarse> Space for CoarseSpace<W> {
+    type State = SearchState<W>;
+    /// An action, with the index of the set whose budget it uses.
     type Action = (Option<usize>, W::Action);
 
-    fn actions(&self, visit: &Visit<W>) -> Vec<Self::Action> {
+    fn actions(&self, visit: &SearchState<W>) -> Vec<Self::Action> {
         if self.has_begun() { self.scope.actions(&self.world(visit)) } else { Vec::new() }
     }
 
-    fn take(&self, visit: &Visit<W>, (set, action): &Self::Action, findings: &mut Findings) -> Check<Next<Visit<W>>> {
+    fn take(&self, visit: &SearchState<W>, (set, action): &Self::Action, findings: &mut Findings) -> Check<Next<SearchState<W>>> {
         if set.is_some_and(|set| visit.left[set] == 0) {
             return Ok(Next::Skipped);
         }
@@ -143,10 +146,10 @@ impl<W: Coarse> Space for Worlds<W> {
         set.iter().for_each(|set| left[*set] -= 1);
         let path = visit.path.iter().chain(visit.world.is_none().then_some(action)).cloned().collect();
         *findings = world.apply(action);
-        Ok(Next::To(Visit { world: (self.share)(world), left, path }))
+        Ok(Next::To(SearchState { world: (self.share)(world), left, path }))
     }
 
-    fn inspect(&self, _: &Visit<W>, visit: &Visit<W>, findings: &mut Findings) -> Check {
+    fn inspect(&self, _: &SearchState<W>, visit: &SearchState<W>, findings: &mut Findings) -> Check {
         if self.has_begun() && !self.scope.recovering.is_empty() {
             *findings = self.world(visit).judge_recovery(&self.scope.recovering);
         }
@@ -154,11 +157,11 @@ impl<W: Coarse> Space for Worlds<W> {
         Ok(())
     }
 
-    fn fingerprint(&self, visit: &Visit<W>, salt: u64) -> u64 {
+    fn fingerprint(&self, visit: &SearchState<W>, salt: u64) -> u64 {
         if self.has_begun() { self.world(visit).salted(salt) } else { 0 }
     }
 
-    fn budget(&self, visit: &Visit<W>) -> Vec<u8> {
+    fn budget(&self, visit: &SearchState<W>) -> Vec<u8> {
         visit.left.clone()
     }
 
@@ -166,13 +169,14 @@ impl<W: Coarse> Space for Worlds<W> {
         action.to_string()
     }
 
-    fn show(&self, visit: &Visit<W>) -> String {
+    fn show(&self, visit: &SearchState<W>) -> String {
         let world = if self.has_begun() { self.world(visit).show() } else { "the script panics".into() };
         format!("steps left: {:?}\n{world}", visit.left)
     }
 }
 
-/// The search of an [`Alone`](super::standalone::Alone) whose world has no seats.
+/// Runs the search of an [`Alone`](super::standalone::Alone) whose world needs no host
+/// configuration.
 pub(crate) fn explore<W: Coarse + Send + Sync>(
     script: Vec<W::Action>,
     moves: Vec<(u8, Vec<W::Action>)>,
@@ -186,11 +190,11 @@ pub(crate) fn explore<W: Coarse + Send + Sync>(
     CoarseScope::<W> { name, description, default: true, seats, script, moves, recovering, witnesses }.model().found()
 }
 
-/// What `run` finds. A panic is a violation.
+/// Returns the findings of `run`. A panic becomes a violation of `no-panic`.
 #[doc(hidden)]
 pub fn caught(run: impl FnOnce() -> Findings) -> Findings {
     let mut findings = catch_unwind(AssertUnwindSafe(run))
-        .unwrap_or_else(|said| Findings { violated: collect([(NO_PANIC, panic_text(&*said))]), ..Findings::default() });
+        .unwrap_or_else(|payload| Findings { violated: collect([(NO_PANIC, panic_text(&*payload))]), ..Findings::default() });
     findings.seen.insert(NO_PANIC);
     findings
 }
@@ -201,7 +205,7 @@ impl<W: Coarse> CoarseScope<W> {
         W::properties().into_iter().chain([NO_PANIC]).collect()
     }
 
-    /// Its bounds, in words.
+    /// Describes the scope's bounds.
     pub fn bounds(&self) -> String {
         let set = |(steps, actions): &(u8, Vec<W::Action>)| format!("{steps} of {}", actions.len());
         let moves: Vec<String> = self.moves.iter().map(set).collect();
@@ -226,13 +230,13 @@ impl<W: Coarse> CoarseScope<W> {
     #[doc(hidden)]
     pub fn actions(&self, world: &W) -> Vec<(Option<usize>, W::Action)> {
         let counted =
-            self.moves.iter().enumerate().flat_map(|(set, (_, all))| all.iter().map(move |it| (Some(set), it.clone())));
+            self.moves.iter().enumerate().flat_map(|(set, (_, all))| all.iter().map(move |action| (Some(set), action.clone())));
         counted.chain(world.free_steps().into_iter().map(|action| (None, action))).collect()
     }
 
     fn model_with(&self, share: fn(W) -> Option<Shared>) -> SpaceModel {
         let mut world = W::new(&self.seats);
-        let mut worlds = Worlds { scope: self.clone(), share, of_script: Findings::default() };
+        let mut worlds = CoarseSpace { scope: self.clone(), share, of_script: Findings::default() };
         for action in &self.script {
             if worlds.has_begun() {
                 caught(|| world.apply(action))
@@ -242,14 +246,14 @@ impl<W: Coarse> CoarseScope<W> {
             }
         }
         let start =
-            Visit { world: share(world), left: self.moves.iter().map(|(steps, _)| *steps).collect(), path: Vec::new() };
+            SearchState { world: share(world), left: self.moves.iter().map(|(steps, _)| *steps).collect(), path: Vec::new() };
         let mut model =
             SpaceModel::new(worlds, NO_PANIC, vec![(self.script.iter().map(ToString::to_string).collect(), Ok(start))]);
         (model.properties, model.witnesses) = (self.properties(), self.witnesses.clone());
         model
     }
 
-    /// Visits every state, for `time` at most. Stops at the first violation.
+    /// Visits every state, for at most `time`. Stops at the first violation.
     pub fn search(&self, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
         let start = now();
         let Outcome { found, is_exhausted: exhausted, limit, seen, discovered, .. } =
@@ -280,7 +284,7 @@ impl<W: Coarse> CoarseScope<W> {
     }
 }
 
-/// The steps of `path`, whose last one violates `property`.
+/// Builds the counterexample for `path`, whose last step violates `property`.
 pub(super) fn story<A: Display>(scope: &str, property: &str, path: &[A], why: &str) -> Counterexample {
     let step = |(number, action): (usize, &A)| StoryStep {
         number,

@@ -69,7 +69,7 @@ pub fn changes(before: &[(String, String)], after: &[(String, String)]) -> Vec<S
     engine::changes(before, after).iter().map(|(name, before, after)| format!("{name}: {before} → {after}")).collect()
 }
 
-/// An item of a client's script, in the words in which its request is shown.
+/// Describes an item of a client's script, in the same way as the request that carries it.
 pub fn want<M: Specified>(want: &WantOf<M>) -> String {
     want.in_words()
 }
@@ -153,13 +153,13 @@ fn volatile<S: Words>(state: &State<S>) -> Fields {
         fields.push(("settings".into(), settings(now)));
     }
     for (id, session) in &executor.sessions {
-        let of = session.owner.map_or_else(
+        let owner = session.owner.map_or_else(
             || "a client's".into(),
-            |(node, life)| format!("node {}'s in incarnation {life}", usize::from(node)),
+            |(node, incarnation)| format!("node {}'s in incarnation {incarnation}", usize::from(node)),
         );
         let below = session.acknowledged_below;
         let below = if below > 1 { format!(", acknowledged below {below}") } else { String::new() };
-        fields.push((format!("session {id:?}"), format!("{of}, used in slot {}{below}", session.used)));
+        fields.push((format!("session {id:?}"), format!("{owner}, used in slot {}{below}", session.used)));
         for (sequence, what) in &session.done {
             fields.push((format!("reply to {id:?}#{sequence}"), done_of::<S>(what)));
         }
@@ -231,8 +231,8 @@ fn role<S: Words>(role: &Role<S::Command>) -> Fields {
 fn gateway<S: Words>(gateway: &ClientRequests<S>) -> Fields {
     let mut fields = Fields::new();
     let mut field = |name: String, text: String| fields.push((name, text));
-    if let Some(life) = gateway.incarnation {
-        field("incarnation".into(), life.to_string());
+    if let Some(incarnation) = gateway.incarnation {
+        field("incarnation".into(), incarnation.to_string());
     }
     match gateway.session {
         NodeSession::None => {}
@@ -284,12 +284,12 @@ pub fn record<M: Specified>(record: &RecordOf<M>) -> Fields {
         fields.push((format!("proposed in slot {slot}, ballot {ballot}"), entry::<AuditOf<M>>(proposed)));
     }
     for ((client, item), progress) in &record.operations {
-        let told = match &progress.done {
+        let status = match &progress.done {
             Some(ret) => ret.in_words(),
             None if progress.invoked => "open".into(),
             None => "not begun".into(),
         };
-        fields.push((format!("item {item} of client {}", usize::from(*client)), told));
+        fields.push((format!("item {item} of client {}", usize::from(*client)), status));
     }
     let numbers = |tags: &std::collections::BTreeSet<u8>| listed(tags, |tag| tag.to_string());
     if !record.performed.is_empty() {

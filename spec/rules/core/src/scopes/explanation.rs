@@ -17,7 +17,7 @@ use crate::scopes::SystemOf;
 use paxos_model::replica::message::{Message, Outcome};
 use stateright::actor::Id;
 
-/// Why the last step of a path, or the state that it leads to, breaks `property`.
+/// Explains why the last step of `path`, or the state that it leads to, violates `property`.
 #[inline(never)]
 pub fn why<M: Specified>(system: &SystemOf<M>, path: &[Action], property: &str) -> String {
     if property == engine::DEAD_STAYS_DEAD {
@@ -29,8 +29,8 @@ pub fn why<M: Specified>(system: &SystemOf<M>, path: &[Action], property: &str) 
         return why_in_state(system, system.start(), property)
             .unwrap_or_else(|| format!("`{property}` does not hold in the state in which the scope begins."));
     };
-    if let Some(said) = &last.panicked {
-        return format!("A handler panicked: {said}");
+    if let Some(panic_message) = &last.panicked {
+        return format!("A handler panicked: {panic_message}");
     }
     let mut reasons = reasons(system, &states, &records, records.len() - 1).into_iter();
     let reason = reasons.find(|(rule, _)| rule.name() == property);
@@ -49,34 +49,34 @@ pub(super) fn reasons<M: Specified>(
     steps: &[StepRecord<ParticipantOf<M>>],
     index: usize,
 ) -> Vec<(Rule, String)> {
-    let referee = system.universe().ghost();
+    let checker = system.universe().ghost();
     let step = &steps[index];
-    let mut reasons = referee.reasons(system.view(&states[index]).record(), step);
+    let mut reasons = checker.reasons(system.view(&states[index]).record(), step);
     for (rule, why) in &mut reasons {
         match rule {
             Rule::Linearizable => *why = unexplained(step),
-            Rule::Agreement => *why = referee.disagreement(&steps[..=index]).unwrap_or_else(|| std::mem::take(why)),
+            Rule::Agreement => *why = checker.disagreement(&steps[..=index]).unwrap_or_else(|| std::mem::take(why)),
             _ => {}
         }
     }
     reasons
 }
 
-/// Why a state breaks a property that is judged on states and not on steps.
+/// Explains a violation of a property that is checked on states rather than on steps.
 fn why_in_state<M: Specified>(system: &SystemOf<M>, state: &State, property: &str) -> Option<String> {
     let view = system.view(state);
-    let referee = system.universe().ghost();
+    let checker = system.universe().ghost();
     match property {
         "timers-set" => Referee::timer_amiss(&view),
         SUCCESSORS => Referee::complete_too_early(&view),
-        FOUNDED_IF_NEW => referee.founded_wrongly(&view),
-        RECOVERY => view.locals().find_map(|local| referee.not_recovered(local)),
+        FOUNDED_IF_NEW => checker.founded_wrongly(&view),
+        RECOVERY => view.locals().find_map(|local| checker.not_recovered(local)),
         INDUCTIVE_INVARIANT => {
-            let mut told = view.facts_by_topic().into_iter();
-            let clause = told.find_map(|(topic, facts)| referee.clause_broken(topic, facts.into_iter()))?;
+            let mut by_topic = view.facts_by_topic().into_iter();
+            let clause = by_topic.find_map(|(topic, facts)| checker.clause_broken(topic, facts.into_iter()))?;
             Some(format!("The clause {clause} of the invariant does not hold."))
         }
-        _ => referee.no_progress(&view),
+        _ => checker.no_progress(&view),
     }
 }
 
@@ -89,7 +89,7 @@ pub fn sentence(text: &str) -> String {
     format!("{}{}{end}", first.collect::<String>(), characters.as_str())
 }
 
-/// The answer in `step` that no order of the operations explains.
+/// Describes the answer in `step` that makes the history non-linearizable.
 fn unexplained<M: Specified>(step: &StepRecord<ParticipantOf<M>>) -> String {
     let answer = step.sends.iter().find_map(|(client, message, _)| match message {
         Message::Reply { outcome: outcome @ (Outcome::Done(_) | Outcome::Answer { .. }), .. } => {
@@ -98,7 +98,7 @@ fn unexplained<M: Specified>(step: &StepRecord<ParticipantOf<M>>) -> String {
         _ => None,
     });
     match answer {
-        Some((client, told)) => format!("no order of the operations explains the answer to client {client}, {told}"),
+        Some((client, text)) => format!("no order of the operations explains the answer to client {client}, {text}"),
         None => "no order of the operations explains the answers to the clients".into(),
     }
 }
@@ -109,7 +109,7 @@ fn operations<M: Specified>(system: &SystemOf<M>, states: &[State]) -> String {
     let mut text = String::from(
         "\nEach operation takes effect at one moment, after it has reached a node and before it is answered:",
     );
-    for (client, index, item) in judged_items(system) {
+    for (client, index, item) in linearizable_items(system) {
         let first = |holds: fn(&ProgressOf<M>) -> bool| {
             let progress = |state| system.view(state).record().operations.get(&(client, index));
             states.iter().position(|state| progress(state).is_some_and(holds))
@@ -117,9 +117,9 @@ fn operations<M: Specified>(system: &SystemOf<M>, states: &[State]) -> String {
         let step = |step: usize| if step == 0 { "before step 1".into() } else { format!("in step {step}") };
         let Some(reached) = first(|progress| progress.invoked) else { continue };
         let record = states.last().map(|state| system.view(state).record());
-        let told = record.and_then(|record| record.operations.get(&(client, index))?.done.as_ref());
-        let answered = match (first(|progress| progress.returned), told) {
-            (Some(answered), Some(told)) => format!("answered {}: {}", step(answered), told.in_words()),
+        let outcome = record.and_then(|record| record.operations.get(&(client, index))?.done.as_ref());
+        let answered = match (first(|progress| progress.returned), outcome) {
+            (Some(answered), Some(outcome)) => format!("answered {}: {}", step(answered), outcome.in_words()),
             _ => "not answered".into(),
         };
         let client = usize::from(client);
@@ -131,7 +131,7 @@ fn operations<M: Specified>(system: &SystemOf<M>, states: &[State]) -> String {
 
 /// Returns the requests in the clients' scripts that are checked for linearizability: commands, and
 /// reads other than local ones. Each comes with its client and its index in that client's script.
-fn judged_items<M: Specified>(system: &SystemOf<M>) -> impl Iterator<Item = (Id, usize, &ItemOf<M>)> {
+fn linearizable_items<M: Specified>(system: &SystemOf<M>) -> impl Iterator<Item = (Id, usize, &ItemOf<M>)> {
     let parties = system.universe().actors().iter().enumerate();
     let scripts = parties.filter_map(|(number, party)| match party {
         ParticipantOf::Client(ClientOf::Script(items)) => Some((Id::from(number), items)),

@@ -1,8 +1,8 @@
-//! Records the requests, messages and stored values that a scope judges.
+//! Records the requests, messages and stored values that occur in a scope.
 //!
-//! A field with one value, a list with one element or a number with few bits hides bugs from an
-//! exhaustive search. `spec/tests/varied.rs` turns the records into tables, and fails on such a
-//! field. Fields are found through their JSON, so a new one needs no line here.
+//! If a field only ever has one value, a list one element, or a number few bits, even an exhaustive
+//! search can miss bugs. `spec/tests/varied.rs` turns the recorded values into tables, and fails on
+//! such a field. Fields are found through their JSON, so a new field needs no change here.
 
 use crate::properties::effect::digest;
 use serde::Serialize;
@@ -13,12 +13,12 @@ use std::sync::{Arc, Mutex};
 
 #[derive(Default)]
 struct Recording {
-    /// The hashes of the values, most of which come many times.
+    /// The hashes of the recorded values, to skip duplicates.
     known: BTreeSet<u64>,
     values: Vec<(&'static str, Value)>,
 }
 
-/// Where a thread records, if it does.
+/// The recording that a thread writes to, if any.
 #[derive(Clone, Default)]
 pub(crate) struct Recorder(Option<Arc<Mutex<Recording>>>);
 
@@ -31,20 +31,20 @@ impl Recorder {
         RECORDER.with_borrow(Recorder::clone)
     }
 
-    /// Lets a thread of the checker record for the one that started it.
+    /// Makes the current thread write to this recording. Worker threads of the search call this.
     pub(crate) fn enter(&self) {
         RECORDER.set(self.clone());
     }
 }
 
-/// The distinct values that `run` notes, each with the name of its kind.
+/// Calls `run`, and returns the distinct values that it passed to [`note`], each with its name.
 pub fn record(run: impl FnOnce()) -> Vec<(&'static str, Value)> {
     Recorder(Some(Arc::default())).enter();
     run();
-    RECORDER.take().0.and_then(|it| Some(std::mem::take(&mut it.lock().ok()?.values))).unwrap_or_default()
+    let Recorder(Some(recording)) = RECORDER.take() else { return Vec::new() }; recording.lock().map(|mut recording| std::mem::take(&mut recording.values)).unwrap_or_default()
 }
 
-/// Does nothing outside of [`record`].
+/// Records a value under `name`. Does nothing outside of [`record`].
 pub fn note<T: Serialize>(name: &'static str, value: impl FnOnce() -> T) {
     if let Recorder(Some(recording)) = Recorder::current() {
         add(&recording, name, serde_json::to_string(&value()));

@@ -1,9 +1,10 @@
-//! Checks that full disks block no delete: the rules of [`paxos_model::replica::room`] on real
-//! replicas, each with a disk of its own.
+//! Checks that full disks never block a delete. Runs the rules of [`paxos_model::replica::room`] on
+//! real replicas, each with its own disk.
 //!
-//! A disk counts values. Nothing ever frees one, which is the worst case. Its reserve has space for
-//! the values of one credit, and for all entries without values. Another program can take the rest
-//! at any time. This file does what a node's loop does with the rules, and decides nothing itself.
+//! Disk space is counted in values. Nothing ever frees space, which is the worst case. A disk's
+//! reserve can hold the values of one space credit, and all entries without values. Another program
+//! can take the rest at any time. This file applies the rules as a node's event loop does, and
+//! makes no decisions itself.
 
 use super::cluster::{self, InputOf, Network};
 use super::coarse::{self, Coarse};
@@ -11,7 +12,7 @@ use super::identity::Findings;
 use super::standalone::{Alone, Found};
 use crate::scopes::cluster::current_replica;
 use crate::scopes::space::salted;
-use Step::{Ask, Elect, Fill, Restart, Run, Snapshot};
+use FullDiskStep::{Ask, Elect, Fill, Restart, Run, Snapshot};
 use paxos_model::kv::{Command, Kv, Put, Query};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::ballot::Slot;
@@ -37,13 +38,14 @@ const RETAINED_READ: &str = "sometimes a local read is answered after a commit f
 const NODES: usize = 3;
 const CLIENT: usize = 9;
 const VALUE_BYTES: usize = 1000;
-/// Enough for two values, and not for three.
+/// A space credit in bytes that covers two values, but not three.
 const CREDIT: u64 = 2900;
-/// The values that fit into the reserve. The last place stands for the entries without values.
+/// The number of values that fit into the reserve. The last unit stands for all entries without
+/// values.
 const RESERVE: u8 = 3;
 /// More values than any run writes.
 const AMPLE: u8 = 40;
-/// A group has come to rest after so many resend ticks.
+/// A group counts as idle after this many resend ticks.
 const TICKS: usize = 3;
 
 pub const SCOPES: [Alone; 4] = [
@@ -90,18 +92,18 @@ pub const SCOPES: [Alone; 4] = [
     },
 ];
 
-fn faults() -> Vec<Step> {
+fn faults() -> Vec<FullDiskStep> {
     vec![Run("0"), Run("01"), Run("012"), Elect("12"), Restart(1)]
 }
 
-fn explore(script: &[Step], moves: Vec<(u8, Vec<Step>)>, witnesses: &[&'static str]) -> Found {
+fn explore(script: &[FullDiskStep], moves: Vec<(u8, Vec<FullDiskStep>)>, witnesses: &[&'static str]) -> Found {
     let witnesses = [&[HELD_SPACE_USED, VALUE_DROPPED], witnesses].concat();
-    coarse::explore::<World>([&[Elect("012"), Step::Begin], script].concat(), moves, (0..NODES).collect(), &witnesses)
+    coarse::explore::<FullDiskWorld>([&[Elect("012"), FullDiskStep::Begin], script].concat(), moves, (0..NODES).collect(), &witnesses)
 }
 
-/// A group is written as its nodes.
+/// A coarse step. A group of nodes is written as a string of digits, such as `"012"`.
 #[derive(Clone, Debug)]
-enum Step {
+enum FullDiskStep {
     Begin,
     Fill(usize),
     Ask(usize),
@@ -111,10 +113,10 @@ enum Step {
     Snapshot(usize),
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for FullDiskStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Step::Begin => write!(f, "each node serves a delete and a read"),
+            FullDiskStep::Begin => write!(f, "each node serves a delete and a read"),
             Fill(node) => write!(f, "another program takes all free space of node {node}"),
             Ask(node) => write!(f, "clients send three values to node {node}"),
             Run(group) => write!(f, "nodes {group} exchange messages, and those to others are lost"),
@@ -126,7 +128,7 @@ impl fmt::Display for Step {
 }
 
 #[derive(Clone, Debug, Hash)]
-struct Node {
+struct NodeWithDisk {
     state: State<Kv>,
     stored: Arc<Durable<Kv>>,
     grant: Grant,
@@ -137,21 +139,21 @@ struct Node {
     has_reserve: bool,
     /// Whether a commit has found no space. A step whose save does not fit is dropped from then on.
     is_full: bool,
-    /// The slot that its last local read has shown in this process.
+    /// The number of applied slots in this process's last local read.
     shown: Option<Slot>,
 }
 
-impl Node {
+impl NodeWithDisk {
     fn room(&self) -> Room {
         let held = if self.has_reserve && self.free > 0 { CREDIT } else { 0 };
         Room { held, held_max: CREDIT, free: held, is_tight: held == 0 }
     }
 
-    /// Returns false if there is no space for `value`.
-    fn commit(&mut self, value: &Arc<Durable<Kv>>, found: &mut Findings) -> bool {
+    /// Writes the durable state `value` to the disk. Returns false if there is no space for it.
+    fn commit(&mut self, value: &Arc<Durable<Kv>>, findings: &mut Findings) -> bool {
         let has_value = |entry: &Entry<Command>| entry.operations().iter().any(is_value);
         let values =
-            |of: &Durable<Kv>| of.log.range(value.first()..).filter(|(_, entry)| has_value(entry)).count() as u8;
+            |durable: &Durable<Kv>| durable.log.range(value.first()..).filter(|(_, entry)| has_value(entry)).count() as u8;
         let added = values(value).saturating_sub(values(&self.stored));
         let is_new =
             |(slot, entry): &(&Slot, &Entry<Command>)| has_value(entry) && self.stored.log.get(*slot) != Some(*entry);
@@ -163,8 +165,8 @@ impl Node {
         let before = self.stored.clone();
         let fits = needs <= self.free && (is_owed || self.has_reserve);
         if fits {
-            found.seen.extend((added > 0 && !self.has_reserve).then_some(HELD_SPACE_USED));
-            (self.free, self.stored) = (self.free - added, value.clone());
+            findings.seen.extend((added > 0 && !self.has_reserve).then_some(HELD_SPACE_USED));
+            self.free -= added; self.stored = value.clone();
         }
         self.grant.renew(&before, &self.stored, self.room());
         fits
@@ -172,21 +174,21 @@ impl Node {
 }
 
 #[derive(Clone, Debug)]
-struct World {
+struct FullDiskWorld {
     replica: Replica<Kv>,
-    nodes: Vec<Node>,
-    /// Each message has its sender's report.
+    nodes: Vec<NodeWithDisk>,
+    /// Each message carries its sender's report of free space.
     network: Network<(MessageOf<Kv>, Report)>,
     /// The last answer to a client.
     answer: Option<OutcomeOf<Kv>>,
-    found: Findings,
+    findings: Findings,
 }
 
 pub(super) fn is_value(operation: &Operation<Command>) -> bool {
     matches!(operation, Operation::InSession { act: Act::Apply(put), .. } if Kv::adds_data(put))
 }
 
-pub(super) fn asking(request: Request<Command, Query>) -> InputOf<Kv> {
+pub(super) fn client_request(request: Request<Command, Query>) -> InputOf<Kv> {
     Input::Deliver { src: CLIENT.into(), msg: Message::Request { number: 0, timeout_ms: 1, request } }
 }
 
@@ -199,7 +201,7 @@ pub(super) fn members(group: &str) -> Vec<usize> {
     group.bytes().map(|digit| usize::from(digit - b'0')).collect()
 }
 
-impl World {
+impl FullDiskWorld {
     fn start_replica(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         node.state = self.replica.on_start(at.into(), &Some(node.stored.clone()), &mut Out::new());
@@ -224,7 +226,7 @@ impl World {
         self.replica.measure(measured);
         let mut stepped = cluster::step(&self.replica, at.into(), Cow::Owned(node.state.clone()), input);
         let state = &*stepped.state;
-        if stepped.saved.is_some() && !node.commit(&state.durable, &mut self.found) {
+        if stepped.saved.is_some() && !node.commit(&state.durable, &mut self.findings) {
             if !std::mem::replace(&mut node.is_full, true) {
                 node.retained.keep(state);
                 self.start_replica(at);
@@ -233,7 +235,7 @@ impl World {
         }
         if let (Role::Leading(before), Role::Leading(after)) = (&node.state.role, &state.role) {
             let is_dropped = after.known.len() < before.known.len() && after.next > before.next;
-            self.found.seen.extend(is_dropped.then_some(VALUE_DROPPED));
+            self.findings.seen.extend(is_dropped.then_some(VALUE_DROPPED));
         }
         let mut answers = self.network.send(at, &mut stepped, |message| (message, node.grant.report));
         self.answer = answers.pop().map(|(_, outcome)| outcome).or(self.answer.take());
@@ -245,7 +247,7 @@ impl World {
     }
 
     fn deliver(&mut self, group: &[usize]) {
-        let handle = |world: &mut World, to: usize, input| {
+        let handle = |world: &mut FullDiskWorld, to: usize, input| {
             let Input::Deliver { src, msg: (msg, report) } = input else {
                 return world.step(to, Input::Timeout(Timer::Flush));
             };
@@ -280,7 +282,7 @@ impl World {
     /// Whether `request` is answered while all nodes reach each other.
     fn serves(&mut self, at: usize, request: Request<Command, Query>) -> bool {
         self.answer = None;
-        self.step(at, asking(request));
+        self.step(at, client_request(request));
         self.deliver(&members("012"));
         if self.answer.is_none() {
             self.run(&members("012"));
@@ -290,38 +292,40 @@ impl World {
 
     /// Sends a value to a node, unless the node refuses it.
     fn ask(&mut self, at: usize) {
-        let Node { state, grant, reports, is_full, .. } = &mut self.nodes[at];
+        let NodeWithDisk { state, grant, reports, is_full, .. } = &mut self.nodes[at];
         reports.note(at.into(), grant.report);
         let has_space = !*is_full && grant.report.free > 0;
         if has_space && reports.free(&self.replica, state) > 0 {
-            self.step(at, asking(write("k", &"v".repeat(VALUE_BYTES))));
+            self.step(at, client_request(write("k", &"v".repeat(VALUE_BYTES))));
         } else if has_space {
-            self.found.seen.insert(VALUE_REFUSED);
+            self.findings.seen.insert(VALUE_REFUSED);
         }
     }
 
-    /// A node that has served a local read goes on with them, and never shows an older state.
+    /// Checks that a node which has served a local read still serves them, and never shows an older
+    /// state.
     fn read_locally(&mut self, at: usize) {
         let Some(shown) = self.nodes[at].shown else { return };
         let node = &self.nodes[at];
         let query = Query::Get("k".into());
         self.answer = node.retained.answer(&node.state, &query);
         if self.answer.is_some() {
-            self.found.seen.insert(RETAINED_READ);
+            self.findings.seen.insert(RETAINED_READ);
         } else if node.state.gateway.current {
-            self.step(at, asking(Request::LocalRead(query)));
+            self.step(at, client_request(Request::LocalRead(query)));
         }
         let applied = match self.answer.take() {
             Some(Outcome::Answer { applied, .. }) => Some(applied),
             _ => None,
         };
-        self.found.require(DELETE_IS_ANSWERED, applied >= Some(shown), || {
+        self.findings.require(DELETE_IS_ANSWERED, applied >= Some(shown), || {
             format!("a local read at node {at} has shown slot {shown}, and the next one shows {applied:?}")
         });
         self.nodes[at].shown = applied;
     }
 
-    /// Whether some node that leads gets a delete and a read answered, and a value if `with_value`.
+    /// Whether some node, once elected, completes a delete and a read. If `with_value` is set, it
+    /// must also complete a put.
     fn recovers(&self, with_value: bool) -> bool {
         ["012", "120", "201"].into_iter().map(members).any(|group| {
             let mut world = self.clone();
@@ -333,16 +337,16 @@ impl World {
     }
 }
 
-impl Coarse for World {
+impl Coarse for FullDiskWorld {
     type Seat = ();
-    type Action = Step;
+    type Action = FullDiskStep;
     const STEPS: &'static str = "coarse steps";
 
     fn properties() -> Vec<&'static str> {
         vec![DELETE_IS_ANSWERED]
     }
 
-    fn new(_: &[()]) -> World {
+    fn new(_: &[()]) -> FullDiskWorld {
         let options =
             Options { pre_vote: false, window: 4, pipeline: 4, batch_max: 1, snapshot_every: 0, ..Options::default() };
         let replica = current_replica::<Kv>(Configuration::of_voters(NODES), options);
@@ -350,18 +354,18 @@ impl Coarse for World {
             let state = replica.on_start(Id::from(at), &None, &mut Out::new());
             let (stored, grant, reports, retained, is_full, shown) = Default::default();
             let mut node =
-                Node { state, stored, grant, reports, retained, free: AMPLE, has_reserve: true, is_full, shown };
+                NodeWithDisk { state, stored, grant, reports, retained, free: AMPLE, has_reserve: true, is_full, shown };
             node.grant = Grant::at_start(&node.stored, node.room());
             node
         };
         let nodes = (0..NODES).map(node).collect();
-        let (network, found) = Default::default();
-        World { replica, nodes, network, answer: None, found }
+        let (network, findings) = Default::default();
+        FullDiskWorld { replica, nodes, network, answer: None, findings }
     }
 
-    fn apply(&mut self, step: &Step) -> Findings {
+    fn apply(&mut self, step: &FullDiskStep) -> Findings {
         match *step {
-            Step::Begin => (0..NODES).for_each(|at| {
+            FullDiskStep::Begin => (0..NODES).for_each(|at| {
                 assert!(self.serves(at, write("k", "")) && self.serves(at, Request::LocalRead(Query::Get("k".into()))));
                 self.nodes[at].shown = Some(0);
             }),
@@ -382,7 +386,7 @@ impl Coarse for World {
             }
         }
         (0..NODES).for_each(|at| self.read_locally(at));
-        std::mem::take(&mut self.found)
+        std::mem::take(&mut self.findings)
     }
 
     fn fingerprint(&self) -> u64 {
@@ -397,13 +401,14 @@ impl Coarse for World {
         format!("{:#?}", self.nodes)
     }
 
-    /// The faults end, and nobody frees any space. The values that wait go on waiting.
+    /// Ends the faults without freeing any space, and checks that the cluster still serves deletes
+    /// and reads.
     fn judge_recovery(&self, _: &[usize]) -> Findings {
         let mut world = self.clone();
-        let mut found = Findings::default();
+        let mut findings = Findings::default();
         world.run(&members("012"));
         let has_space = world.nodes.iter().filter(|node| node.free > RESERVE).count() > NODES / 2;
-        found.require(DELETE_IS_ANSWERED, world.recovers(has_space), || {
+        findings.require(DELETE_IS_ANSWERED, world.recovers(has_space), || {
             let what = if has_space {
                 "a delete, a read and a value, although a majority has space"
             } else {
@@ -411,6 +416,6 @@ impl Coarse for World {
             };
             format!("once the faults have ended, no leader gets an answer to {what}")
         });
-        found
+        findings
     }
 }

@@ -1,18 +1,18 @@
-//! Checks that a full node votes again once clients have emptied the cluster: the rules of
-//! [`paxos_model::replica::catching_up`] on real replicas.
+//! Checks that a node with a full disk votes again once clients have deleted all keys. Runs the
+//! rules of [`paxos_model::replica::catching_up`] on real replicas.
 //!
-//! Only the last node's disk is limited. It counts the values in the log, in the snapshot and in an
-//! arriving one. As in `paxos_model::storage`, a save that does not fit is stored without its
-//! decided entries.
+//! Only the last node's disk is limited. Its usage is the number of values in the log, in the
+//! snapshot and in an incoming snapshot. As in `paxos_model::storage`, a save that does not fit is
+//! stored without its decided entries.
 
 use super::cluster::{self, InputOf, Network};
 use super::coarse::{self, Coarse};
-use super::full_disks::{DELETE_IS_ANSWERED, asking, is_value, members, write};
+use super::full_disks::{DELETE_IS_ANSWERED, client_request, is_value, members, write};
 use super::identity::Findings;
 use super::standalone::Alone;
 use crate::scopes::cluster::current_replica;
 use crate::scopes::space::salted;
-use Step::{Probe, Restart, Run, Write};
+use SmallDiskStep::{Probe, Restart, Run, Write};
 use paxos_model::kv::Kv;
 use paxos_model::replica::catching_up::has_skipped;
 use paxos_model::replica::configuration::Configuration;
@@ -32,7 +32,7 @@ const LEAN: &str = "sometimes a save fits only without its decided entries";
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 const SMALL: usize = 2;
-/// The values that fit on the disk of that node: its keys, and a vote.
+/// The number of values that fit on the small node's disk, counting its keys and its votes.
 const VALUES_MAX: usize = 2;
 
 pub const SCOPES: [Alone; 1] = [Alone {
@@ -45,19 +45,19 @@ pub const SCOPES: [Alone; 1] = [Alone {
         let script = vec![Write(0, "v", "012"), Write(1, "v", "012")];
         let writes = vec![Write(2, "v", "01"), Write(2, "v", "012"), Write(0, "", "01")];
         let moves = vec![(3, writes), (1, vec![Restart]), (2, vec![Run, Probe])];
-        coarse::explore::<World>(script, moves, vec![SMALL], &[IN_MEMORY, LEAN])
+        coarse::explore::<SmallDiskWorld>(script, moves, vec![SMALL], &[IN_MEMORY, LEAN])
     },
 }];
 
 #[derive(Clone, Debug)]
-enum Step {
+enum SmallDiskStep {
     Write(usize, &'static str, &'static str),
     Run,
     Probe,
     Restart,
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for SmallDiskStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Write(key, val, group) => write!(f, "nodes {group} run, and a client sets {} to {val:?}", KEYS[*key]),
@@ -69,7 +69,7 @@ impl fmt::Display for Step {
 }
 
 #[derive(Clone, Debug)]
-struct World {
+struct SmallDiskWorld {
     replica: Replica<Kv>,
     /// The state of each node, and what it has stored.
     nodes: Vec<(State<Kv>, Arc<Durable<Kv>>)>,
@@ -81,22 +81,22 @@ struct World {
 fn fits(value: &Durable<Kv>) -> bool {
     let keys =
         |state: &Executor<Kv>| KEYS.iter().filter(|key| !state.machine.get(&(**key).into()).val.is_empty()).count();
-    let in_log = value.log.values().flat_map(|entry| entry.operations()).filter(|it| is_value(it)).count();
-    keys(&value.snapshot) + value.arriving.as_ref().map_or(0, |it| keys(&it.executor)) + in_log <= VALUES_MAX
+    let in_log = value.log.values().flat_map(|entry| entry.operations()).filter(|operation| is_value(operation)).count();
+    keys(&value.snapshot) + value.arriving.as_ref().map_or(0, |arriving| keys(&arriving.executor)) + in_log <= VALUES_MAX
 }
 
-fn lean(state: &State<Kv>) -> Durable<Kv> {
+fn without_decided_entries(state: &State<Kv>) -> Durable<Kv> {
     let log = state.durable.log.range(state.durable.decided..).map(|(slot, entry)| (*slot, entry.clone())).collect();
     Durable { snapshot: state.executor.clone(), log, ..Durable::clone(&state.durable) }
 }
 
-impl World {
+impl SmallDiskWorld {
     fn restart(&mut self) {
         let (state, stored) = &mut self.nodes[SMALL];
         *state = self.replica.on_start(SMALL.into(), &Some(stored.clone()), &mut Out::new());
     }
 
-    /// One step, which is dropped if its save does not fit. Returns whether a write is done.
+    /// Runs one step, and drops it if its save does not fit. Returns whether a write completed.
     fn step(&mut self, network: &mut Network<MessageOf<Kv>>, at: usize, input: InputOf<Kv>) -> bool {
         let is_full = at == SMALL && self.is_full;
         self.replica.measure(Measurements { is_full, ..Measurements::default() });
@@ -105,16 +105,14 @@ impl World {
         let mut stepped = cluster::step(&self.replica, at.into(), Cow::Borrowed(before), input);
         let state = &*stepped.state;
         if stepped.saved.is_none() {
-            self.found
-                .seen
-                .extend((is_last_part && state.durable.decided > before.durable.decided).then_some(IN_MEMORY));
+            let has_installed = is_last_part && state.durable.decided > before.durable.decided; self.found.seen.extend(has_installed.then_some(IN_MEMORY));
         } else if is_full {
             return false;
         } else if at != SMALL || fits(&state.durable) {
             *stored = state.durable.clone();
-        } else if fits(&lean(state)) {
+        } else if fits(&without_decided_entries(state)) {
             self.found.seen.insert(LEAN);
-            *stored = lean(state).into();
+            *stored = without_decided_entries(state).into();
         } else {
             self.is_full = true;
             self.restart();
@@ -125,10 +123,11 @@ impl World {
         answers.iter().any(|(_, outcome)| matches!(outcome, Outcome::Done(_)))
     }
 
-    /// Gives `first` its input, and lets `group` talk. Returns whether a write is done.
+    /// Gives `input` to node `first`, and lets `group` exchange messages. Returns whether a write
+    /// completed.
     fn run(&mut self, group: &str, first: usize, input: InputOf<Kv>) -> bool {
         let mut is_done = false;
-        cluster::exchange((first, input), |network, at, input| {
+        cluster::exchange(first, input, |network, at, input| {
             is_done |= group.contains(&at.to_string()) && self.step(network, at, input);
         });
         is_done
@@ -141,37 +140,37 @@ impl World {
 
     /// Writes at node 0, which leads. Returns whether the write is done.
     fn write(&mut self, key: usize, val: &str, group: &str) -> bool {
-        self.run(group, 0, asking(write(KEYS[key], val))) || self.ticks(group)
+        self.run(group, 0, client_request(write(KEYS[key], val))) || self.ticks(group)
     }
 
-    /// A node that is ahead of its store asks whether its applied state fits. Any other one merely
-    /// tries its next save.
+    /// Lets the small node test whether it has space again. If its memory is ahead of its storage,
+    /// it tests whether its applied state fits. Otherwise it just tries its next save.
     fn probe(&mut self) {
         let (state, stored) = &self.nodes[SMALL];
-        self.is_full &= (has_skipped(stored, &state.durable) || !fits(&state.durable)) && !fits(&lean(state));
+        self.is_full &= (has_skipped(stored, &state.durable) || !fits(&state.durable)) && !fits(&without_decided_entries(state));
     }
 }
 
-impl Coarse for World {
+impl Coarse for SmallDiskWorld {
     type Seat = ();
-    type Action = Step;
+    type Action = SmallDiskStep;
     const STEPS: &'static str = "coarse steps";
 
     fn properties() -> Vec<&'static str> {
         vec![DELETE_IS_ANSWERED]
     }
 
-    fn new(_: &[()]) -> World {
+    fn new(_: &[()]) -> SmallDiskWorld {
         let options = Options { pre_vote: false, snapshot_every: 4, tail: 0, bytes_max: 1, ..Options::default() };
         let replica = current_replica::<Kv>(Configuration::of_voters(3), options);
         let nodes = (0..3).map(|at| (replica.on_start(at.into(), &None, &mut Out::new()), Arc::default())).collect();
-        let mut world = World { replica, nodes, is_full: false, found: Findings::default() };
+        let mut world = SmallDiskWorld { replica, nodes, is_full: false, found: Findings::default() };
         world.run("012", 0, Input::Timeout(Timer::Election));
         assert!(matches!(world.nodes[0].0.role, Role::Leading(_)), "nobody competes");
         world
     }
 
-    fn apply(&mut self, step: &Step) -> Findings {
+    fn apply(&mut self, step: &SmallDiskStep) -> Findings {
         match *step {
             Write(key, val, group) => _ = self.write(key, val, group),
             Run => _ = self.ticks("012"),

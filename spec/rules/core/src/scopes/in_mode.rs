@@ -1,4 +1,5 @@
-//! A scope with the mode and the measurements of its replicas, and the system that it makes.
+//! Combines a scope with the modes and measurements of its replicas, and builds the system to
+//! search.
 
 use super::prefix::{self, Beginning, Broken, Play};
 use super::referee::Referee;
@@ -21,23 +22,24 @@ use paxos_model::replica::{Mode, Replica};
 use stateright::actor::{Actor, Id, Out};
 use std::ops::Deref;
 
-/// How the bounds of a scope say that a replica is not in the current mode.
+/// The phrase that a scope's bounds use for a replica that is not in the current mode.
 pub const OLDER_MODE: &str = "the mode of 0.3.0";
 
-/// A [`ScopeOf`], and what that released type has no field for.
+/// A [`ScopeOf`] with additional fields, which cannot be added to that type without breaking its
+/// public API.
 #[derive(Clone)]
 pub struct ScopeInMode<M: Specified = Kv> {
     pub scope: ScopeOf<M>,
     /// The mode of each replica.
     pub modes: Vec<Mode>,
-    /// The highest feature level that the replicas support, but for the `old` ones.
+    /// The highest feature level that the replicas support, except those listed in `old`.
     pub level: u32,
-    /// For each replica, the measurements from which each of its steps takes any one, after the
-    /// scripted beginning. Empty if nothing is measured.
+    /// For each replica, the alternative measurements that the search tries in each step after the
+    /// setup script. Empty if nothing is measured.
     pub measured: Vec<Vec<Measurements>>,
     /// Whether a new cluster is recovered from each state that a node stores.
     pub recovers: bool,
-    /// What must happen beside [`ScopeOf::witnesses`], which know no machine.
+    /// Witnesses that are specific to the state machine, in addition to [`ScopeOf::witnesses`].
     pub machine_witnesses: Vec<WitnessRule<Referee<M>, M>>,
 }
 
@@ -58,14 +60,14 @@ impl<M: Specified> ScopeOf<M> {
         ScopeInMode { scope: self, modes, level, measured: Vec::new(), recovers: false, machine_witnesses: Vec::new() }
     }
 
-    /// What this scope means by itself.
+    /// This scope in its default mode, [`Mode::V0_3`].
     #[doc(hidden)]
     pub fn bare(&self) -> ScopeInMode<M> {
         self.clone().in_mode(Mode::V0_3)
     }
 }
 
-/// Where [`ScopeOf`] has a method of the same name, it is described there.
+/// Methods that [`ScopeOf`] also has are documented there.
 impl<M: Specified> ScopeInMode<M> {
     fn replica(&self, node: usize) -> Replica<AuditOf<M>> {
         let mut replica = Replica::new(self.configuration(), self.options.clone());
@@ -122,8 +124,8 @@ impl<M: Specified> ScopeInMode<M> {
                 }
             }
         }
-        let founders = self.prefix.iter().filter_map(Play::founder);
-        judge.operations.extend(founders.map(|(node, first)| founding::operation_of(&nodes[node], &first)));
+        let initial_members = self.prefix.iter().filter_map(Play::initial_member);
+        judge.operations.extend(initial_members.map(|(node, first)| founding::operation_of(&nodes[node], &first)));
         let names = |operation: &Operation<Tagged<M::Command>>| {
             matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. })
         };
@@ -155,14 +157,14 @@ impl<M: Specified> ScopeInMode<M> {
             restarts[*node] = true;
         }
         let falls_behind = self.options.horizon < self.slots;
-        let meets_unlisted = self.meets_unlisted(&judge, &beginning);
+        let hears_unlisted_candidate = self.hears_unlisted_candidate(&judge, &beginning);
         let settings = Settings {
             salt: variation.salt,
             reduce: variation.reduce,
             restarts,
             restarts_max: self.restarts,
             caps: self.elections.clone(),
-            reducible: network::reducible::<M>(self.timers.step_down, falls_behind, meets_unlisted),
+            reducible: network::reducible::<M>(self.timers.step_down, falls_behind, hears_unlisted_candidate),
             once: |_, message| arrives_once(message),
             lost: self.losses.lost::<M>(),
             timers: |_, _| true,
@@ -172,20 +174,20 @@ impl<M: Specified> ScopeInMode<M> {
 
     /// Whether a replica at feature level 0 may get a `Prepare` from a node that is no voter in its
     /// file: from a client, or from a node that was promoted.
-    fn meets_unlisted(&self, judge: &Judge<M>, beginning: &Beginning<M>) -> bool {
+    fn hears_unlisted_candidate(&self, checker: &Judge<M>, beginning: &Beginning<M>) -> bool {
         let is_at_level_0 = |node: &usize| {
             let seat = &beginning.seats[*node];
-            let restarted = || judge.replica.on_start((*node).into(), &seat.stored, &mut Out::new());
+            let restarted = || checker.replica.on_start((*node).into(), &seat.stored, &mut Out::new());
             seat.state.replica().is_some_and(|state| state.executor.level() == 0)
                 || self.restarting.contains(node) && restarted().executor.level() == 0
         };
         let unlisted = || self.learners.iter().chain(&self.joining).filter(|node| self.elections[**node] > 0);
         let listed = (0..self.replicas).filter(|node| !self.joining.contains(node));
-        let meets = listed.filter(is_at_level_0).any(|node| unlisted().any(|other| *other != node));
+        let may_hear = listed.filter(is_at_level_0).any(|node| unlisted().any(|other| *other != node));
         let prepares = |(src, _, message): &(Id, Id, MsgOf<M>)| {
             usize::from(*src) >= self.replicas && matches!(message, Message::Prepare { .. })
         };
-        judge.names_members && meets || beginning.network.iter().any(prepares)
+        checker.names_members && may_hear || beginning.network.iter().any(prepares)
     }
 
     pub fn bounds(&self) -> String {

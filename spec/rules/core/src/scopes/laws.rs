@@ -17,7 +17,7 @@ use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// The number of states that are visited. A machine may have no end of them.
+/// The maximum number of states to visit. A machine may have infinitely many.
 const STATES_MAX: usize = 2_000;
 
 /// The items of a machine.
@@ -44,7 +44,7 @@ pub fn broken_law<M: Checkable>() -> Option<String> {
     ))
 }
 
-/// A machine that is known by its items, because its own `Hash` is tested here.
+/// Hashes a machine by its snapshot items, because its own `Hash` is under test.
 #[derive(Clone, Debug)]
 struct ByItems<M>(M);
 
@@ -57,9 +57,9 @@ impl<M: StateMachine> Hash for ByItems<M> {
 fn explore<M: Checkable>() -> Found {
     let start = M::default();
     let start =
-        guarded(|| misstated(&start).or_else(|| unequal(&start, &M::default()))).map_or(Ok(ByItems(start)), Err);
+        guarded(|| state_violation(&start).or_else(|| equality_mismatch(&start, &M::default()))).map_or(Ok(ByItems(start)), Err);
     let apply = |ByItems(machine): &mut ByItems<M>, (_, command): &(String, M::Command)| {
-        carried_out(&machine.clone(), machine, command).map_or(Ok(true), Err)
+        check_command(&machine.clone(), machine, command).map_or(Ok(true), Err)
     };
     let steps = M::commands().into_iter().map(|command| (M::command(&command), command)).collect();
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
@@ -68,9 +68,9 @@ fn explore<M: Checkable>() -> Found {
     model.found()
 }
 
-/// Runs a law. A panic of the machine breaks it.
+/// Checks a law. A panic in the machine counts as a violation.
 fn guarded(law: impl FnOnce() -> Option<String>) -> Option<String> {
-    catch_unwind(AssertUnwindSafe(law)).unwrap_or_else(|said| Some(format!("it panics: {}", panic_text(&*said))))
+    catch_unwind(AssertUnwindSafe(law)).unwrap_or_else(|payload| Some(format!("it panics: {}", panic_text(&*payload))))
 }
 
 fn items_of<M: StateMachine>(machine: &M) -> Items<M> {
@@ -78,49 +78,49 @@ fn items_of<M: StateMachine>(machine: &M) -> Items<M> {
 }
 
 /// Applies `command` to `after`, which equals `before`. Says which law it breaks, if it does.
-fn carried_out<M: Checkable>(before: &M, after: &mut M, command: &M::Command) -> Option<String> {
+fn check_command<M: Checkable>(before: &M, after: &mut M, command: &M::Command) -> Option<String> {
     let items = items_of(before);
     let reply = after.apply(command);
     if items_of(before) != items {
         return Some("a clone shares its state with the machine that it was made of".into());
     }
-    let mut other = put_together::<M>(&items);
-    let again = other.apply(command);
-    if again != reply || other != *after {
-        let how = if again == reply {
+    let mut other = from_items::<M>(&items);
+    let second = other.apply(command);
+    if second != reply || other != *after {
+        let how = if second == reply {
             format!("come to the states {after:?} and {other:?}")
         } else {
-            format!("reply `{reply:?}` and `{again:?}`")
+            format!("reply `{reply:?}` and `{second:?}`")
         };
         return Some(format!("it is not deterministic: two equal machines {how}"));
     }
     if let Err(why) = after.postcondition(before, command, &reply) {
         return Some(format!(
             "its postcondition is violated: {why}\nbefore: {}\nreply: {}\nafter: {}",
-            shown(before),
-            shown(&reply),
-            shown(after)
+            debug_prefix(before),
+            debug_prefix(&reply),
+            debug_prefix(after)
         ));
     }
     if M::size(command) > COMMAND_MAX {
         return Some(format!("`size` says {} bytes for a command, and the limit is {COMMAND_MAX}", M::size(command)));
     }
-    misread("a command", command, ITEM_MAX)
-        .or_else(|| misread("a reply", &reply, ITEM_MAX))
-        .or_else(|| mismeasured("size", command, M::size(command)))
-        .or_else(|| mismeasured("reply_size", &reply, M::reply_size(&reply)))
-        .or_else(|| unequal(before, after))
-        .or_else(|| misstated(after))
+    round_trip_mismatch("a command", command, ITEM_MAX)
+        .or_else(|| round_trip_mismatch("a reply", &reply, ITEM_MAX))
+        .or_else(|| size_too_small("size", command, M::size(command)))
+        .or_else(|| size_too_small("reply_size", &reply, M::reply_size(&reply)))
+        .or_else(|| equality_mismatch(before, after))
+        .or_else(|| state_violation(after))
 }
 
-fn put_together<M: StateMachine>(items: &Items<M>) -> M {
+fn from_items<M: StateMachine>(items: &Items<M>) -> M {
     let mut whole = M::default();
     items.iter().cloned().for_each(|(place, item)| whole.put(place, item));
     whole
 }
 
-/// Two machines are equal exactly if their items are.
-fn unequal<M: StateMachine>(one: &M, other: &M) -> Option<String> {
+/// Reports two machines for which `==` disagrees with a comparison of their snapshot items.
+fn equality_mismatch<M: StateMachine>(one: &M, other: &M) -> Option<String> {
     let equal = one == other;
     let same = items_of(one) == items_of(other);
     (equal != same).then(|| {
@@ -130,9 +130,9 @@ fn unequal<M: StateMachine>(one: &M, other: &M) -> Option<String> {
 }
 
 /// Describes a fault in a state's snapshot items or in its answers, if there is one.
-fn misstated<M: Checkable>(machine: &M) -> Option<String> {
+fn state_violation<M: Checkable>(machine: &M) -> Option<String> {
     if let Err(why) = machine.invariant() {
-        return Some(format!("its invariant is violated: {why}\nin the state {}", shown(machine)));
+        return Some(format!("its invariant is violated: {why}\nin the state {}", debug_prefix(machine)));
     }
     let items = items_of(machine);
     if let Some(pair) = items.windows(2).find(|pair| pair[0].0 >= pair[1].0) {
@@ -142,13 +142,13 @@ fn misstated<M: Checkable>(machine: &M) -> Option<String> {
         if !machine.items(Some(place)).eq(items[index + 1..].iter().cloned()) {
             return Some(format!("`items` after {place:?} has other items than those that follow it"));
         }
-        let wrong = misread("a key", place, ITEM_MAX).or_else(|| misread("an item", item, ITEM_MAX - written(place)));
-        let wrong = wrong.or_else(|| mismeasured("item_size", &(place, item), M::item_size(place, item)));
+        let wrong = round_trip_mismatch("a key", place, ITEM_MAX).or_else(|| round_trip_mismatch("an item", item, ITEM_MAX - written(place)));
+        let wrong = wrong.or_else(|| size_too_small("item_size", &(place, item), M::item_size(place, item)));
         if wrong.is_some() {
             return wrong;
         }
     }
-    let whole = put_together::<M>(&items);
+    let whole = from_items::<M>(&items);
     if whole != *machine {
         return Some(format!("put together from its items it is {whole:?}, and was {machine:?}"));
     }
@@ -157,29 +157,29 @@ fn misstated<M: Checkable>(machine: &M) -> Option<String> {
     }
     M::queries().iter().find_map(|query| {
         let answer = machine.query(query);
-        let again = whole.query(query);
-        let differs = || format!("the same state answers `{query:?}` with {answer:?} and with {again:?}");
-        (answer != again)
+        let second = whole.query(query);
+        let differs = || format!("the same state answers `{query:?}` with {answer:?} and with {second:?}");
+        (answer != second)
             .then(differs)
-            .or_else(|| misread("a query", query, usize::MAX))
-            .or_else(|| misread("an answer", &answer, usize::MAX))
+            .or_else(|| round_trip_mismatch("a query", query, usize::MAX))
+            .or_else(|| round_trip_mismatch("an answer", &answer, usize::MAX))
     })
 }
 
-/// A value that is written, as nodes write it, and read again is the same.
-fn misread<T: Value>(what: &str, value: &T, bytes_max: usize) -> Option<String> {
-    check_round_trip(value, bytes_max, usize::MAX).err().map(|why| format!("{what} {why}\nit is {}", shown(value)))
+/// Reports a value that does not survive being serialized and read back as nodes do it.
+fn round_trip_mismatch<T: Value>(what: &str, value: &T, bytes_max: usize) -> Option<String> {
+    check_round_trip(value, bytes_max, usize::MAX).err().map(|why| format!("{what} {why}\nit is {}", debug_prefix(value)))
 }
 
-/// The beginning of `value`, which may be huge.
-fn shown(value: &impl Debug) -> String {
+/// The first 2,000 characters of the debug output of `value`, which may be huge.
+fn debug_prefix(value: &impl Debug) -> String {
     format!("{:.2000}", format!("{value:?}"))
 }
 
 /// Describes the violation if `size`, which `function` reported for `value`, is more than
 /// [`SIZE_SLACK`] bytes below the serialized size. Reported sizes matter because the limits on
 /// memory and on messages are computed from them.
-fn mismeasured<T: serde::Serialize + Debug>(function: &str, value: &T, size: usize) -> Option<String> {
+fn size_too_small<T: serde::Serialize + Debug>(function: &str, value: &T, size: usize) -> Option<String> {
     let bytes = written(value);
     (bytes > size + SIZE_SLACK)
         .then(|| format!("`{function}` says {size} bytes, and {bytes} are written for {value:?}"))

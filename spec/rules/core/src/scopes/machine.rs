@@ -20,7 +20,7 @@ use paxos_model::kv::{Command, FLOOR_MAX, Kv, Put, Query, StoreKey, VERSION_MAX,
 use paxos_model::machine::StateMachine;
 use stateright::semantics::SequentialSpec;
 
-/// The scope.
+/// The scope that checks the key-value machine against the reference store.
 pub const SCOPE: Alone = Alone {
     name: "key-value-machine",
     description: "The state machine does what a naive store does, for every command in every state.",
@@ -89,10 +89,10 @@ fn queries() -> Vec<Query> {
 /// of the difference if their replies or their states differ.
 #[doc(hidden)]
 pub fn carry_out(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
-    replies_otherwise(machine, store, command).or_else(|| answers_otherwise(machine, store))
+    reply_mismatch(machine, store, command).or_else(|| answer_mismatch(machine, store))
 }
 
-fn replies_otherwise(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
+fn reply_mismatch(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
     fields::note("Command", || command);
     let reply = Ret::Reply(machine.apply(command));
     let wanted = store.invoke(&Op::Command(command.clone()));
@@ -100,7 +100,7 @@ fn replies_otherwise(machine: &mut Kv, store: &mut Store, command: &Command) -> 
     Some(format!("the machine replies `{reply}` instead of `{wanted}`"))
 }
 
-fn answers_otherwise(machine: &Kv, store: &mut Store) -> Option<String> {
+fn answer_mismatch(machine: &Kv, store: &mut Store) -> Option<String> {
     queries().into_iter().find_map(|query| {
         fields::note("Query", || &query);
         let answer = Ret::Answer(machine.query(&query));
@@ -113,7 +113,7 @@ fn answers_otherwise(machine: &Kv, store: &mut Store) -> Option<String> {
 /// Checks that splitting the machine into snapshot items and restoring it gives an equal machine,
 /// and describes any difference. Also checks that a snapshot resumed after any item yields exactly
 /// the remaining items.
-fn falls_apart(machine: &Kv) -> Option<String> {
+fn round_trip_mismatch(machine: &Kv) -> Option<String> {
     let items: Vec<_> = machine.items(None).collect();
     let mut whole = Kv::default();
     for (index, (place, item)) in items.iter().enumerate() {
@@ -124,14 +124,14 @@ fn falls_apart(machine: &Kv) -> Option<String> {
         whole.put(place.clone(), item.clone());
     }
     (whole != *machine).then(|| {
-        let show = |machine: &Kv| listed(machine.items(None), |(key, item)| item_in_words(&key, Some(&item)));
+        let show = |machine: &Kv| listed(machine.items(None), |(key, item)| describe_item(&key, Some(&item)));
         let [machine, whole] = contrast([machine, &whole], show);
         format!("the machine with `{machine}` differs from the one restored from its snapshot, with `{whole}`")
     })
 }
 
 /// A snapshot item, or its removal: `key a=x v1`.
-fn item_in_words(key: &StoreKey, item: Option<&Versioned>) -> String {
+fn describe_item(key: &StoreKey, item: Option<&Versioned>) -> String {
     let name = Kv::place(key);
     match (key, item) {
         (_, None) => format!("{name} removed"),
@@ -143,7 +143,7 @@ fn item_in_words(key: &StoreKey, item: Option<&Versioned>) -> String {
 
 /// Checks that the changes which the machine reports from `before` to `after` are exactly the items
 /// that differ, and describes any mismatch.
-fn changes_otherwise(before: &Kv, after: &Kv) -> Option<String> {
+fn changes_mismatch(before: &Kv, after: &Kv) -> Option<String> {
     let old: VecMap<_, _> = before.items(None).collect();
     let new: VecMap<_, _> = after.items(None).collect();
     let places: VecSet<&StoreKey> = old.keys().chain(new.keys()).collect();
@@ -152,7 +152,7 @@ fn changes_otherwise(before: &Kv, after: &Kv) -> Option<String> {
     let changes: Vec<_> = after.changes(before).collect();
     (changes != wanted).then(|| {
         let [changes, wanted] =
-            contrast([&changes, &wanted], |all| listed(all, |(key, item)| item_in_words(key, item.as_ref())));
+            contrast([&changes, &wanted], |all| listed(all, |(key, item)| describe_item(key, item.as_ref())));
         format!("the machine reports the changes `{changes}` instead of `{wanted}`")
     })
 }
@@ -166,17 +166,17 @@ fn within(machine: &Kv) -> bool {
 }
 
 fn explore() -> Found {
-    let told = |command| (format!("the machine carries out {}", display::command(&command)), command);
+    let with_description = |command| (format!("the machine carries out {}", display::command(&command)), command);
     let apply = |(machine, store): &mut (Kv, Store), (_, command): &(String, Command)| {
-        let differs = replies_otherwise(machine, store, command);
-        // A state within the bounds is inspected once.
+        let differs = reply_mismatch(machine, store, command);
+        // `inspect` compares the answers of a state within the bounds, once per state.
         let is_within = within(machine);
-        differs.or_else(|| if is_within { None } else { answers_otherwise(machine, store) }).map_or(Ok(is_within), Err)
+        differs.or_else(|| if is_within { None } else { answer_mismatch(machine, store) }).map_or(Ok(is_within), Err)
     };
     let inspect = |(before, _): &(Kv, Store), (machine, store): &(Kv, Store)| {
-        let differs = answers_otherwise(machine, &mut store.clone()).or_else(|| falls_apart(machine));
-        differs.or_else(|| changes_otherwise(before, machine)).map_or(Ok(()), Err)
+        let differs = answer_mismatch(machine, &mut store.clone()).or_else(|| round_trip_mismatch(machine));
+        differs.or_else(|| changes_mismatch(before, machine)).map_or(Ok(()), Err)
     };
-    let commands = Commands { steps: commands().into_iter().map(told).collect(), depth: usize::MAX, last: Vec::new() };
+    let commands = Commands { steps: commands().into_iter().map(with_description).collect(), depth: usize::MAX, last: Vec::new() };
     commands.model(vec![(Vec::new(), Ok(Default::default()))], apply, inspect).found()
 }

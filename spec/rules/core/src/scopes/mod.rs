@@ -90,7 +90,7 @@ pub type SystemOf<M> = System<ParticipantOf<M>, Referee<M>>;
 /// [`Checkable::mode_of_scopes`](crate::properties::specified::Checkable::mode_of_scopes).
 #[derive(Clone, Debug)]
 pub struct ScopeOf<M: Specified> {
-    /// Its name.
+    /// The scope's name.
     pub name: &'static str,
     /// What the scope checks, in one sentence.
     pub description: &'static str,
@@ -109,7 +109,7 @@ pub struct ScopeOf<M: Specified> {
     pub options: Options,
     /// Replicas with options of their own.
     pub differing: Vec<(usize, Options)>,
-    /// The replicas that support no feature level above 0, as those of the first release.
+    /// The replicas that support only feature level 0, like those of the first release.
     pub old: Vec<usize>,
     /// The replicas that support feature levels during the setup script (`prefix`), but only level
     /// 0 during the search, as if they had been downgraded to the first release.
@@ -178,7 +178,7 @@ impl<M: Specified> ScopeOf<M> {
         self.bare().parties()
     }
 
-    /// The judge of this scope, which knows the rules and what the clients ask for.
+    /// The checker for this scope's steps, which knows the rules and the clients' scripts.
     pub fn judge(&self) -> Judge<M> {
         self.bare().judge()
     }
@@ -220,9 +220,9 @@ impl<M: Specified> ScopeOf<M> {
         configuration
     }
 
-    /// The nodes that begin with a store for a new cluster.
-    fn founders(&self) -> BTreeSet<Id> {
-        self.prefix.iter().filter_map(Play::founder::<AuditOf<M>>).map(|(node, _)| node.into()).collect()
+    /// The initial members: the nodes that begin with a store for a new cluster.
+    fn initial_members(&self) -> BTreeSet<Id> {
+        self.prefix.iter().filter_map(Play::initial_member::<AuditOf<M>>).map(|(node, _)| node.into()).collect()
     }
 
     /// The items of all scripts.
@@ -236,7 +236,7 @@ impl<M: Specified> ScopeOf<M> {
     /// The number of different operations that leaders are given without a client's script.
     fn values(&self) -> usize {
         let mut all = self.judge().operations;
-        all.truncate(all.len() - self.founders().len());
+        all.truncate(all.len() - self.initial_members().len());
         all.iter().enumerate().filter(|(index, operation)| !all[..*index].contains(operation)).count()
     }
 
@@ -265,7 +265,7 @@ impl<M: Specified> ScopeOf<M> {
             ),
             (self.replicas > 3, "three replicas (--replicas 3)"),
         ];
-        all.into_iter().filter(|(is_so, _)| *is_so).map(|(_, hint)| hint.to_owned()).collect()
+        all.into_iter().filter(|(applies, _)| *applies).map(|(_, hint)| hint.to_owned()).collect()
     }
 
     /// The bounds in words, for reports and for the table in `spec/tables/scopes.md`.
@@ -301,8 +301,8 @@ impl<M: Specified> ScopeOf<M> {
             let nodes = list(&mut self.differing.iter().map(|(node, _)| *node));
             bounds.push(format!("other options at node {nodes}"));
         }
-        if !self.founders().is_empty() {
-            bounds.push(format!("a new store at node {}", list(&mut self.founders().into_iter().map(usize::from))));
+        if !self.initial_members().is_empty() {
+            bounds.push(format!("a new store at node {}", list(&mut self.initial_members().into_iter().map(usize::from))));
         }
         if !self.old.is_empty() {
             bounds.push(format!("feature level 0 at node {}", list(&mut self.old.iter().copied())));
@@ -342,7 +342,7 @@ impl Timers {
     fn names(self) -> Vec<&'static str> {
         let Timers { election, step_down, resend, deadline } = self;
         let all = [(election, "election"), (step_down, "step-down"), (resend, "resend"), (deadline, "deadline")];
-        all.into_iter().filter_map(|(fires, name)| fires.then_some(name)).collect()
+        all.into_iter().filter_map(|(is_enabled, name)| is_enabled.then_some(name)).collect()
     }
 
     /// Whether `timer` may fire at a node that leads, if `leads`, or follows.

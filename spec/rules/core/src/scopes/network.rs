@@ -19,14 +19,16 @@ pub fn arrives_once<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
     row(message).fate == Fate::Once
 }
 
-/// Tells the messages that the search may remove once they are dead. `steps_down` says whether a
-/// leader may step down in the scope, and `falls_behind` whether a replica may be too far behind to
-/// vote. `meets_unlisted` says whether a replica at feature level 0 may hear a candidate that is no
-/// voter in its file: it only fetches from that one, and promises once it has caught up.
+/// Returns a predicate for the kinds of message that the search may remove once they are dead.
+///
+/// - `steps_down`: a leader may step down in the scope.
+/// - `falls_behind`: a replica may be too far behind to vote.
+/// - `hears_unlisted_candidate`: a replica at feature level 0 may hear a candidate that is not a voter in its
+///   file. It only fetches from that candidate, and promises once it has caught up.
 pub(super) fn reducible<M: Specified>(
     steps_down: bool,
     falls_behind: bool,
-    meets_unlisted: bool,
+    hears_unlisted_candidate: bool,
 ) -> fn(&MsgOf<M>) -> bool {
     fn dies<M: Specified, const DOWN: bool, const BEHIND: bool, const UNLISTED: bool>(message: &MsgOf<M>) -> bool {
         match row(message).fate {
@@ -36,7 +38,7 @@ pub(super) fn reducible<M: Specified>(
             Fate::Once | Fate::Stays => false,
         }
     }
-    match (steps_down, falls_behind, meets_unlisted) {
+    match (steps_down, falls_behind, hears_unlisted_candidate) {
         (true, true, true) => dies::<M, true, true, true>,
         (true, true, false) => dies::<M, true, true, false>,
         (true, false, true) => dies::<M, true, false, true>,
@@ -62,7 +64,8 @@ pub(super) fn may_remove<M: Specified>(
     let promised = state.durable.promised;
     let decided = state.durable.decided;
     match *message {
-        // A follower may heed the vote of a leader later, once it follows and has voted itself.
+        // A follower may still use a leader's vote later, once it follows that leader and has voted
+        // itself.
         Message::Accepted { ballot, slot } if ballot.node != node.into() => {
             let heartbeat = Message::Heartbeat { ballot, decided, round: 0 };
             let may_follow =
@@ -71,7 +74,7 @@ pub(super) fn may_remove<M: Specified>(
         }
         Message::Accepted { ballot, .. } | Message::HeartbeatAck { ballot, .. } => by_kind || ballot < promised,
         // From feature level 1 on, even a deposed leader may be asked for entries.
-        Message::Heartbeat { ballot, decided: told, .. } => ballot < promised && told <= decided,
+        Message::Heartbeat { ballot, decided: announced, .. } => ballot < promised && announced <= decided,
         Message::Decided { from, ref entries } => from + entries.len() as u64 <= decided,
         Message::Part { slot, .. } => slot <= decided,
         _ => by_kind,
@@ -104,7 +107,7 @@ pub enum Losses {
 }
 
 impl Losses {
-    /// The lost messages in words; `None` if there are none.
+    /// Describes the messages that are lost, or returns `None` if there are none.
     pub(super) fn words(self) -> Option<&'static str> {
         match self {
             Losses::None => None,

@@ -10,7 +10,7 @@ use crate::scopes::{Losses, ScopeOf, Timers};
 use paxos_model::replica::Options;
 
 impl<M: Specified> ScopeOf<M> {
-    /// The scope with these bounds. An error says which of them do not fit together.
+    /// Builds a scope from these bounds. The error says which bounds contradict each other.
     pub fn own(bounds: &Bounds) -> Result<ScopeOf<M>, String> {
         let replicas = bounds.replicas.unwrap_or(3);
         let learners = bounds.learners.unwrap_or(0) as usize;

@@ -27,7 +27,7 @@ use paxos_model::trace::Input;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
-/// The property that the scripted beginning of a scope can be played.
+/// The name of the property that a scope's setup script can be carried out.
 pub const BEGINNING: &str = "beginning";
 
 /// One event in the script that sets up a scope. After each event, the messages that it causes are
@@ -60,23 +60,23 @@ pub enum Play {
     ReplaceDisk(usize, u64),
 }
 
-/// The store numbers from this one on are those of founders: see [`Play::found`].
-const FOUNDERS: u64 = u64::MAX << 16;
+/// Store numbers from this one on denote the stores of initial members: see [`Play::found`].
+const FIRST_BOOTSTRAP_STORE: u64 = u64::MAX << 16;
 
 impl Play {
     /// `node` starts for the first time, with a store that was created for a new cluster: see
     /// [`Durable::of_founder`].
     pub fn found(node: usize) -> Play {
-        Play::ReplaceDisk(node, FOUNDERS + 4 * node as u64)
+        Play::ReplaceDisk(node, FIRST_BOOTSTRAP_STORE + 4 * node as u64)
     }
 
-    /// The node and its first store, if the line is a [`Play::found`].
-    pub(super) fn founder<S: StateMachine>(&self) -> Option<(usize, Durable<S>)> {
+    /// The node and its initial store, if this event is a [`Play::found`].
+    pub(super) fn initial_member<S: StateMachine>(&self) -> Option<(usize, Durable<S>)> {
         let Play::ReplaceDisk(node, number) = self else { return None };
-        (*number >= FOUNDERS).then(|| (*node, Durable::of_founder(number - FOUNDERS + 4)))
+        (*number >= FIRST_BOOTSTRAP_STORE).then(|| (*node, Durable::of_founder(number - FIRST_BOOTSTRAP_STORE + 4)))
     }
 
-    /// The line in words.
+    /// Describes the event.
     pub fn tell(&self) -> String {
         let without = |cut: &[usize]| {
             let cut: Vec<String> = cut.iter().map(usize::to_string).collect();
@@ -97,19 +97,19 @@ impl Play {
                 format!("{}, with what is sent to node {} late", admit(client), nodes.join(", "))
             }
             Play::Restart(node) => format!("node {node} crashes and starts again"),
-            Play::ReplaceDisk(node, FOUNDERS..) => format!("node {node} starts with a store for a new cluster"),
+            Play::ReplaceDisk(node, FIRST_BOOTSTRAP_STORE..) => format!("node {node} starts with a store for a new cluster"),
             Play::ReplaceDisk(node, _) => format!("node {node} loses its disk, and starts again with a new one"),
         };
         what + ", and all that follows happens"
     }
 }
 
-/// Where a participant is at one point of the run.
+/// The state, storage and timers of one participant at one point of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seat<M: Specified = Kv> {
-    /// Its state in memory.
+    /// The participant's state in memory.
     pub state: ParticipantStateOf<M>,
-    /// Its storage.
+    /// The participant's storage.
     pub stored: Option<Stored<AuditOf<M>>>,
     /// The timers that are set.
     pub timers: BTreeSet<Timer>,
@@ -141,7 +141,7 @@ pub struct Played<M: Specified = Kv> {
     pub after: Seat<M>,
     /// The messages that it sent.
     pub sends: Vec<(Id, MsgOf<M>)>,
-    /// Whether it saved.
+    /// Whether the step saved the durable state.
     pub saved: bool,
 }
 
@@ -165,7 +165,7 @@ impl<M: Specified> Played<M> {
     }
 }
 
-/// A beginning that breaks a property.
+/// A violation that occurred in a scope's setup script.
 #[derive(Clone, Debug)]
 pub struct Broken<M: Specified = Kv> {
     /// The properties that the last step breaks, each with the reason.

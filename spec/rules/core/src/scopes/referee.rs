@@ -49,7 +49,7 @@ pub const INDUCTIVE_INVARIANT: &str = "inductive-invariant";
 
 /// A condition that must hold in every state.
 #[derive(Clone, Copy)]
-enum Demand {
+enum StateProperty {
     TimersSet,
     Progress,
     Successors,
@@ -58,40 +58,40 @@ enum Demand {
     Invariant,
 }
 
-impl Demand {
-    /// The name of the property, and what it is a question of.
+impl StateProperty {
+    /// The name of the property, and which parts of a state it depends on.
     fn property(self) -> (&'static str, Depends) {
         match self {
-            Demand::TimersSet => ("timers-set", Depends::Each),
-            Demand::Progress => ("progress", Depends::Locals),
-            Demand::Successors => (SUCCESSORS, Depends::Locals),
-            Demand::Founding => (FOUNDED_IF_NEW, Depends::Both),
-            Demand::Recovery => (RECOVERY, Depends::Each),
-            Demand::Invariant => (INDUCTIVE_INVARIANT, Depends::Facts),
+            StateProperty::TimersSet => ("timers-set", Depends::Each),
+            StateProperty::Progress => ("progress", Depends::Locals),
+            StateProperty::Successors => (SUCCESSORS, Depends::Locals),
+            StateProperty::Founding => (FOUNDED_IF_NEW, Depends::Both),
+            StateProperty::Recovery => (RECOVERY, Depends::Each),
+            StateProperty::Invariant => (INDUCTIVE_INVARIANT, Depends::Facts),
         }
     }
 }
 
-/// Judges the steps and states of one scope.
+/// The checker for the steps and states of one scope, in the form that the search engine needs.
 pub struct Referee<M: Specified = Kv> {
     scope: ScopeInMode<M>,
     judge: Judge<M>,
-    /// Each replica with each of its measurements but the first.
+    /// For each replica, one copy for each of its alternative measurements except the first.
     variants: Vec<Vec<ParticipantOf<M>>>,
     witnesses: Vec<WitnessRule<Referee<M>, M>>,
-    demands: Vec<Demand>,
+    state_properties: Vec<StateProperty>,
     schedules: Memo<M>,
     progress: DashMap<(usize, SmallVec<[u32; 5]>), bool, FxBuildHasher>,
     /// Whether `recovery` holds, by the node and the digest of what it has stored.
     recovered: DashMap<(usize, u64), bool, FxBuildHasher>,
-    /// The bits of the rules that had something to judge so far.
+    /// The mask of the rules that some step has exercised so far.
     asked: AtomicU32,
 }
 
 impl<M: Specified> Referee<M> {
     const WITNESSES: [WitnessRule<Referee<M>, M>; 17] = witness::rules();
 
-    /// The referee for `scope`, whose rules `judge` knows.
+    /// Creates the checker for `scope`. `judge` checks the single steps.
     pub fn new(scope: ScopeOf<M>, judge: Judge<M>) -> Self {
         Referee::of(scope.bare(), judge)
     }
@@ -107,12 +107,12 @@ impl<M: Specified> Referee<M> {
             }
         }
         let schedules = Memo::of(scope.nodes());
-        let progress = (!scope.progress.is_empty()).then_some(Demand::Progress);
-        let successors = judge.names_members.then_some(Demand::Successors);
-        let founding = (!scope.founders().is_empty()).then_some(Demand::Founding);
-        let recovery = scope.recovers.then_some(Demand::Recovery);
-        let asked = [Some(Demand::TimersSet), progress, successors, founding, recovery, Some(Demand::Invariant)];
-        let demands = asked.into_iter().flatten().collect();
+        let progress = (!scope.progress.is_empty()).then_some(StateProperty::Progress);
+        let successors = judge.names_members.then_some(StateProperty::Successors);
+        let founding = (!scope.initial_members().is_empty()).then_some(StateProperty::Founding);
+        let recovery = scope.recovers.then_some(StateProperty::Recovery);
+        let asked = [Some(StateProperty::TimersSet), progress, successors, founding, recovery, Some(StateProperty::Invariant)];
+        let state_properties = asked.into_iter().flatten().collect();
         let common = scope.witnesses.iter().map(|witness| Self::WITNESSES[*witness as usize]);
         let witnesses = common.chain(scope.machine_witnesses.iter().copied()).collect();
         Referee {
@@ -120,7 +120,7 @@ impl<M: Specified> Referee<M> {
             judge,
             variants,
             witnesses,
-            demands,
+            state_properties,
             schedules,
             progress: DashMap::default(),
             recovered: DashMap::default(),
@@ -138,7 +138,7 @@ impl<M: Specified> Referee<M> {
             Some(ParticipantOf::Replica(replica)) => replica,
             _ => self.judge.replica_of(seen.node),
         };
-        self.judge.broken_by(replica, self.scope.measured.iter().flatten().any(|it| it.takes_snapshot), seen)
+        self.judge.broken_by(replica, self.scope.measured.iter().flatten().any(|measured| measured.takes_snapshot), seen)
     }
 
     /// Whether the rule `name` has applied to any step so far. Always true for properties that are
@@ -228,12 +228,13 @@ impl<M: Specified> Referee<M> {
         })
     }
 
-    /// Says what is wrong with the timers of a replica, if anything is.
+    /// Describes a replica's missing or superfluous timer, if there is one.
     pub fn timer_amiss(view: &View<'_, ParticipantOf<M>, Referee<M>>) -> Option<String> {
         view.locals().find_map(|local| Some(format!("node {} {}", local.node, Self::timer_amiss_at(local)?)))
     }
 
-    /// Says which change of members is taken for complete although the old ones are still needed.
+    /// Reports a node that considers a membership change complete while the old members are still
+    /// needed.
     pub fn complete_too_early(view: &View<'_, ParticipantOf<M>, Referee<M>>) -> Option<String> {
         let all: Vec<&Local<ParticipantOf<M>>> = view.locals().collect();
         all.iter().find_map(|local| {
@@ -262,13 +263,14 @@ impl<M: Specified> Referee<M> {
         })
     }
 
-    /// Says how the cluster starts at the wrong feature level, if it does.
+    /// Reports a cluster that is bootstrapped at the wrong feature level.
     pub fn founded_wrongly(&self, view: &View<'_, ParticipantOf<M>, Referee<M>>) -> Option<String> {
         let replicas: Vec<_> = view.locals().filter_map(|local| local.state.replica()).collect();
-        founding::broken(&self.judge, &self.scope.founders(), view.record(), &replicas)
+        founding::broken(&self.judge, &self.scope.initial_members(), view.record(), &replicas)
     }
 
-    /// Says how a cluster that is recovered from the storage of this node fails, if it does.
+    /// Recovers a cluster from this node's storage, and describes how that cluster fails, if it
+    /// does.
     pub(super) fn not_recovered(&self, local: &Local<ParticipantOf<M>>) -> Option<String> {
         recovery::broken(self.schedules.replicas().get(local.node)?, local.node.into(), local.stored.as_ref()?)
     }
@@ -277,7 +279,7 @@ impl<M: Specified> Referee<M> {
         timers::amiss(local.state.replica()?, &local.timers)
     }
 
-    /// The clause of the proved invariant that does not hold of the facts on one topic.
+    /// The first clause of the proved invariant that fails for these facts on `topic`.
     pub fn clause_broken<'a>(&self, topic: Topic, facts: impl Iterator<Item = &'a Facts>) -> Option<&'static str> {
         invariant::broken(&self.judge.configuration, self.judge.collapse, topic, facts)
     }
@@ -402,11 +404,11 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
             expectation: Expectation::Sometimes,
             depends,
         };
-        let always = |demand: &Demand| {
-            let (name, depends) = demand.property();
+        let always = |property_kind: &StateProperty| {
+            let (name, depends) = property_kind.property();
             Predicate { name, expectation: Expectation::Always, depends }
         };
-        self.witnesses.iter().map(witness).chain(self.demands.iter().map(always)).collect()
+        self.witnesses.iter().map(witness).chain(self.state_properties.iter().map(always)).collect()
     }
 
     #[inline(never)]
@@ -414,11 +416,11 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         if let Some((_, _, holds)) = self.witnesses.get(index) {
             return holds(view, &self.scope);
         }
-        match self.demands[index - self.witnesses.len()] {
-            Demand::Progress => self.makes_progress(view),
-            Demand::Successors => Self::complete_too_early(view).is_none(),
-            Demand::Founding => self.founded_wrongly(view).is_none(),
-            Demand::TimersSet | Demand::Recovery | Demand::Invariant => {
+        match self.state_properties[index - self.witnesses.len()] {
+            StateProperty::Progress => self.makes_progress(view),
+            StateProperty::Successors => Self::complete_too_early(view).is_none(),
+            StateProperty::Founding => self.founded_wrongly(view).is_none(),
+            StateProperty::TimersSet | StateProperty::Recovery | StateProperty::Invariant => {
                 unreachable!("it is asked of each node, or of facts")
             }
         }
@@ -451,8 +453,8 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         invariant::forgotten(self.judge.collapse, record)
     }
 
-    fn bears(&self, told: &TopicFacts<Topic, Facts>, given: &Facts) -> bool {
-        told.facts.bears(told.topic, told.part == Part::Asked, given)
+    fn bears(&self, facts_on_topic: &TopicFacts<Topic, Facts>, given: &Facts) -> bool {
+        facts_on_topic.facts.bears(facts_on_topic.topic, facts_on_topic.part == Part::Asked, given)
     }
 
     #[inline(never)]
@@ -461,7 +463,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
     }
 
     fn evaluate_at(&self, index: usize, local: &Local<ParticipantOf<M>>) -> bool {
-        if matches!(self.demands[index - self.witnesses.len()], Demand::Recovery) {
+        if matches!(self.state_properties[index - self.witnesses.len()], StateProperty::Recovery) {
             let key = (local.node, digest(&local.stored));
             return *self.recovered.entry(key).or_insert_with(|| self.not_recovered(local).is_none());
         }

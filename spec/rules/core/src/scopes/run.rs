@@ -30,7 +30,8 @@ pub struct RunOptions {
     pub memory_mib: Option<u64>,
     /// How long to search for a shorter counterexample, for each property that is violated.
     pub shortening_seconds: u64,
-    /// The property to search for a violation of, past violations of others; `None` for all.
+    /// If set, the search looks only for a violation of this property, and continues past
+    /// violations of others.
     pub property: Option<String>,
     /// Whether reductions leave out states that show nothing new.
     pub reductions: bool,
@@ -60,7 +61,7 @@ impl Default for RunOptions {
 /// The options of random runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SimulateOptions {
-    /// How long to go on.
+    /// The duration of the simulation.
     pub seconds: u64,
     /// The seed of the random choices. Each run follows from the seed and the number of the run.
     pub seed: u64,
@@ -98,14 +99,14 @@ pub trait Search {
     fn properties(&self, reductions: bool) -> Vec<String>;
 }
 
-/// The searches of a scope of the key-value store, as this crate has compiled them.
+/// The searches of a scope of the key-value store, compiled in this optimised crate.
 // If this were inlined, the caller's crate would compile the searches again, with its own profile.
 #[inline(never)]
 pub fn compiled(scope: &Scope) -> &dyn Search {
     scope
 }
 
-/// The same for a scope with its mode.
+/// Like [`compiled`], for a scope with its mode.
 #[doc(hidden)]
 #[inline(never)]
 pub fn compiled_in_mode(scope: &ScopeInMode) -> &dyn Search {
@@ -131,7 +132,7 @@ impl<M: Specified> Search for ScopeInMode<M> {
         let sought = options.property.as_deref();
         let system = match self.system(Variation { salt: options.salt, reduce: options.reductions, sought }) {
             Ok(system) => system,
-            Err(broken) => return spoilt(self, &broken, options.reductions),
+            Err(broken) => return failed_setup(self, &broken, options.reductions),
         };
         let limits = Limits { time, unique: None, memory: options.memory_mib.map(|mib| mib << 20) };
         let strategy = if options.breadth_first { Strategy::Bfs } else { Strategy::Dfs };
@@ -140,8 +141,8 @@ impl<M: Specified> Search for ScopeInMode<M> {
         let found = sought.and_then(|property| engine::seek(&system, property, &run_options, &mut progress));
         let outcome = found.unwrap_or_else(|| engine::run(&system, &run_options, progress));
         let shortening = Duration::from_secs(options.shortening_seconds);
-        let tell = |name: &&'static str| counterexample(self, &system, &outcome, name, shortening);
-        let counterexamples = outcome.violations.iter().map(tell).collect();
+        let explain = |name: &&'static str| counterexample(self, &system, &outcome, name, shortening);
+        let counterexamples = outcome.violations.iter().map(explain).collect();
         let mut report = report(self, &system, &outcome);
         if let Some(property) = &options.property {
             report.properties.retain(|reported| reported.name == *property);
@@ -161,13 +162,13 @@ impl<M: Specified> Search for ScopeInMode<M> {
         loop {
             let system = match self.system(Variation::default()) {
                 Ok(system) => system,
-                Err(broken) => return spoilt(self, &broken, true),
+                Err(broken) => return failed_setup(self, &broken, true),
             };
-            let before = total.as_ref().map_or((0, 0.0), |total| (total.generated, total.seconds));
+            let generated_before = total.as_ref().map_or(0, |total| total.generated); let seconds_before = total.as_ref().map_or(0.0, |total| total.seconds);
             let found = engine::simulate(&system, &walk, |now| {
                 let now = progress_of(now);
-                let generated_states = now.generated_states + before.0 as u64;
-                progress(Progress { generated_states, seconds: now.seconds + before.1, ..now });
+                let generated_states = now.generated_states + generated_before as u64;
+                progress(Progress { generated_states, seconds: now.seconds + seconds_before, ..now });
             });
             let mut outcome = found.outcome;
             walk.first = found.next;
@@ -185,8 +186,8 @@ impl<M: Specified> Search for ScopeInMode<M> {
                 total = Some(outcome);
                 continue;
             }
-            let tell = |name: &&'static str| counterexample(self, &system, &outcome, name, SHORTENING);
-            let counterexamples = outcome.violations.iter().map(tell).collect();
+            let explain = |name: &&'static str| counterexample(self, &system, &outcome, name, SHORTENING);
+            let counterexamples = outcome.violations.iter().map(explain).collect();
             let mut report = report(self, &system, &outcome);
             report.why_incomplete = Some(match found.violating {
                 Some(run) => format!("stopped at run {run} of seed {}", options.seed),
@@ -197,8 +198,7 @@ impl<M: Specified> Search for ScopeInMode<M> {
     }
 
     fn properties(&self, reductions: bool) -> Vec<String> {
-        let judged = judged(self, reductions).into_iter();
-        judged.filter(|name| !name.starts_with("sometimes ")).map(str::to_owned).collect()
+        let names = checked_properties(self, reductions).into_iter(); names.filter(|name| !name.starts_with("sometimes ")).map(str::to_owned).collect()
     }
 }
 
@@ -249,7 +249,7 @@ fn report<M: Specified>(scope: &ScopeInMode<M>, system: &SystemOf<M>, outcome: &
             Stop::Time => OUT_OF_TIME.into(),
             Stop::Unique => "too many states".into(),
             Stop::Memory => OUT_OF_MEMORY.into(),
-            Stop::Panic(said) => format!("the checker panicked: {said}"),
+            Stop::Panic(message) => format!("the checker panicked: {message}"),
         }),
         states_per_second: outcome.rate(),
         peak_memory_bytes: outcome.memory_max,
@@ -263,26 +263,28 @@ pub const OUT_OF_TIME: &str = "the time was up (see --seconds)";
 pub(super) const OUT_OF_MEMORY: &str = "the memory limit was reached (see --memory-mib)";
 
 impl RunOptions {
-    /// A default scope gets one thread of stateright, so that each run inspects the same steps.
+    /// Limits a default scope to one thread of stateright, so that every run inspects the same
+    /// steps.
     pub(super) fn for_stateright(&self, is_default: bool) -> RunOptions {
         RunOptions { threads: if is_default { 1 } else { self.threads }, ..self.clone() }
     }
 }
 
-/// The names of the properties that a scope judges.
-fn judged<M: Specified>(scope: &ScopeInMode<M>, reductions: bool) -> Vec<&'static str> {
-    let referee = Referee::of(scope.clone(), scope.judge());
-    let rules = engine::Ghost::rules(&referee).into_iter().map(|rule| rule.name);
+/// The names of the properties that a scope checks.
+fn checked_properties<M: Specified>(scope: &ScopeInMode<M>, reductions: bool) -> Vec<&'static str> {
+    let checker = Referee::of(scope.clone(), scope.judge());
+    let rules = engine::Ghost::rules(&checker).into_iter().map(|rule| rule.name);
     let own = [(NO_PANIC, true), (DEAD_STAYS_DEAD, reductions), (BEGINNING, !scope.prefix.is_empty())];
-    let own = own.into_iter().filter(|(_, judged)| *judged).map(|(name, _)| name);
-    let predicates = engine::Ghost::predicates(&referee).into_iter().map(|predicate| predicate.name);
+    let own = own.into_iter().filter(|(_, is_checked)| *is_checked).map(|(name, _)| name);
+    let predicates = engine::Ghost::predicates(&checker).into_iter().map(|predicate| predicate.name);
     rules.chain(own).chain(predicates).collect()
 }
 
-/// The result of a scope whose scripted beginning violates a property. No state follows it.
-fn spoilt<M: Specified>(scope: &ScopeInMode<M>, broken: &Broken<M>, reductions: bool) -> ScopeRun {
+/// The result of a scope whose setup script violates a property, so that there is nothing to
+/// search.
+fn failed_setup<M: Specified>(scope: &ScopeInMode<M>, broken: &Broken<M>, reductions: bool) -> ScopeRun {
     let violated = |name: &str| broken.properties.iter().any(|(other, _)| *other == name);
-    let properties = judged(scope, reductions).into_iter().map(|name| PropertyReport {
+    let properties = checked_properties(scope, reductions).into_iter().map(|name| PropertyReport {
         name: name.into(),
         verdict: if violated(name) { Verdict::Violated } else { Verdict::Incomplete },
     });

@@ -6,13 +6,13 @@ use super::standalone::Found;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// A command of such a scope.
+/// A command in a scope that applies sequences of commands.
 pub trait Step: Send + Sync + 'static {
-    /// The step in words.
+    /// Describes the command for a counterexample.
     fn tell(&self) -> String;
 }
 
-/// A command with its words.
+/// A command paired with its description.
 impl<C: Send + Sync + 'static> Step for (String, C) {
     fn tell(&self) -> String {
         self.0.clone()
@@ -22,20 +22,22 @@ impl<C: Send + Sync + 'static> Step for (String, C) {
 /// The commands of a scope.
 #[derive(Clone)]
 pub struct Commands<C> {
-    /// Every sequence of up to `depth` of these is applied. `usize::MAX` is no bound.
+    /// Every sequence of up to `depth` of these commands is applied. A `depth` of `usize::MAX`
+    /// means no bound.
     pub steps: Vec<C>,
     pub depth: usize,
-    /// Each of these is applied in every state that the steps reach. The search ends after it.
+    /// Each of these commands is applied in every reachable state, and ends its sequence.
     pub last: Vec<C>,
 }
 
 type Apply<S, C> = dyn Fn(&mut S, &C) -> Check<bool> + Send + Sync;
 type Inspect<S> = dyn Fn(&S, &S) -> Check + Send + Sync;
 
-struct Sequences<S, C>(Commands<C>, Box<Apply<S, C>>, Box<Inspect<S>>);
+struct Sequences<S, C> { commands: Commands<C>, apply: Box<Apply<S, C>>, inspect: Box<Inspect<S>> }
 
 impl<C: Step> Commands<C> {
-    /// Visits every state. `inspect` gets each new state after the one that it was reached from.
+    /// Visits every state. `inspect` is called with the predecessor of each new state, and that
+    /// state.
     pub fn search<S: Clone + Debug + Hash + Send + Sync + 'static>(
         self,
         starts: Vec<Start<S>>,
@@ -45,15 +47,16 @@ impl<C: Step> Commands<C> {
         self.model(starts, move |state, command| apply(state, command).map(|()| true), inspect).found()
     }
 
-    /// Here `apply` also says whether the state is within the bounds.
+    /// Builds the model for [`Self::search`]. Here `apply` also returns whether the new state is
+    /// within the bounds.
     pub fn model<S: Clone + Debug + Hash + Send + Sync + 'static>(
         self,
         starts: Vec<Start<S>>,
         apply: impl Fn(&mut S, &C) -> Check<bool> + Send + Sync + 'static,
         inspect: impl Fn(&S, &S) -> Check + Send + Sync + 'static,
     ) -> SpaceModel {
-        let starts = starts.into_iter().map(|(story, state)| (story, state.map(|it| (it, self.depth)))).collect();
-        SpaceModel::new(Sequences(self, Box::new(apply), Box::new(inspect)), "as-specified", starts)
+        let starts = starts.into_iter().map(|(story, state)| (story, state.map(|state| (state, self.depth)))).collect();
+        let space = Sequences { commands: self, apply: Box::new(apply), inspect: Box::new(inspect) }; SpaceModel::new(space, "as-specified", starts)
     }
 
     fn get(&self, number: usize) -> &C {
@@ -62,23 +65,22 @@ impl<C: Step> Commands<C> {
 }
 
 impl<S: Clone + Debug + Hash + Send + Sync + 'static, C: Step> Space for Sequences<S, C> {
-    /// With the number of steps that are left.
+    /// A state, and the number of steps that are left.
     type State = (S, usize);
     type Action = usize;
 
     fn actions(&self, (_, left): &(S, usize)) -> Vec<usize> {
-        let Commands { steps, last, .. } = &self.0;
-        (if *left > 0 { 0 } else { steps.len() }..steps.len() + last.len()).collect()
+        let Commands { steps, last, .. } = &self.commands; let first = if *left > 0 { 0 } else { steps.len() }; (first..steps.len() + last.len()).collect()
     }
 
     fn take(&self, (state, left): &(S, usize), number: &usize, _: &mut Findings) -> Check<Next<(S, usize)>> {
         let mut state = state.clone();
-        let goes_on = self.1(&mut state, self.0.get(*number))? && *number < self.0.steps.len();
+        let goes_on = (self.apply)(&mut state, self.commands.get(*number))? && *number < self.commands.steps.len();
         Ok(if goes_on { Next::To((state, left - 1)) } else { Next::End })
     }
 
     fn inspect(&self, before: &(S, usize), state: &(S, usize), _: &mut Findings) -> Check {
-        self.2(&before.0, &state.0)
+        (self.inspect)(&before.0, &state.0)
     }
 
     fn fingerprint(&self, (state, _): &(S, usize), salt: u64) -> u64 {
@@ -90,7 +92,7 @@ impl<S: Clone + Debug + Hash + Send + Sync + 'static, C: Step> Space for Sequenc
     }
 
     fn tell(&self, number: &usize) -> String {
-        self.0.get(*number).tell()
+        self.commands.get(*number).tell()
     }
 
     fn show(&self, (state, _): &(S, usize)) -> String {

@@ -31,7 +31,7 @@ pub type Ui = Arc<dyn Fn(SocketAddr) + Send + Sync>;
 /// What a step leads to.
 pub enum Next<S> {
     To(S),
-    /// The step was judged, and leaves the bounds.
+    /// The step was checked, but its result is outside of the bounds.
     End,
     /// The step is not possible.
     Skipped,
@@ -44,10 +44,11 @@ pub trait Space: Send + Sync + 'static {
 
     fn actions(&self, state: &Self::State) -> Vec<Self::Action>;
 
-    /// Takes a step and judges it.
+    /// Takes a step and checks it.
     fn take(&self, state: &Self::State, action: &Self::Action, findings: &mut Findings) -> Check<Next<Self::State>>;
 
-    /// Judges a new state. `before` is the one from which it was reached, or itself at the start.
+    /// Checks a new state. `before` is its predecessor, or the state itself if it is an initial
+    /// state.
     fn inspect(&self, _before: &Self::State, _state: &Self::State, _findings: &mut Findings) -> Check {
         Ok(())
     }
@@ -66,7 +67,7 @@ pub trait Space: Send + Sync + 'static {
     fn show(&self, state: &Self::State) -> String;
 }
 
-/// A state of any [`Space`]. Its actions are numbered.
+/// A type-erased state of any [`Space`]. Its actions are identified by their index.
 trait AnyState: Send + Sync {
     fn actions(&self) -> usize;
     fn take(&self, action: usize, findings: &mut Findings) -> Check<Next<Arc<dyn AnyState>>>;
@@ -126,7 +127,7 @@ impl<S: Space> AnyState for Typed<S> {
     }
 }
 
-/// The violated properties with their reasons, and the witnesses that are looked for and were seen.
+/// The violated properties with their explanations, and any sought witnesses that were reached.
 type Discovered = BTreeMap<&'static str, String>;
 
 /// A state of [`SpaceModel`].
@@ -183,26 +184,29 @@ pub struct SpaceModel {
     /// The search takes no further states once it has this many.
     pub states_max: usize,
     options: RunOptions,
-    /// In the UI the search goes on after a discovery, and finds a path to each witness.
+    /// Whether the model runs in the UI. There the search continues after a discovery, and finds a
+    /// path to each witness.
     is_shown: bool,
     recorder: Recorder,
     tally: Arc<Mutex<Tally>>,
     is_at_limit: Arc<AtomicBool>,
 }
 
-/// An initial state, and the story of how it came about.
+/// An initial state, with descriptions of the steps that led to it.
 pub type Start<S> = (Vec<String>, Check<S>);
 
 #[derive(Default)]
 struct Tally {
-    /// The greatest budgets of each state, and the steps taken with each. Steps with a smaller
-    /// budget do not count, because the order of the search decides whether they are taken.
+    /// For each state, its largest budgets, and the number of steps taken with each. Steps with a
+    /// smaller budget are not counted, because the order of the search decides whether they are
+    /// taken.
     budgets: FxHashMap<u64, Vec<(Vec<u8>, usize)>>,
-    /// The steps of states that the reduction does not apply to.
+    /// The number of steps from states to which the budget reduction does not apply.
     steps: usize,
     seen: BTreeSet<&'static str>,
-    /// Stateright judges a state when it leaves the queue, and stops only between blocks of states.
-    /// So the model ends the search itself: first it gives no more actions, then no more verdicts.
+    /// Stateright checks a state when it leaves the queue, and stops only between blocks of states.
+    /// So the model ends the search itself. With `is_cut` it offers no more actions, and with
+    /// `is_over` it gives no more verdicts.
     is_cut: bool,
     is_over: bool,
     discovered: Discovered,
@@ -215,9 +219,9 @@ pub struct Outcome {
     pub is_exhausted: bool,
     /// The limit of time or memory that ended the search, in words.
     pub limit: Option<&'static str>,
-    /// The properties that had something to judge, and the witnesses that were seen.
+    /// The properties that the search exercised, and the witnesses that it reached.
     pub seen: BTreeSet<&'static str>,
-    /// What was discovered at the end of `path`, which has the number of each action.
+    /// The violations or witnesses at the end of `path`. That path has the index of each action.
     pub discovered: Discovered,
     pub path: Vec<usize>,
 }
@@ -249,8 +253,8 @@ impl SpaceModel {
         let threads = if self.states_max == usize::MAX { options.threads.max(1) } else { 1 };
         let first = self.search(options, threads, deadline);
         // Only a single thread finds a shortest path.
-        let again = (threads > 1 && !first.discovered.is_empty()).then(|| self.search(options, 1, deadline));
-        again.filter(|again| !again.discovered.is_empty()).unwrap_or(first)
+        let single_threaded = (threads > 1 && !first.discovered.is_empty()).then(|| self.search(options, 1, deadline));
+        single_threaded.filter(|single_threaded| !single_threaded.discovered.is_empty()).unwrap_or(first)
     }
 
     fn search(&self, options: &RunOptions, threads: usize, deadline: Option<Instant>) -> Outcome {
@@ -284,15 +288,15 @@ impl SpaceModel {
         let path = path.ok().flatten().map(|path| path.into_vec()).unwrap_or_default();
         let start = path.first().and_then(|(first, _)| model.init_states().iter().position(|start| start == first));
         let actions = || path.iter().filter_map(|(_, action)| action.as_ref());
-        let story = self.starts[start.unwrap_or(0)].0.iter().cloned().chain(actions().map(|it| format!("{it:?}")));
+        let story = self.starts[start.unwrap_or(0)].0.iter().cloned().chain(actions().map(|action| format!("{action:?}")));
         let broken = discovered.values().next().map(|why| (story.collect(), why.clone()));
         let found = Found { unique, generated, depth: checker.max_depth().saturating_sub(1), broken };
         let path = actions().map(|action| action.1).collect();
         Outcome { found, is_exhausted: !is_cut, limit, seen, discovered, path }
     }
 
-    /// The search of an [`Alone`](super::standalone::Alone). A missing witness counts against its
-    /// one property.
+    /// Runs the search of an [`Alone`](super::standalone::Alone). A missing witness counts as a
+    /// violation of its only property.
     pub fn found(mut self) -> Found {
         self.properties[0] = super::standalone::scope::property().unwrap_or(self.properties[0]);
         if is_only_shown(self.ui(), Some(self.clone())) {
@@ -313,8 +317,8 @@ impl SpaceModel {
         Arc::new(move |address| drop(model.clone().checker().serve(address)))
     }
 
-    /// The properties that have had nothing to judge in the UI so far. Every step judges a
-    /// model's only property.
+    /// The properties that no step in the UI has exercised so far. If a model has only one
+    /// property, every step exercises it.
     pub fn unexercised(&self) -> Vec<&'static str> {
         let named = self.properties.iter().copied().filter(|name| *name != NO_PANIC && self.properties.len() > 1);
         named.filter(|name| !self.tally().seen.contains(name)).collect()
@@ -328,12 +332,12 @@ impl SpaceModel {
         self.properties.iter().chain(&self.witnesses).copied()
     }
 
-    fn judge<T>(&self, run: impl FnOnce(&mut Findings) -> Check<T>) -> (Option<T>, Discovered) {
+    fn run_checked<T>(&self, run: impl FnOnce(&mut Findings) -> Check<T>) -> (Option<T>, Discovered) {
         let mut findings = Findings::default();
         let first = self.properties[0];
         let result = match catch_unwind(AssertUnwindSafe(|| run(&mut findings))) {
             Ok(result) => result.map_err(|why| (first, why)),
-            Err(said) => Err((NO_PANIC, format!("it panics: {}", panic_text(&*said)))),
+            Err(payload) => Err((NO_PANIC, format!("it panics: {}", panic_text(&*payload)))),
         };
         let result = result.map_err(|(name, why)| findings.violated.insert(name, why)).ok();
         if findings.violated.is_empty() && findings.seen.is_empty() {
@@ -366,18 +370,18 @@ impl SpaceModel {
     fn condition_at(&self, index: usize, state: &State) -> bool {
         if index == 0 && !self.tally().is_over {
             self.recorder.enter();
-            let inspected = state.inner.iter().flat_map(|inner| self.judge(|findings| inner.inspect(findings)).1);
+            let inspected = state.inner.iter().flat_map(|inner| self.run_checked(|findings| inner.inspect(findings)).1);
             let discovered: Discovered = collect(inspected.chain(state.by_step.clone()));
             // Another thread may have ended the search meanwhile, and its path must stand.
             if let Some(mut tally) = Some(self.tally()).filter(|tally| !tally.is_over) {
                 if (!discovered.is_empty() || self.is_at_limit.load(Relaxed)) && !self.is_shown {
-                    (tally.is_cut, tally.is_over, tally.discovered) = (true, true, discovered.clone());
+                    tally.is_cut = true; tally.is_over = true; tally.discovered = discovered.clone();
                 }
                 state.by_inspection.get_or_init(|| discovered);
             }
         }
         let is_discovered =
-            state.by_inspection.get().zip(self.names().nth(index)).is_some_and(|(all, it)| all.contains_key(it));
+            state.by_inspection.get().zip(self.names().nth(index)).is_some_and(|(all, name)| all.contains_key(name));
         is_discovered == (index >= self.properties.len())
     }
 }
@@ -387,8 +391,8 @@ impl Model for SpaceModel {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let judged = self.starts.iter().map(|(_, start)| self.judge(|_| start.clone()));
-        judged.map(|(inner, discovered)| self.state(inner, discovered)).collect()
+        let checked = self.starts.iter().map(|(_, start)| self.run_checked(|_| start.clone()));
+        checked.map(|(inner, discovered)| self.state(inner, discovered)).collect()
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -402,12 +406,12 @@ impl Model for SpaceModel {
             self.tally().is_cut = true;
             return None;
         }
-        let (next, discovered) = self.judge(|findings| inner.take(number, findings));
+        let (next, discovered) = self.run_checked(|findings| inner.take(number, findings));
         if !matches!(next, Some(Next::Skipped)) {
             let (fingerprint, budget) = &state.key;
             let mut tally = self.tally();
             match tally.budgets.get_mut(fingerprint).filter(|_| self.options.reductions) {
-                Some(all) => all.iter_mut().for_each(|(of, steps)| *steps += usize::from(of == budget)),
+                Some(all) => all.iter_mut().for_each(|(recorded, steps)| *steps += usize::from(recorded == budget)),
                 None => tally.steps += 1,
             }
         }

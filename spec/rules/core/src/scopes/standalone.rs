@@ -1,4 +1,4 @@
-//! Scopes with one property that the engine does not run.
+//! Standalone scopes: each has one property, and runs its own search instead of the engine.
 
 pub mod scope;
 

@@ -28,20 +28,20 @@ pub fn steps<M: Specified>(system: &SystemOf<M>, path: &[Action]) -> Vec<StorySt
         }
         let reasons = reasons(system, &states, &records, index);
         let reason = |name: &str| reasons.iter().find(|(rule, _)| rule.name() == name).map(|(_, why)| why);
-        let told = |name: &str| reason(name).map_or_else(|| name.to_owned(), |why| format!("{name}: {why}"));
-        named.into_iter().map(told).collect()
+        let explain = |name: &str| reason(name).map_or_else(|| name.to_owned(), |why| format!("{name}: {why}"));
+        named.into_iter().map(explain).collect()
     };
-    let told = records
+    let described = records
         .iter()
         .enumerate()
         .map(|(index, record)| StoryStep { broke: broke(index), ..step(system, index + 1, record) });
-    told.collect()
+    described.collect()
 }
 
 /// One step of a path in words, without the rules that it breaks.
 pub fn step<M: Specified>(system: &SystemOf<M>, number: usize, record: &StepRecord<ParticipantOf<M>>) -> StoryStep {
     let fields = |local: &engine::Local<ParticipantOf<M>>| display::local(&local.state, &local.stored, &local.timers);
-    let told = Told::<AuditOf<M>> {
+    let described = Told::<AuditOf<M>> {
         node: record.node,
         input: &record.input,
         before: fields(&record.before),
@@ -50,7 +50,7 @@ pub fn step<M: Specified>(system: &SystemOf<M>, number: usize, record: &StepReco
         saved: record.saved,
         sends: record.sends.iter().filter(|(_, _, new)| *new).map(|(dst, message, _)| (*dst, message)).collect(),
     };
-    let mut step = told.step(number, |node| system.who(node));
+    let mut step = described.step(number, |node| system.who(node));
     step.what += &engine::Ghost::tell_variant(system.universe().ghost(), record.node, record.action.variant());
     step
 }
@@ -63,7 +63,7 @@ pub fn played<M: Specified>(parties: &[ParticipantOf<M>], broken: &Broken<M>) ->
     };
     let fields = |seat: &Seat<M>| display::local(&seat.state, &seat.stored, &seat.timers);
     let step = |(number, step): (usize, &Played<M>)| {
-        let told = Told::<AuditOf<M>> {
+        let described = Told::<AuditOf<M>> {
             node: step.node,
             input: &step.input,
             before: fields(&step.before),
@@ -72,7 +72,7 @@ pub fn played<M: Specified>(parties: &[ParticipantOf<M>], broken: &Broken<M>) ->
             saved: step.saved,
             sends: step.sends.iter().map(|(dst, message)| (*dst, message)).collect(),
         };
-        told.step(number, who)
+        described.step(number, who)
     };
     let mut steps: Vec<StoryStep> = (1..).zip(&broken.steps).map(step).collect();
     if let Some(last) = steps.last_mut() {
@@ -81,7 +81,7 @@ pub fn played<M: Specified>(parties: &[ParticipantOf<M>], broken: &Broken<M>) ->
     steps
 }
 
-/// A step to be put into words, from a scope or from the trace of a deployed node.
+/// The data needed to describe one step, from a scope or from the trace of a deployed node.
 pub struct Told<'a, S: Words> {
     /// The number of the node or client that takes the step.
     pub node: usize,

@@ -52,13 +52,13 @@ pub enum Witness {
     Truncated,
     /// A replica lacked truncated entries, and has received them in a snapshot.
     Installed,
-    /// Members that an entry has named rule.
+    /// The members that a log entry has set are in effect.
     NamedRule,
     /// A replica was removed, and knows that it may be switched off.
     Left,
 }
 
-/// The rule of each [`Witness`], in order, for a judge that keeps this record.
+/// The rule of each [`Witness`], in order, for a checker whose history is a [`RecordOf`].
 pub const fn rules<M: Specified, G: Ghost<ParticipantOf<M>, Record = RecordOf<M>>>() -> [WitnessRule<G, M>; 17] {
     [
         ("sometimes a value is chosen", Depends::Record, |view, _| !view.record().chosen.is_empty()),

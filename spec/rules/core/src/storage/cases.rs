@@ -1,12 +1,12 @@
-//! Lists of cases for what the searches leave open: which of several safe actions storage takes,
-//! the bytes of a sector, and damage other than a sector that fails its checksum.
+//! Fixed test cases for what the searches do not check: which of several safe actions storage
+//! takes, the exact bytes of a sector, and damage other than a sector that fails its checksum.
 
 use super::catalogue::PLAIN;
-use super::disk::{Action, Choices, Codec, Files, Room, Run, SECTOR};
+use super::disk::{Action, Choices, Codec, Files, FreeSpace, DiskRun, SECTOR};
 use super::saves::Save::{Chunk, LosingVote, PeerSnapshot, Promise, Snapshot, Votes};
-use super::saves::{Value, applied, chosen, means};
+use super::saves::{Value, applied, chosen, is_equivalent};
 use super::search::{Scope, State, take};
-use super::world::Step::{self, Commit, FlipBit, Idle, Kill, Measure, Offer, PowerCut, Raise, RunRelease, Start, Zero};
+use super::world::StorageStep::{self, Commit, FlipBit, Idle, Kill, Measure, Offer, PowerCut, Raise, RunLegacyRelease, Start, Zero};
 use super::world::{Check, STORE};
 use crate::scopes::standalone::{Alone, Found};
 use paxos_model::kv::Kv;
@@ -28,8 +28,8 @@ pub(super) const SCOPE: Alone = Alone {
 
 const SECTORS: Sectors = Sectors { store: STORE, bytes: SECTOR };
 
-/// Steps, each with the disk's choices and the actions that must follow.
-type Script = &'static [(Step, &'static [usize], &'static str)];
+/// A list of steps, each with the disk's choices and the expected disk actions.
+type Script = &'static [(StorageStep, &'static [usize], &'static str)];
 
 const SCRIPTS: &[(&str, Scope, Script)] = &[
     (
@@ -55,19 +55,19 @@ const SCRIPTS: &[(&str, Scope, Script)] = &[
         &[
             (Commit(Promise), &[], "Write(0, 1) Sync Appended"),
             (Commit(Promise), &[], "LongCommit Write(4, 4) Sync Grown Commit(0, 0)"),
-            (Measure(Room::NoReserve), &[], ""),
+            (Measure(FreeSpace::NoReserve), &[], ""),
             (Commit(Votes(3)), &[], "Write(0, 4) Sync Appended BeginCheckpoint(0, 0) WantsApplied(true)"),
             (Commit(Votes(4)), &[], "EndCheckpoint Checkpointed Commit(0, 0)"),
-            (Measure(Room::Ample), &[], ""),
+            (Measure(FreeSpace::Ample), &[], ""),
             (Commit(Votes(3)), &[], "LongCommit Write(8, 4) Sync Grown Commit(0, 0)"),
             (Kill, &[], "WantsApplied(false)"),
             (Start, &[], "Write(0, 12) Sync"),
             (Commit(Votes(4)), &[], "Write(0, 5) Sync Appended WantsApplied(true)"),
-            (Measure(Room::Scarce), &[], "WantsApplied(false)"),
+            (Measure(FreeSpace::Scarce), &[], "WantsApplied(false)"),
             (Commit(Promise), &[], "LongCommit Commit(0, 0)"),
             (Commit(Votes(3)), &[], "Write(0, 4) Sync Appended"),
             (Commit(Promise), &[], "Commit(0, 0)"),
-            (Measure(Room::Ample), &[], "WantsApplied(true)"),
+            (Measure(FreeSpace::Ample), &[], "WantsApplied(true)"),
             (Commit(Votes(6)), &[], "Write(0, 7) Sync Appended BeginCheckpoint(0, 0)"),
         ],
     ),
@@ -92,9 +92,9 @@ const SCRIPTS: &[(&str, Scope, Script)] = &[
             (Commit(Votes(1)), &[], "Write(9, 2) Sync Appended WantsApplied(true)"),
             (Idle, &[1], "EndCheckpoint Checkpointed BeginCheckpoint(4, 3)"),
             (Offer, &[], "WantsApplied(false)"),
-            (Measure(Room::Scarce), &[], ""),
+            (Measure(FreeSpace::Scarce), &[], ""),
             (Commit(Votes(1)), &[1], "EndCheckpoint Checkpointed Write(11, 2) Sync Appended"),
-            (Measure(Room::Ample), &[], "WantsApplied(true)"),
+            (Measure(FreeSpace::Ample), &[], "WantsApplied(true)"),
             (Commit(Snapshot(0)), &[], "Write(13, 1) Sync Appended BeginCheckpoint(5, 5) WantsApplied(false)"),
             (Commit(Votes(1)), &[], "Write(14, 2) Sync Appended WantsApplied(true)"),
             (Commit(Snapshot(0)), &[], "Write(16, 1) Sync Appended WantsApplied(false)"),
@@ -114,10 +114,10 @@ const SCRIPTS: &[(&str, Scope, Script)] = &[
             (Commit(Votes(5)), &[], "Commit(3, 2)"),
             (Commit(Snapshot(1)), &[], "Commit(4, 3)"),
             (Commit(Votes(1)), &[], "Commit(4, 3)"),
-            (Measure(Room::NearlyFull), &[], ""),
+            (Measure(FreeSpace::NearlyFull), &[], ""),
             (Commit(Snapshot(0)), &[], "Commit(9, 9)"),
             (Commit(Votes(3)), &[], "Commit(9, 9)"),
-            (Measure(Room::Tight), &[], ""),
+            (Measure(FreeSpace::Tight), &[], ""),
             (Commit(Votes(5)), &[], "Commit(10, 10)"),
             (Commit(Snapshot(0)), &[], "Write(0, 1) Sync Appended"),
         ],
@@ -126,7 +126,7 @@ const SCRIPTS: &[(&str, Scope, Script)] = &[
         "a full store compacts in growing steps, and then falls back on its journal",
         Scope { faults: 20, ..PLAIN },
         &[
-            (Measure(Room::NearlyFull), &[], ""),
+            (Measure(FreeSpace::NearlyFull), &[], ""),
             (Commit(Votes(1)), &[1, 0], "Commit(0, 0) NoSpace Write(0, 6) Sync"),
             (Commit(Votes(2)), &[1, 0], "Commit(0, 0) NoSpace Write(0, 3) Sync Appended"),
             (Commit(Votes(5)), &[], "Commit(0, 0)"),
@@ -172,7 +172,7 @@ const SCRIPTS: &[(&str, Scope, Script)] = &[
         Scope { format: Format::Ring, faults: 1, ..PLAIN },
         &[
             (Kill, &[], ""),
-            (RunRelease, &[], ""),
+            (RunLegacyRelease, &[], ""),
             (Start, &[1], "Write(0, 6) NoSpace Sync"),
             (Commit(Promise), &[], "Commit(0, 0)"),
             (Raise(Format::Checksummed), &[], ""),
@@ -188,11 +188,11 @@ const SCRIPTS: &[(&str, Scope, Script)] = &[
             (Commit(Votes(1)), &[], "Write(4, 2) Sync Appended"),
             (Commit(Snapshot(3)), &[], "Write(6, 1) Sync Appended BeginCheckpoint(3, 2) WantsApplied(false)"),
             (Idle, &[1], "EndCheckpoint Checkpointed"),
-            (Measure(Room::TwoRecords), &[], ""),
+            (Measure(FreeSpace::TwoRecords), &[], ""),
             (Commit(Promise), &[], "Write(7, 1) Sync Appended"),
             (Commit(Votes(1)), &[], "Write(8, 2) Sync Appended WantsApplied(true)"),
             (Commit(Promise), &[], "Commit(3, 2)"),
-            (Measure(Room::Scarce), &[], "WantsApplied(false)"),
+            (Measure(FreeSpace::Scarce), &[], "WantsApplied(false)"),
             (Commit(Snapshot(4)), &[], "Commit(4, 2)"),
         ],
     ),
@@ -237,39 +237,40 @@ fn follow(scope: &Scope, script: Script) -> Check {
     let mut wants = false;
     let State { mut node, mut files, .. } = scope.begin(&mut codec)?;
     for (number, (step, choices, expected)) in script.iter().enumerate() {
-        let mut run = Run::new(files, Choices::of(choices), &mut codec);
+        let mut run = DiskRun::new(files, Choices::of(choices), &mut codec);
         let is_refused = take(&mut node, *step, &mut run)?;
-        let tell = |action: &Action| {
+        let describe = |action: &Action| {
             if let Action::Note(event) = action { format!("{event:?}") } else { format!("{action:?}") }
         };
-        let mut told: Vec<String> = run.actions.iter().map(tell).collect();
-        told.extend(is_refused.then(|| "Refused".into()));
+        let mut taken: Vec<String> = run.actions.iter().map(describe).collect();
+        taken.extend(is_refused.then(|| "Refused".into()));
         let wants_now = node.process.as_ref().is_some_and(|(storage, _)| storage.wants_applied(&run));
         if std::mem::replace(&mut wants, wants_now) != wants_now {
-            told.push(format!("WantsApplied({wants})"));
+            taken.push(format!("WantsApplied({wants})"));
         }
-        if told.join(" ") != *expected {
+        if taken.join(" ") != *expected {
             let step = super::words::step(*step, &[]);
-            let told = told.join(" ");
-            return Err(format!("in step {number} {step}, and storage does `{told}` instead of `{expected}`"));
+            let taken = taken.join(" ");
+            return Err(format!("in step {number} {step}, and storage does `{taken}` instead of `{expected}`"));
         }
         files = run.files;
     }
     Ok(())
 }
 
-/// Sectors 0 and 1 have record 0, sector 2 has record 1, and sectors 3 and 4 have record 2.
+/// Checks recovery from altered files. Sectors 0 and 1 hold record 0, sector 2 holds record 1, and
+/// sectors 3 and 4 hold record 2.
 fn altered_files() -> Check {
     let scope = Scope { script: &[Commit(Votes(1)), Commit(Promise), Commit(Votes(1))], sectors: (12, 12), ..PLAIN };
     let mut codec = Codec::default();
-    let blank = Scope { script: &[], ..scope }.begin(&mut Codec::default())?.files;
+    let empty = Scope { script: &[], ..scope }.begin(&mut Codec::default())?.files;
     let sound = scope.begin(&mut codec)?.files;
     let hex = |at: usize| sound.journal[at].cached.map(|byte| format!("{byte:02x}")).concat();
-    let released = [
+    let legacy_bytes = [
         "989235caffffffff000000000200000001000000020000000300000021000000",
         "4e34f3a500000000000000000000000000000000010000000000000000000000",
     ];
-    if [hex(4), hex(5)] != released {
+    if [hex(4), hex(5)] != legacy_bytes {
         return Err(format!("sectors 4 and 5 have other bytes than releases read: {} and {}", hex(4), hex(5)));
     }
     if !SECTORS.is_intact(4, &sound.journal[4].cached) || SECTORS.is_intact(3, &sound.journal[4].cached) {
@@ -280,7 +281,7 @@ fn altered_files() -> Check {
     if SECTORS.is_intact(0, &zeros) {
         return Err("zeros are intact because their checksum matches".into());
     }
-    let lose = |files: &mut Files, at: usize| files.journal[at] = blank.journal[at].clone();
+    let lose = |files: &mut Files, at: usize| files.journal[at] = empty.journal[at].clone();
     type Alter<'a> = &'a dyn Fn(&mut Files);
     let cases: [(Alter<'_>, &str); 13] = [
         (&|_| (), "3 records"),
@@ -298,7 +299,7 @@ fn altered_files() -> Check {
         (&|files| lose(files, 2), "later, sector 3 belongs to record 2"),
     ];
     cases.iter().try_for_each(|(alter, expected)| {
-        let mut run = Run::new(sound.clone(), Choices::default(), &mut codec);
+        let mut run = DiskRun::new(sound.clone(), Choices::default(), &mut codec);
         alter(&mut run.files);
         let file = run.read().expect("no read fails");
         let found = Scan::of(&file, SECTORS, run.start(), run.format()).map(|scan| match scan.check_rest() {
@@ -312,7 +313,7 @@ fn altered_files() -> Check {
             Err(format!("recovery finds `{found}` instead of `{expected}`"))
         }
     })?;
-    let mut run = Run::new(sound, Choices::default(), &mut codec);
+    let mut run = DiskRun::new(sound, Choices::default(), &mut codec);
     let file = run.read().expect("no read fails");
     let records = Scan::of(&file, SECTORS, run.start(), run.format())?.records;
     let ahead = PeerSnapshot.after(&Durable::default());
@@ -322,27 +323,28 @@ fn altered_files() -> Check {
     }
 }
 
-/// Calls in an order that no step has. An outer error is a fault that the disk has not caused.
+/// Checks `Storage::may_free`, with calls in an order that no step of a search has. The outer error
+/// is an unexpected fault.
 fn needed_space() -> Result<Check, Fault> {
     let mut codec = Codec::default();
     let files = Scope { sectors: (24, 24), ..PLAIN }.begin(&mut codec).map_err(Fault::Failed)?.files;
-    let mut run = Run::new(files, Choices::default(), &mut codec);
+    let mut run = DiskRun::new(files, Choices::default(), &mut codec);
     let mut storage = Storage::open(&mut run, STORE, PLAIN.limits())?;
     let mut value = Durable::default();
-    let mut told = Vec::new();
-    for (decided, compacts, room) in [
-        (0, false, Room::NearlyFull),
-        (1, false, Room::NearlyFull),
-        (1, true, Room::Scarce),
-        (1, true, Room::NearlyFull),
-        (0, true, Room::NearlyFull),
+    let mut may_free = Vec::new();
+    for (decided, compacts, free_space) in [
+        (0, false, FreeSpace::NearlyFull),
+        (1, false, FreeSpace::NearlyFull),
+        (1, true, FreeSpace::Scarce),
+        (1, true, FreeSpace::NearlyFull),
+        (0, true, FreeSpace::NearlyFull),
     ] {
         value = Durable {
             decided,
             log: (0..decided).map(|slot| (slot, paxos_model::replica::message::Entry::Noop)).collect(),
             ..value
         };
-        run.files.room = room;
+        run.files.free_space = free_space;
         if decided == 0 {
             storage = Storage::open(&mut run, STORE, PLAIN.limits())?;
         }
@@ -350,36 +352,36 @@ fn needed_space() -> Result<Check, Fault> {
         if compacts {
             storage.allow_compaction(Configurations::new(Configuration::of_voters(3)));
         }
-        told.push(storage.may_free(&run));
+        may_free.push(storage.may_free(&run));
     }
-    let is_right = told == [false, false, false, true, false];
-    Ok(if is_right { Ok(()) } else { Err(format!("whether another commit frees space: {told:?}")) })
+    let is_right = may_free == [false, false, false, true, false];
+    Ok(if is_right { Ok(()) } else { Err(format!("whether another commit frees space: {may_free:?}")) })
 }
 
 fn caught_up() -> Result<Check, Fault> {
     let mut codec = Codec::default();
     let files = Scope { sectors: (24, 24), ..PLAIN }.begin(&mut codec).map_err(Fault::Failed)?.files;
-    let mut run = Run::new(files, Choices::default(), &mut codec);
+    let mut run = DiskRun::new(files, Choices::default(), &mut codec);
     let mut storage = Storage::open(&mut run, STORE, PLAIN.limits())?;
     storage.allow_compaction(Configurations::new(Configuration::of_voters(3)));
-    (run.files.room, run.log_max) = (Room::NearlyFull, 1);
-    let mut told = Vec::new();
+    (run.files.free_space, run.log_max) = (FreeSpace::NearlyFull, 1);
+    let mut results = Vec::new();
     for (decided, end) in [(0, 1), (2, 3), (2, 5)] {
         let log = (0..end).map(|slot| (slot, paxos_model::replica::message::Entry::Noop)).collect();
         let accepted = (decided..end).map(|slot| (slot, paxos_model::replica::ballot::Ballot::default())).collect();
         let value = Durable { decided, log, accepted, ..Durable::default() }.into();
         let (_, lean) = storage.smallest_commit(&run, &value);
-        told.push((lean.log.len(), storage.commit(&mut run, &value).is_ok() && storage.committed() == Some(&lean)));
+        results.push((lean.log.len(), storage.commit(&mut run, &value).is_ok() && storage.committed() == Some(&lean)));
     }
-    let is_right = told == [(1, true), (1, true), (3, false)];
-    Ok(if is_right { Ok(()) } else { Err(format!("the least entries, and whether they are stored: {told:?}")) })
+    let is_right = results == [(1, true), (1, true), (3, false)];
+    Ok(if is_right { Ok(()) } else { Err(format!("the least entries, and whether they are stored: {results:?}")) })
 }
 
 fn later_loads() -> Result<Check, Fault> {
     let scope = Scope { format: Format::Linear, script: &[Commit(Votes(1))], sectors: (24, 24), faults: 2, ..PLAIN };
     let mut codec = Codec::default();
     let files = scope.begin(&mut codec).map_err(Fault::Failed)?.files;
-    let mut run = Run::new(files, Choices::default(), &mut codec);
+    let mut run = DiskRun::new(files, Choices::default(), &mut codec);
     let mut storage = Storage::open(&mut run, STORE, Limits { ring: 20 * SECTOR, ..scope.limits() })?;
     let value = Votes(1).after(&Votes(1).after(&Durable::default()));
     run.files.needed = Format::Ring;
@@ -389,18 +391,19 @@ fn later_loads() -> Result<Check, Fault> {
     }
     // The sync of a vote fails, and yet the vote is stored. Then the entry before it is decided.
     storage.allow_compaction(Configurations::new(Configuration::of_voters(3)));
-    (run.files.room, run.choices) = (Room::Tight, Choices::of(&[0, 1]));
+    (run.files.free_space, run.choices) = (FreeSpace::Tight, Choices::of(&[0, 1]));
     let is_refused = storage.commit(&mut run, &LosingVote.after(&value)).is_err();
     let decided = Snapshot(2).after(&Votes(0).after(&storage.load(&mut run)?.unwrap_or_default()));
     storage.commit(&mut run, &decided)?;
-    if !is_refused || !storage.committed().is_some_and(|stored| means(stored, &decided)) {
+    if !is_refused || !storage.committed().is_some_and(|stored| is_equivalent(stored, &decided)) {
         return Ok(Err("the entry of a failed commit stays in a decided slot".into()));
     }
     run.choices = Choices::of(&[0, 1]);
     Ok(storage.load(&mut run).err().map(drop).ok_or("a load hides that its sync has failed".into()))
 }
 
-/// It has a snapshot of slot 1, three decided slots, a vote, and a part of a peer's snapshot.
+/// A valid durable state. It has a snapshot of slot 1, three decided slots, a vote, and a part of a
+/// peer's snapshot.
 fn sound_value() -> Value {
     [Votes(1), Votes(2), Snapshot(0), Votes(1), Chunk].iter().fold(Value::default(), |value, save| save.after(&value))
 }
@@ -424,7 +427,7 @@ fn compared_values() -> Check {
         if [is_equivalent_at_start(&found, &saved, &file), is_equivalent_at_start(&saved, &found, &file)]
             != [*is_alike; 2]
         {
-            return Err(format!("changed value {number} is judged wrongly"));
+            return Err(format!("changed value {number} is compared wrongly"));
         }
     }
     Ok(())

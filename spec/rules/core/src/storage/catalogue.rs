@@ -1,11 +1,11 @@
-//! The scopes of storage.
+//! The scopes that check the journal, checkpoints and recovery.
 
 use super::cases;
-use super::disk::Room;
+use super::disk::FreeSpace;
 use super::saves::Save::{Chunk, DecisionsAndSnapshot, LosingVote, PeerSnapshot, Promise, Snapshot, Votes};
 use super::search::Scope;
 use super::search::Witness::{CrashInCheckpoint, Noted, PeerSnapshotInCheckpoint, Refused};
-use super::world::Step::{Commit, Kill, Measure, Offer, Raise, RunRelease};
+use super::world::StorageStep::{Commit, Kill, Measure, Offer, Raise, RunLegacyRelease};
 use crate::scopes::standalone::Alone;
 use paxos_model::storage::Event::{Checkpointed, DeadSector, Grown, Settled, Torn, Wrapped};
 use paxos_model::storage::Format;
@@ -54,9 +54,9 @@ const COMPACTION: Scope = Scope {
         Commit(Votes(1)),
         Commit(Snapshot(0)),
         Commit(PeerSnapshot),
-        Measure(Room::Scarce),
-        Measure(Room::Tight),
-        Measure(Room::NearlyFull),
+        Measure(FreeSpace::Scarce),
+        Measure(FreeSpace::Tight),
+        Measure(FreeSpace::NearlyFull),
     ],
     witnesses: &[],
     ..SNAPSHOTS
@@ -64,7 +64,7 @@ const COMPACTION: Scope = Scope {
 const EXACT: Scope = Scope { compacts: false, witnesses: &[], ..SNAPSHOTS };
 const FORMATS: Scope = Scope {
     format: Format::Linear,
-    script: &[Commit(Votes(1)), Kill, RunRelease],
+    script: &[Commit(Votes(1)), Kill, RunLegacyRelease],
     steps: &[Commit(Votes(1)), Commit(Snapshot(0)), Raise(Format::Ring), Raise(Format::Checksummed)],
     witnesses: &[Noted(Torn)],
     ..PLAIN
@@ -72,10 +72,10 @@ const FORMATS: Scope = Scope {
 const FULL_RING: Scope = Scope { script: &[Commit(Votes(1)), Commit(Promise), Commit(Votes(1))], ..RING };
 const LAGGING: Scope =
     Scope { script: &[Commit(Votes(2)), Offer, Commit(Votes(1))], witnesses: &[CrashInCheckpoint], ..COMPACTION };
-const ZEROS: Scope = Scope { format: Format::Ring, script: &[Kill, RunRelease], ..FORMATS };
+const ZEROS: Scope = Scope { format: Format::Ring, script: &[Kill, RunLegacyRelease], ..FORMATS };
 const NUMBERS: Scope = Scope { record: u32::MAX - 2, ..PLAIN };
 
-/// A scope whose bounds in words are those of its search.
+/// Defines a scope. The same numbers go into its search and into the description of its bounds.
 macro_rules! scope {
     ($name:literal, $default:literal, $description:literal, $scope:expr, sectors $first:literal to $most:literal,
         steps $depth:literal, crashes $crashes:literal, faults $faults:literal, damages $damages:literal) => {

@@ -1,4 +1,5 @@
-//! A disk that can return every result, and lose any subset of its unsynced sectors.
+//! A simulated disk on which any action can fail, and any subset of the unsynced sectors can be
+//! lost.
 
 use super::saves::Value;
 use paxos_model::kv::Kv;
@@ -14,13 +15,13 @@ pub(super) type Bytes = [u8; SECTOR];
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Sector {
-    /// What a read gives.
+    /// The contents in the page cache, which a read returns.
     pub(super) cached: Bytes,
-    /// What else the medium may hold.
+    /// Earlier contents that the medium may still hold.
     others: SmallVec<[Bytes; 1]>,
-    /// Whether the next sync writes it. A failed sync clears this, too.
+    /// Whether the next sync writes this sector. A failed sync also clears this flag.
     is_dirty: bool,
-    /// While the sector is damaged, what it held before.
+    /// If the sector is damaged, its contents before the damage.
     pub(super) undamaged: Option<Bytes>,
 }
 
@@ -31,18 +32,18 @@ pub(super) struct Database {
     pub(super) format: Format,
 }
 
-/// What the runtime measures.
+/// The free disk space, as the runtime measures it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Room {
+pub(super) enum FreeSpace {
     Ample,
-    /// Ample, but nothing can be held back for a large journal.
+    /// Space is ample, but none can be reserved for a large journal.
     NoReserve,
     /// Snapshots are written in parts.
     Scarce,
     /// Each transaction compacts the log.
     Tight,
     NearlyFull,
-    /// Ample, until the journal has more than two records.
+    /// Space is ample until the journal has more than two records.
     TwoRecords,
 }
 
@@ -51,23 +52,31 @@ pub(super) enum Room {
 pub(super) struct Files {
     pub(super) journal: Vec<Sector>,
     pub(super) database: Database,
-    /// A transaction whose sync has failed.
+    /// The result of a transaction whose sync failed. It may or may not be on the medium.
     unsettled: Option<Database>,
-    /// The transaction of a checkpoint, and whether its thread was seen to have ended.
-    checkpoint: Option<(Database, bool)>,
-    /// The format that the next values need.
+    /// The checkpoint in progress, if any.
+    checkpoint: Option<Checkpoint>,
+    /// The journal format that the next saved values need.
     pub(super) needed: Format,
-    pub(super) room: Room,
+    pub(super) free_space: FreeSpace,
     /// How many more actions may fail.
     pub(super) faults: u8,
 }
+
+/// A checkpoint that a background thread is writing.
+#[derive(Clone, Debug, Hash)]
+struct Checkpoint {
+/// The database after the checkpoint.
+database: Database,
+/// Whether storage has already seen that the thread has ended.
+has_ended: bool }
 
 impl Files {
     /// A new store: its journal has only zeros.
     pub(super) fn new(start: Start, format: Format) -> Files {
         let journal = vec![Sector::default(); start.sectors];
         let database = Database { value: None, start, format };
-        Files { journal, database, unsettled: None, checkpoint: None, needed: format, room: Room::Ample, faults: 0 }
+        Files { journal, database, unsettled: None, checkpoint: None, needed: format, free_space: FreeSpace::Ample, faults: 0 }
     }
 
     pub(super) fn has_checkpoint(&self) -> bool {
@@ -75,28 +84,29 @@ impl Files {
     }
 }
 
-/// An action of the disk, or something that happens to it.
+/// A disk operation, or an event that happens to the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// With the first sector, and their number.
+    /// A write to the journal: the first sector, and the number of sectors.
     Write(usize, usize),
     Truncate(usize),
     Sync,
-    /// With the slot of the snapshot, and the first slot of the log.
+    /// A database transaction: the slot of the snapshot, and the first slot of the log.
     Commit(Slot, Slot),
     BeginCheckpoint(Slot, Slot),
     EndCheckpoint,
     Reopen,
     NoSpace,
     IoError,
-    /// The sector goes back to an earlier content.
+    /// This sector reverts to earlier contents.
     Loses(usize),
     /// A transaction with an unknown outcome is on the medium.
     KeepsTransaction,
     Note(Event),
 }
 
-/// The outcomes of one step, each as a list of choices. The first alternative is always "no fault".
+/// The nondeterministic choices that select one outcome of a step. Alternative 0 always means "no
+/// fault".
 #[derive(Clone, Debug, Default)]
 pub(super) struct Choices {
     /// Each choice, with the number of its alternatives.
@@ -120,7 +130,7 @@ impl Choices {
         self.made[self.at - 1].0
     }
 
-    /// The choices of the next outcome, after a step has made these.
+    /// The choices for the step's next outcome, or `None` if this was the last.
     pub(super) fn next(mut self) -> Option<Choices> {
         while self.made.pop_if(|(choice, alternatives)| *choice + 1 == *alternatives).is_some() {}
         self.made.last_mut()?.0 += 1;
@@ -128,7 +138,7 @@ impl Choices {
     }
 }
 
-/// Gives each delta its bytes. A record takes one sector, and one more for each log entry.
+/// Assigns bytes to each delta. A record takes one sector, plus one for each log entry.
 #[derive(Default)]
 pub(super) struct Codec {
     records: FxHashMap<Delta<Kv>, Vec<u8>>,
@@ -136,23 +146,24 @@ pub(super) struct Codec {
 }
 
 /// The disk during one step.
-pub(super) struct Run<'a> {
+pub(super) struct DiskRun<'a> {
     pub(super) files: Files,
     pub(super) choices: Choices,
     codec: &'a mut Codec,
     pub(super) actions: Vec<Action>,
-    /// The files wherever a crash can fall, each with the number of actions before it.
-    pub(super) moments: Option<Vec<(usize, Files)>>,
-    /// The most log entries for which the database has space.
+    /// A copy of the files at each point where a crash can occur, with the number of actions before
+    /// that point.
+    pub(super) crash_points: Option<Vec<(usize, Files)>>,
+    /// The maximum number of log entries that fit into the database.
     pub(super) log_max: usize,
 }
 
-impl<'a> Run<'a> {
-    pub(super) fn new(files: Files, choices: Choices, codec: &'a mut Codec) -> Run<'a> {
-        Run { files, choices, codec, actions: Vec::new(), moments: None, log_max: usize::MAX }
+impl<'a> DiskRun<'a> {
+    pub(super) fn new(files: Files, choices: Choices, codec: &'a mut Codec) -> DiskRun<'a> {
+        DiskRun { files, choices, codec, actions: Vec::new(), crash_points: None, log_max: usize::MAX }
     }
 
-    /// The cache forgets the sectors that are not dirty; with `all`, the dirty ones, too.
+    /// Evicts the clean sectors from the page cache. With `all`, evicts the dirty ones too.
     pub(super) fn drop_cache(&mut self, all: bool) {
         for (at, sector) in self.files.journal.iter_mut().enumerate().filter(|(_, sector)| all || !sector.is_dirty) {
             if let Some(other) = self.choices.choose(1 + sector.others.len()).checked_sub(1) {
@@ -165,9 +176,9 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// A transaction that has not ended is on the medium, or not.
+    /// Decides whether an unfinished transaction has reached the medium.
     pub(super) fn settle(&mut self) {
-        let open = self.files.unsettled.take().or(self.files.checkpoint.take().map(|(database, _)| database));
+        let open = self.files.unsettled.take().or(self.files.checkpoint.take().map(|checkpoint| checkpoint.database));
         if let Some(database) = open.filter(|_| self.choices.choose(2) == 1) {
             self.files.database = database;
             self.actions.push(Action::KeepsTransaction);
@@ -176,8 +187,8 @@ impl<'a> Run<'a> {
 
     fn attempt(&mut self, action: Action) -> Result<(), Fault> {
         assert!(self.actions.len() < 100, "a step does not end");
-        if let Some(moments) = &mut self.moments {
-            moments.push((self.actions.len(), self.files.clone()));
+        if let Some(crash_points) = &mut self.crash_points {
+            crash_points.push((self.actions.len(), self.files.clone()));
         }
         self.actions.push(action);
         let (fault, action) = match self.choices.choose(if self.files.faults > 0 { 3 } else { 1 }) {
@@ -190,7 +201,8 @@ impl<'a> Run<'a> {
         Err(fault)
     }
 
-    /// A transaction fails before its last write, or in the sync of that.
+    /// Ends a transaction with `result`. A failure occurs either before the last write, or in the
+    /// sync after it.
     fn end_transaction(&mut self, result: Result<(), Fault>, next: Database) -> Result<(), Fault> {
         match result {
             Ok(()) => self.files.database = next,
@@ -210,7 +222,7 @@ impl<'a> Run<'a> {
     }
 }
 
-impl Disk<Kv> for Run<'_> {
+impl Disk<Kv> for DiskRun<'_> {
     fn read(&mut self) -> Result<Vec<u8>, Fault> {
         self.drop_cache(false);
         Ok(self.files.journal.iter().flat_map(|sector| sector.cached).collect())
@@ -272,19 +284,19 @@ impl Disk<Kv> for Run<'_> {
         assert!(self.format() > Format::Linear, "a linear journal has no checkpoints");
         let has_begun = self.attempt(Action::BeginCheckpoint(value.snapshot.applied, value.first())).is_ok();
         let next = Database { value: Some(value.clone()), start, format: self.format() };
-        self.files.checkpoint = has_begun.then_some((next, false));
+        self.files.checkpoint = has_begun.then_some(Checkpoint { database: next, has_ended: false });
         has_begun
     }
 
     fn is_writing(&mut self) -> bool {
-        let Some((_, has_ended @ false)) = &mut self.files.checkpoint else { return false };
+        let Some(Checkpoint { has_ended: has_ended @ false, .. }) = &mut self.files.checkpoint else { return false };
         *has_ended = self.choices.choose(2) == 1;
         !*has_ended
     }
 
     fn end_checkpoint(&mut self) -> Result<(), Fault> {
         let result = self.attempt(Action::EndCheckpoint);
-        let (next, _) = self.files.checkpoint.take().expect("a checkpoint has begun");
+        let Checkpoint { database: next, .. } = self.files.checkpoint.take().expect("a checkpoint has begun");
         self.end_transaction(result, next)
     }
 
@@ -323,20 +335,21 @@ impl Disk<Kv> for Run<'_> {
     }
 
     fn decode(&self, record: &[u8]) -> Result<Delta<Kv>, String> {
-        // A real decoder may take a mix of two records for a third one.
+        // Panic on unknown bytes, because a real decoder might accept a mix of two records as a
+        // third one.
         Ok(self.codec.deltas.get(record).expect("recovery takes bytes for a record that nobody has written").clone())
     }
 
     fn space(&self, (records, _): (u64, usize)) -> Space {
-        match self.files.room {
-            Room::TwoRecords if records > 2 => Space::NearlyFull,
-            Room::Ample | Room::NoReserve | Room::TwoRecords => Space::Ample,
-            Room::Scarce | Room::Tight => Space::Scarce,
-            Room::NearlyFull => Space::NearlyFull,
+        match self.files.free_space {
+            FreeSpace::TwoRecords if records > 2 => Space::NearlyFull,
+            FreeSpace::Ample | FreeSpace::NoReserve | FreeSpace::TwoRecords => Space::Ample,
+            FreeSpace::Scarce | FreeSpace::Tight => Space::Scarce,
+            FreeSpace::NearlyFull => Space::NearlyFull,
         }
     }
 
-    /// Every second slot has values.
+    /// Treats every second slot as one that has values.
     fn class(&self, before: &Durable<Kv>, value: &Durable<Kv>) -> SpaceClass {
         match value.accepted.get_max() {
             _ if before.accepted == value.accepted => SpaceClass::Marks,
@@ -350,11 +363,11 @@ impl Disk<Kv> for Run<'_> {
     }
 
     fn reserve(&mut self, _: usize) -> bool {
-        self.files.room != Room::NoReserve
+        self.files.free_space != FreeSpace::NoReserve
     }
 
     fn low_space_step(&self) -> Option<u64> {
-        (self.files.room == Room::Tight).then_some(1)
+        (self.files.free_space == FreeSpace::Tight).then_some(1)
     }
 
     fn gradual_step(&self, stored: &Durable<Kv>, value: &Durable<Kv>) -> Option<u64> {

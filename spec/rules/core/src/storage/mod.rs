@@ -1,15 +1,16 @@
-//! Checks the journal, checkpoints and recovery: [`paxos_model::storage`] on a disk that fails.
+//! Checks the journal, checkpoints and recovery, by running [`paxos_model::storage`] on a disk that
+//! fails.
 //!
-//! The real state machine writes real sectors with real checksums, of 32 bytes each. The property
-//! `commit-survives` compares what it recovers with what it was given. It reads nothing of the
-//! machine's own state.
+//! The real state machine writes real sectors with real checksums. Each sector has 32 bytes. The
+//! property `commit-survives` compares the recovered value with the committed ones. It reads none
+//! of the state machine's own state.
 //!
 //! | file | job |
 //! |---|---|
 //! | `disk.rs` | a page cache, a medium and a database, and every result of each action |
 //! | `saves.rs` | the values that a replica saves, and when two of them mean the same |
 //! | `world.rs` | the steps, and the property |
-//! | `words.rs` | the steps as a counterexample tells them |
+//! | `words.rs` | descriptions of the steps, for counterexamples |
 //! | `search.rs` | the model that stateright searches |
 //! | `catalogue.rs` | the scopes |
 //! | `cases.rs` | the exact actions for some commits, and damage other than one sector |

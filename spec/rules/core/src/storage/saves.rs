@@ -1,6 +1,6 @@
-//! The values that a replica saves, and when a recovered value means the same as a saved one.
+//! The values that a replica saves, and when a recovered value is equivalent to a saved one.
 //!
-//! The decided log is fixed, so the right snapshot of each slot is known beforehand.
+//! The decided log is fixed, so the right snapshot of each slot is known in advance.
 
 use crate::engine::changes;
 use crate::scopes::display::{self, Fields};
@@ -18,7 +18,7 @@ pub(super) type Value = Arc<Durable<Kv>>;
 
 const SLOTS: Slot = 32;
 
-/// The entry that is decided in `slot`. Each leaves its own mark on the state.
+/// The entry that is decided in `slot`. Each entry changes the state in a different way.
 pub(super) fn chosen(slot: Slot) -> Entry<Command> {
     Entry::Batch([Operation::Open { node: (slot as usize).into(), incarnation: 1 }].into())
 }
@@ -40,17 +40,18 @@ pub(super) fn applied(slot: Slot) -> &'static Executor<Kv> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Save {
     Promise,
-    /// It learns that the slots of its votes are decided, and votes in so many further ones.
+    /// The replica learns that the slots of its votes are decided, and votes in this many more
+    /// slots.
     Votes(u64),
-    /// It votes for an entry that will not be decided.
+    /// The replica votes for an entry that will not be decided.
     LosingVote,
-    /// It takes a snapshot, and keeps so many of the entries that this covers.
+    /// The replica takes a snapshot, and keeps this many of the entries that it covers.
     Snapshot(u64),
-    /// It learns the decisions, too, and keeps no entry.
+    /// The replica learns that its votes are decided, takes a snapshot, and keeps no entry.
     DecisionsAndSnapshot,
     /// A part of a peer's snapshot arrives.
     Chunk,
-    /// It installs that snapshot.
+    /// The replica installs a peer's snapshot.
     PeerSnapshot,
 }
 
@@ -100,7 +101,7 @@ fn take_snapshot(value: &mut Durable<Kv>, tail: u64) {
 }
 
 /// Whether a replica that starts from `found` has the promises, votes and applied state of `saved`.
-pub(super) fn means(found: &Durable<Kv>, saved: &Durable<Kv>) -> bool {
+pub(super) fn is_equivalent(found: &Durable<Kv>, saved: &Durable<Kv>) -> bool {
     let Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving } = found;
     (promised, promised_at, decided, incarnation)
         == (&saved.promised, &saved.promised_at, &saved.decided, &saved.incarnation)
@@ -113,14 +114,14 @@ pub(super) fn means(found: &Durable<Kv>, saved: &Durable<Kv>) -> bool {
 
 fn fields(value: &Durable<Kv>) -> Fields {
     let is_wrong = |state: &Executor<Kv>| state.applied >= SLOTS || state != applied(state.applied);
-    let arriving = value.arriving.as_ref().is_some_and(|it| is_wrong(&it.executor));
+    let arriving = value.arriving.as_ref().is_some_and(|arriving| is_wrong(&arriving.executor));
     let wrong = [("content of the snapshot", is_wrong(&value.snapshot)), ("content of the chunks", arriving)];
     let contents = wrong.map(|(name, is_wrong)| (name.into(), if is_wrong { "wrong" } else { "right" }.into()));
     let plain = |text: String| text.replace("session of node", "entry").replace(" in incarnation 1", "");
     display::durable(value).into_iter().map(|(name, text)| (name, plain(text))).chain(contents).collect()
 }
 
-/// How `found` differs from `saved`: `promised: 1.0 instead of 2.0`.
+/// Describes how `found` differs from `saved`: `promised: 1.0 instead of 2.0`.
 pub(super) fn difference(found: &Durable<Kv>, saved: &Durable<Kv>) -> String {
     let differing = changes(&fields(found), &fields(saved));
     if differing.is_empty() {

@@ -1,9 +1,9 @@
 //! The states and steps of one process on one disk.
 
-use super::disk::{Action, Choices, Codec, Files, Run, SECTOR};
+use super::disk::{Action, Choices, Codec, Files, DiskRun, SECTOR};
 use super::saves::{Save, chosen};
 use super::words;
-use super::world::{Node, Step};
+use super::world::{StorageNode, StorageStep};
 use crate::engine::panic_text;
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
@@ -14,7 +14,7 @@ use paxos_model::storage::{Event, Format, Limits, Start};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, PoisonError};
 
-/// What must happen in some run of a scope.
+/// An event that some run of a scope must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Witness {
     Noted(Event),
@@ -28,15 +28,15 @@ pub(super) enum Witness {
 #[derive(Clone, Copy)]
 pub(super) struct Scope {
     pub(super) format: Format,
-    /// The sectors of the ring, at first and at most.
+    /// The initial and the maximum size of the ring, in sectors.
     pub(super) sectors: (usize, usize),
     pub(super) compacts: bool,
     /// The number of the first record.
     pub(super) record: u32,
-    /// What happens first, without faults.
-    pub(super) script: &'static [Step],
-    /// Any `depth` of these follow, with checkpoints that end at any time.
-    pub(super) steps: &'static [Step],
+    /// The steps that run first, without faults.
+    pub(super) script: &'static [StorageStep],
+    /// Any `depth` of these steps follow the script. Checkpoints may end at any time.
+    pub(super) steps: &'static [StorageStep],
     pub(super) depth: u8,
     pub(super) crashes: u8,
     pub(super) faults: u8,
@@ -46,16 +46,16 @@ pub(super) struct Scope {
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct State {
-    pub(super) node: Node,
+    pub(super) node: StorageNode,
     pub(super) files: Files,
     steps: u8,
     crashes: u8,
     damages: u8,
 }
 
-/// One outcome of a step. Only by taking the step does the search learn which there are.
-struct Outcome {
-    step: Step,
+/// One outcome of a step. The search finds the possible outcomes only by taking the step.
+struct StepOutcome {
+    step: StorageStep,
     actions: Vec<Action>,
     /// Whether a crash cuts the step short.
     is_killed: bool,
@@ -63,8 +63,8 @@ struct Outcome {
     next: Check<State>,
 }
 
-/// A scope, with the names of its witnesses.
-struct Disks(Scope, Vec<&'static str>, Mutex<Codec>);
+/// The search space of a storage scope.
+struct StorageSearch { scope: Scope, witness_names: Vec<&'static str>, codec: Mutex<Codec> }
 
 impl Scope {
     pub(super) fn limits(&self) -> Limits {
@@ -86,12 +86,13 @@ impl Scope {
 
     /// The state after the script.
     pub(super) fn begin(&self, codec: &mut Codec) -> Result<State, String> {
-        // Bases cross 32 bits. Like a real store, this one gets its format with its first commit.
+        // Start just below 2^32, so that base numbers cross that limit. Like a real store, this one
+        // gets its format with its first commit.
         let mut files = Files::new(Start::after(u64::from(u32::MAX) - 1, self.sectors.0), Format::Linear);
-        let mut node = Node::new(self.limits(), self.compacts);
-        let first = [Step::Start, Step::Raise(self.format), Step::Commit(Save::Promise), Step::Kill, Step::Start];
+        let mut node = StorageNode::new(self.limits(), self.compacts);
+        let first = [StorageStep::Start, StorageStep::Raise(self.format), StorageStep::Commit(Save::Promise), StorageStep::Kill, StorageStep::Start];
         for (number, step) in first.iter().chain(self.script).enumerate() {
-            let mut run = Run::new(files, Choices::default(), codec);
+            let mut run = DiskRun::new(files, Choices::default(), codec);
             take(&mut node, *step, &mut run)?;
             files = run.files;
             if number == 3 {
@@ -102,15 +103,15 @@ impl Scope {
         Ok(State { node, files, steps: self.depth, crashes: self.crashes, damages: self.damages })
     }
 
-    fn steps(&self, state: &State) -> Vec<Step> {
+    fn steps(&self, state: &State) -> Vec<StorageStep> {
         if state.node.process.is_some() {
-            // After the last step, a crash shows what it has stored.
-            let ends = (state.crashes > 0 || state.steps == 0).then_some(Step::Kill);
-            return self.steps.iter().copied().filter(|_| state.steps > 0).chain([Step::Idle]).chain(ends).collect();
+            // Always allow a crash after the last step, to check what that step stored.
+            let ends = (state.crashes > 0 || state.steps == 0).then_some(StorageStep::Kill);
+            return self.steps.iter().copied().filter(|_| state.steps > 0).chain([StorageStep::Idle]).chain(ends).collect();
         }
         let sectors = 0..if state.damages > 0 { state.files.journal.len() } else { 0 };
-        let zeroed = sectors.clone().filter(|_| state.files.database.format == Format::Checksummed).map(Step::Zero);
-        [Step::Start, Step::PowerCut].into_iter().chain(sectors.map(Step::FlipBit)).chain(zeroed).collect()
+        let zeroed = sectors.clone().filter(|_| state.files.database.format == Format::Checksummed).map(StorageStep::Zero);
+        [StorageStep::Start, StorageStep::PowerCut].into_iter().chain(sectors.map(StorageStep::FlipBit)).chain(zeroed).collect()
     }
 
     pub(super) fn search(&self) -> Found {
@@ -119,33 +120,33 @@ impl Scope {
         let start =
             (["a new store commits a promise".into()].into_iter().chain(script).collect(), self.begin(&mut codec));
         let names = Vec::from_iter(self.witnesses.iter().map(|witness| &*format!("sometimes {witness:?}").leak()));
-        let mut model = SpaceModel::new(Disks(*self, names.clone(), codec.into()), "commit-survives", vec![start]);
+        let space = StorageSearch { scope: *self, witness_names: names.clone(), codec: codec.into() }; let mut model = SpaceModel::new(space, "commit-survives", vec![start]);
         model.witnesses = names;
         model.found()
     }
 }
 
-impl Space for Disks {
+impl Space for StorageSearch {
     type State = State;
-    type Action = Outcome;
+    type Action = StepOutcome;
 
-    fn actions(&self, state: &State) -> Vec<Outcome> {
+    fn actions(&self, state: &State) -> Vec<StepOutcome> {
         let mut all = Vec::new();
-        let mut codec = self.2.lock().unwrap_or_else(PoisonError::into_inner);
-        for step in self.0.steps(state) {
+        let mut codec = self.codec.lock().unwrap_or_else(PoisonError::into_inner);
+        for step in self.scope.steps(state) {
             let mut outcomes = Some(Choices::default());
             while let Some(choices) = outcomes {
                 let mut node = state.node.clone();
-                let mut run = Run::new(state.files.clone(), choices, &mut codec);
-                run.moments = (state.crashes > 0).then(Vec::new);
+                let mut run = DiskRun::new(state.files.clone(), choices, &mut codec);
+                run.crash_points = (state.crashes > 0).then(Vec::new);
                 let result = take(&mut node, step, &mut run);
-                let Run { files, choices, actions, moments, .. } = run;
+                let DiskRun { files, choices, actions, crash_points, .. } = run;
                 let mut reach = |node, files, done: usize, is_killed: bool| {
-                    let steps = state.steps - u8::from(self.0.steps.contains(&step));
-                    let crashes = state.crashes.saturating_sub(u8::from(is_killed || step == Step::Kill));
-                    let damages = state.damages - u8::from(matches!(step, Step::FlipBit(_) | Step::Zero(_)));
+                    let steps = state.steps - u8::from(self.scope.steps.contains(&step));
+                    let crashes = state.crashes.saturating_sub(u8::from(is_killed || step == StorageStep::Kill));
+                    let damages = state.damages - u8::from(matches!(step, StorageStep::FlipBit(_) | StorageStep::Zero(_)));
                     let next = result.clone().map(|_| State { node, files, steps, crashes, damages });
-                    all.push(Outcome {
+                    all.push(StepOutcome {
                         step,
                         actions: actions[..done].into(),
                         is_killed,
@@ -153,9 +154,9 @@ impl Space for Disks {
                         next,
                     });
                 };
-                if let Some(moments) = moments.filter(|moments| result.is_ok() && !moments.is_empty()) {
+                if let Some(crash_points) = crash_points.filter(|crash_points| result.is_ok() && !crash_points.is_empty()) {
                     let killed = state.node.killed_in(step);
-                    moments.into_iter().for_each(|(done, files)| reach(killed.clone(), files, done, true));
+                    crash_points.into_iter().for_each(|(done, files)| reach(killed.clone(), files, done, true));
                 }
                 reach(node, files, actions.len(), false);
                 outcomes = choices.next();
@@ -164,8 +165,8 @@ impl Space for Disks {
         all
     }
 
-    fn take(&self, state: &State, outcome: &Outcome, findings: &mut Findings) -> Check<Next<State>> {
-        let seen = self.0.witnesses.iter().zip(&self.1).filter(|(witness, _)| witness.is_in(state, outcome));
+    fn take(&self, state: &State, outcome: &StepOutcome, findings: &mut Findings) -> Check<Next<State>> {
+        let seen = self.scope.witnesses.iter().zip(&self.witness_names).filter(|(witness, _)| witness.is_in(state, outcome));
         findings.seen.extend(seen.map(|(_, name)| name));
         outcome.next.clone().map(Next::To)
     }
@@ -174,7 +175,7 @@ impl Space for Disks {
         salted(salt, state)
     }
 
-    fn tell(&self, Outcome { step, actions, is_killed, .. }: &Outcome) -> String {
+    fn tell(&self, StepOutcome { step, actions, is_killed, .. }: &StepOutcome) -> String {
         words::step(*step, actions) + if *is_killed { "; the process is killed there" } else { "" }
     }
 
@@ -184,20 +185,20 @@ impl Space for Disks {
 }
 
 impl Witness {
-    fn is_in(self, before: &State, &Outcome { step, ref actions, is_refused, .. }: &Outcome) -> bool {
+    fn is_in(self, before: &State, &StepOutcome { step, ref actions, is_refused, .. }: &StepOutcome) -> bool {
         match self {
             Witness::Noted(event) => actions.contains(&Action::Note(event)),
             Witness::Refused => is_refused,
-            Witness::CrashInCheckpoint => before.files.has_checkpoint() && step == Step::Start,
+            Witness::CrashInCheckpoint => before.files.has_checkpoint() && step == StorageStep::Start,
             Witness::PeerSnapshotInCheckpoint => {
-                before.files.has_checkpoint() && step == Step::Commit(Save::PeerSnapshot)
+                before.files.has_checkpoint() && step == StorageStep::Commit(Save::PeerSnapshot)
             }
         }
     }
 }
 
-/// A panic is a violation.
-pub(super) fn take(node: &mut Node, step: Step, run: &mut Run<'_>) -> Result<bool, String> {
+/// Like [`StorageNode::take`], but reports a panic as a violation.
+pub(super) fn take(node: &mut StorageNode, step: StorageStep, run: &mut DiskRun<'_>) -> Result<bool, String> {
     catch_unwind(AssertUnwindSafe(|| node.take(step, run)))
-        .unwrap_or_else(|said| Err(format!("a panic: {}", panic_text(&*said))))
+        .unwrap_or_else(|payload| Err(format!("a panic: {}", panic_text(&*payload))))
 }

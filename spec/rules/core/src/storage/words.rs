@@ -1,28 +1,28 @@
-//! The steps of storage in words.
+//! Describes the steps of storage for counterexamples.
 
 use super::disk::Action;
 use super::saves::Save;
-use super::world::Step;
+use super::world::StorageStep;
 use crate::display::{listed, lower};
 
-/// A step, with what the disk does in it.
-pub(super) fn step(step: Step, actions: &[Action]) -> String {
+/// Describes a step, and the disk's actions during it.
+pub(super) fn step(step: StorageStep, actions: &[Action]) -> String {
     let what = match step {
-        Step::Commit(Save::Votes(0)) => "the replica commits its decisions".into(),
-        Step::Commit(Save::Votes(1)) => "the replica commits its decisions and a vote".into(),
-        Step::Commit(Save::Votes(count)) => format!("the replica commits its decisions and {count} votes"),
-        Step::Commit(Save::Snapshot(tail)) => format!("the replica commits a snapshot, keeping {tail} of its entries"),
-        Step::Commit(save) => format!("the replica commits its {}", lower(&save)),
-        Step::Offer => "the replica offers its applied state".into(),
-        Step::Idle => "the process is idle".into(),
-        Step::Measure(room) => format!("free space is measured ({})", lower(&room)),
-        Step::Raise(format) => format!("the journal needs the {} format from now on", lower(&format)),
-        Step::Kill => "the process is killed".into(),
-        Step::PowerCut => "the power fails".into(),
-        Step::FlipBit(sector) => format!("a bit flips in sector {sector}"),
-        Step::Zero(sector) => format!("sector {sector} turns to zeros"),
-        Step::RunRelease => "an earlier release uses the journal".into(),
-        Step::Start => "the process starts and recovers".into(),
+        StorageStep::Commit(Save::Votes(0)) => "the replica commits its decisions".into(),
+        StorageStep::Commit(Save::Votes(1)) => "the replica commits its decisions and a vote".into(),
+        StorageStep::Commit(Save::Votes(count)) => format!("the replica commits its decisions and {count} votes"),
+        StorageStep::Commit(Save::Snapshot(tail)) => format!("the replica commits a snapshot, keeping {tail} of its entries"),
+        StorageStep::Commit(save) => format!("the replica commits its {}", lower(&save)),
+        StorageStep::Offer => "the replica offers its applied state".into(),
+        StorageStep::Idle => "the process is idle".into(),
+        StorageStep::Measure(free_space) => format!("free space is measured ({})", lower(&free_space)),
+        StorageStep::Raise(format) => format!("the journal needs the {} format from now on", lower(&format)),
+        StorageStep::Kill => "the process is killed".into(),
+        StorageStep::PowerCut => "the power fails".into(),
+        StorageStep::FlipBit(sector) => format!("a bit flips in sector {sector}"),
+        StorageStep::Zero(sector) => format!("sector {sector} turns to zeros"),
+        StorageStep::RunLegacyRelease => "an earlier release uses the journal".into(),
+        StorageStep::Start => "the process starts and recovers".into(),
     };
     if actions.is_empty() { what } else { format!("{what}: {}", listed(actions, action)) }
 }

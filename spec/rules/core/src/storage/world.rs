@@ -1,14 +1,14 @@
 //! One process on one disk: its steps, and the property `commit-survives`.
 //!
-//! - Recovery gives the last commit that returned, or one that was in flight since. What it has
-//!   given once stays.
-//! - It says "damaged" only for a damaged sector that holds a live record, or directly follows one.
-//!   So a power cut never causes a refusal.
+//! - Recovery returns the last commit that completed, or one that was in flight since. A value that
+//!   recovery has returned is not lost later.
+//! - Recovery reports damage only if a damaged sector holds a live record, or directly follows one.
+//!   So a power cut never makes it refuse a store.
 //! - Nothing fails without a fault, and nothing is committed after an I/O error.
 //! - A commit to the journal syncs once.
 
-use super::disk::{Action, Files, Room, Run, SECTOR};
-use super::saves::{Save, Value, applied, difference, means};
+use super::disk::{Action, Files, FreeSpace, DiskRun, SECTOR};
+use super::saves::{Save, Value, applied, difference, is_equivalent};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::storage::{Fault, Format, Limits, Storage};
@@ -19,88 +19,88 @@ pub(super) const STORE: u128 = 0x0123_4567_89ab_cdef_0011_2233_4455_6677;
 pub(super) type Check = Result<(), String>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum StorageStep {
     Commit(Save),
     /// The replica offers the state after the slots of its votes.
     Offer,
     Idle,
-    Measure(Room),
-    /// From now on the replica's values need this format.
+    Measure(FreeSpace),
+    /// From now on, the replica's values need this journal format.
     Raise(Format),
-    /// The process ends. The page cache stays.
+    /// The process is killed. The page cache survives.
     Kill,
     PowerCut,
     FlipBit(usize),
     Zero(usize),
-    /// An earlier release has used the journal, so its unused sectors are zeros.
-    RunRelease,
+    /// A legacy release has used the journal, so its unused sectors are zeros.
+    RunLegacyRelease,
     Start,
 }
 
-/// A process, and what it has told its replica.
+/// A process, and the values that recovery is allowed to return.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Node {
+pub(super) struct StorageNode {
     limits: Limits,
     compacts: bool,
-    /// The running process, and the value of its replica.
+    /// The running process's storage, and its replica's durable state.
     pub(super) process: Option<(Storage<Kv>, Value)>,
-    /// The last commit that returned, and then those that were in flight.
+    /// The last commit that completed, followed by those that were in flight since.
     allowed: Vec<Value>,
     /// How many more commits may be refused for an earlier lack of space.
-    excuses: u8,
+    refusals_allowed: u8,
     has_failed: bool,
 }
 
-impl Node {
-    pub(super) fn new(limits: Limits, compacts: bool) -> Node {
-        Node { limits, compacts, process: None, allowed: vec![Value::default()], excuses: 0, has_failed: false }
+impl StorageNode {
+    pub(super) fn new(limits: Limits, compacts: bool) -> StorageNode {
+        StorageNode { limits, compacts, process: None, allowed: vec![Value::default()], refusals_allowed: 0, has_failed: false }
     }
 
-    /// The node if it is killed within `step`.
-    pub(super) fn killed_in(&self, step: Step) -> Node {
+    /// This node after it is killed during `step`.
+    pub(super) fn killed_in(&self, step: StorageStep) -> StorageNode {
         let mut allowed = self.allowed.clone();
-        if let (Step::Commit(save), Some((_, value))) = (step, &self.process) {
+        if let (StorageStep::Commit(save), Some((_, value))) = (step, &self.process) {
             allowed.push(save.after(value));
         }
-        Node { allowed, ..Node::new(self.limits, self.compacts) }
+        StorageNode { allowed, ..StorageNode::new(self.limits, self.compacts) }
     }
 
     /// Takes a step, and returns whether recovery has refused the store in it.
-    pub(super) fn take(&mut self, step: Step, disk: &mut Run<'_>) -> Result<bool, String> {
+    pub(super) fn take(&mut self, step: StorageStep, disk: &mut DiskRun<'_>) -> Result<bool, String> {
         let before = disk.files.faults;
         let mut result = Ok(());
         match (step, &mut self.process) {
-            (Step::Commit(save), Some(_)) => result = self.commit(save, disk)?,
-            (Step::Offer, Some((storage, value))) => {
+            (StorageStep::Commit(save), Some(_)) => result = self.commit(save, disk)?,
+            (StorageStep::Offer, Some((storage, value))) => {
                 storage.offer_applied(applied(value.decided + value.accepted.len() as u64).clone());
             }
-            (Step::Idle, Some((storage, _))) => {
+            (StorageStep::Idle, Some((storage, _))) => {
                 self.has_failed |= matches!(storage.while_idle(disk), Err(Fault::Failed(_)));
             }
-            (Step::Commit(_) | Step::Offer | Step::Idle, None) => return Err("the process has ended".into()),
-            (Step::Measure(room), _) => disk.files.room = room,
-            (Step::Raise(format), _) => disk.files.needed = disk.files.needed.max(format),
-            (Step::Kill, _) => *self = self.killed_in(step),
-            (Step::PowerCut, _) => disk.drop_cache(true),
-            (Step::FlipBit(at) | Step::Zero(at), _) => {
+            (StorageStep::Commit(_) | StorageStep::Offer | StorageStep::Idle, None) => return Err("the process has ended".into()),
+            (StorageStep::Measure(free_space), _) => disk.files.free_space = free_space,
+            (StorageStep::Raise(format), _) => disk.files.needed = disk.files.needed.max(format),
+            (StorageStep::Kill, _) => *self = self.killed_in(step),
+            (StorageStep::PowerCut, _) => disk.drop_cache(true),
+            (StorageStep::FlipBit(at) | StorageStep::Zero(at), _) => {
                 let sector = &mut disk.files.journal[at];
                 sector.undamaged.get_or_insert(sector.cached);
                 match step {
-                    Step::FlipBit(_) => sector.cached[(29 + 5 * at) % SECTOR] ^= 1,
+                    StorageStep::FlipBit(_) => sector.cached[(29 + 5 * at) % SECTOR] ^= 1,
                     _ => sector.cached.fill(0),
                 }
             }
-            (Step::RunRelease, _) => {
+            (StorageStep::RunLegacyRelease, _) => {
                 let unused = disk.files.journal.iter_mut().filter(|sector| sector.cached[4..12] == [0; 8]);
                 unused.for_each(|sector| sector.cached.fill(0));
             }
-            (Step::Start, _) => result = self.start(disk)?,
+            (StorageStep::Start, _) => result = self.start(disk)?,
         }
         let has_fault = disk.files.faults < before;
         match &result {
             Ok(()) => {
-                // One commit learns of the fault, and one more may settle it.
-                self.excuses = if has_fault { 2 } else { self.excuses };
+                // One commit may discover the fault, and one more may be needed to resolve it.
+                self.refusals_allowed = if has_fault { 2 } else { self.refusals_allowed };
                 return Ok(false);
             }
             Err(Fault::Damaged(why)) if !has_needed_damage(&disk.files) => {
@@ -110,14 +110,15 @@ impl Node {
             Err(fault) if !has_fault => return Err(format!("recovery fails without a fault: {fault:?}")),
             Err(_) => {}
         }
-        *self = self.killed_in(Step::Kill);
+        *self = self.killed_in(StorageStep::Kill);
         Ok(matches!(result, Err(Fault::Damaged(_))))
     }
 
-    /// The inner error ends the process.
-    fn start(&mut self, disk: &mut Run<'_>) -> Result<Result<(), Fault>, String> {
+    /// Opens and recovers the store. The outer error is a violation; the inner one ends the
+    /// process.
+    fn start(&mut self, disk: &mut DiskRun<'_>) -> Result<Result<(), Fault>, String> {
         disk.settle();
-        let opened = Storage::open(disk, STORE, self.limits).and_then(|mut it| Ok((it.load(disk)?, it)));
+        let opened = Storage::open(disk, STORE, self.limits).and_then(|mut storage| Ok((storage.load(disk)?, storage)));
         let (found, mut storage) = match opened {
             Ok((found, storage)) => (found.unwrap_or_default(), storage),
             Err(fault) => return Ok(Err(fault)),
@@ -130,7 +131,7 @@ impl Node {
         Ok(Ok(()))
     }
 
-    fn commit(&mut self, save: Save, disk: &mut Run<'_>) -> Result<Result<(), Fault>, String> {
+    fn commit(&mut self, save: Save, disk: &mut DiskRun<'_>) -> Result<Result<(), Fault>, String> {
         let (mut storage, before) = self.process.take().expect("it runs");
         let mut value = save.after(&before);
         let faults = disk.files.faults;
@@ -148,7 +149,7 @@ impl Node {
             }
             Err(Fault::Full(_)) => {
                 if !has_fault {
-                    self.excuses = self.excuses.checked_sub(1).ok_or("commits are still refused after the faults")?;
+                    self.refusals_allowed = self.refusals_allowed.checked_sub(1).ok_or("commits are still refused after the faults")?;
                 }
                 value = match storage.load(disk) {
                     Ok(found) => found.unwrap_or_default(),
@@ -167,8 +168,8 @@ impl Node {
 
     /// The position of `found` among the allowed values.
     fn find(&self, found: &Value) -> Result<usize, String> {
-        let is_it = |saved: &Value| if self.compacts { means(found, saved) } else { found == saved };
-        self.allowed.iter().position(is_it).ok_or_else(|| {
+        let is_match = |saved: &Value| if self.compacts { is_equivalent(found, saved) } else { found == saved };
+        self.allowed.iter().position(is_match).ok_or_else(|| {
             let all: Vec<String> = self.allowed.iter().map(|saved| difference(found, saved)).collect();
             format!("recovery gives another value than the last commit ({})", all.join("), or one in flight ("))
         })
@@ -176,7 +177,7 @@ impl Node {
 }
 
 /// Whether a damaged sector belongs to a record that the database lacks, or directly follows the
-/// last of them. It goes by the headers as they were before the damage.
+/// last such record. Uses the sector headers as they were before the damage.
 fn has_needed_damage(files: &Files) -> bool {
     let start = files.database.start;
     let mut end = 0;

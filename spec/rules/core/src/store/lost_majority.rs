@@ -1,8 +1,9 @@
-//! Checks the ways back from a lost majority, on real replicas of the store.
+//! Checks the ways to recover from the loss of a majority, on real replicas of the store.
 //!
-//! Nodes 0, 1 and 2 are a cluster, each at the address of its number. The operator takes node 0 for
-//! the only survivor. The other two may have gone on without it, and may come back. A lock's
-//! fencing token is the revision of a write, so the revisions stand for both.
+//! Nodes 0, 1 and 2 form a cluster, and each node's address is its number. The operator believes
+//! that node 0 is the only survivor. The other two may have continued without it, and may come
+//! back. A lock's fencing token is the revision of a write, so checking revisions also checks
+//! tokens.
 
 use crate::collections::{VecMap, VecSet};
 use crate::scopes::cluster;
@@ -12,7 +13,7 @@ use crate::scopes::identity::Findings;
 use crate::scopes::identity::restart::lost_in_restart;
 use crate::scopes::space::salted;
 use crate::scopes::standalone::{Alone, Found};
-use Step::{
+use RecoveryStep::{
     Dial, Force, Grow, Rebuild, Recover, RecoverNew, RecoverWithoutClock, Restore, StartOld, WriteNew, WriteOld,
 };
 use paxos_model::identity::succession::{self, Predecessor, Predecessors};
@@ -38,10 +39,10 @@ const DRILL: &str = "sometimes the old cluster serves beside a drill";
 
 /// An address that no node of the old cluster has.
 const ELSEWHERE: usize = 3;
-/// The microseconds that pass between two of the operator's commands, in which no cluster makes as
-/// many revisions.
+/// The microseconds between two of the operator's commands. No cluster makes this many revisions in
+/// that time.
 const PAUSE: i64 = 1000;
-/// The time of the first command.
+/// The clock reading at the operator's first command.
 pub(super) const CLOCK: i64 = 1 << 50;
 
 pub const SCOPES: [Alone; 4] = [
@@ -53,9 +54,9 @@ pub const SCOPES: [Alone; 4] = [
         default: true,
         property: REVISIONS_RISE,
         explore: || {
-            let ways = vec![Recover(0), Restore, Force];
+            let recoveries = vec![Recover(0), Restore, Force];
             let before = vec![WriteOld("12"), WriteOld("01")];
-            scope(vec![(2, before), (2, ways), (1, vec![RecoverNew]), (2, vec![WriteNew])], &[LOST_WRITE])
+            scope(vec![(2, before), (2, recoveries), (1, vec![RecoverNew]), (2, vec![WriteNew])], &[LOST_WRITE])
         },
     },
     Alone {
@@ -78,18 +79,18 @@ pub const SCOPES: [Alone; 4] = [
         default: true,
         property: LEASE_IDS_DIFFER,
         explore: || {
-            let ways = vec![Rebuild, Restore, Recover(0), RecoverWithoutClock];
-            scope(vec![(1, vec![WriteOld("12")]), (2, ways), (2, vec![WriteNew])], &[LOST_WRITE])
+            let recoveries = vec![Rebuild, Restore, Recover(0), RecoverWithoutClock];
+            scope(vec![(1, vec![WriteOld("12")]), (2, recoveries), (2, vec![WriteNew])], &[LOST_WRITE])
         },
     },
 ];
 
-fn scope(moves: Vec<(u8, Vec<Step>)>, witnesses: &[&'static str]) -> Found {
-    coarse::explore::<World>(vec![WriteOld("012")], moves, Vec::new(), witnesses)
+fn scope(moves: Vec<(u8, Vec<RecoveryStep>)>, witnesses: &[&'static str]) -> Found {
+    coarse::explore::<LostMajorityWorld>(vec![WriteOld("012")], moves, Vec::new(), witnesses)
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum RecoveryStep {
     WriteOld(&'static str),
     WriteNew,
     Recover(usize),
@@ -103,7 +104,7 @@ enum Step {
     StartOld(usize),
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for RecoveryStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             WriteOld(group) => write!(f, "old nodes {group} run, and a client writes at the first"),
@@ -123,7 +124,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// Replicas that reach each other, by their numbers. Each has its state and what it has saved.
+/// Replicas that can reach each other. Maps each node number to its state and its saved state.
 #[derive(Clone, Debug, Default, Hash)]
 struct Replicas(VecMap<usize, (State<Mvcc>, Arc<Durable<Mvcc>>)>);
 
@@ -137,8 +138,8 @@ impl Replicas {
         self.0.insert(node, (replica.on_start(node.into(), &Some(stored.clone()), &mut Out::new()), stored));
     }
 
-    /// Asks the first of `group`, which tries to lead. Returns the revision and the lease of the
-    /// answer.
+    /// Sends `request` to the first node of `group`, which tries to lead. Returns the revision and
+    /// the lease ID in the answer.
     fn ask(&mut self, replica: &Replica<Mvcc>, group: &[usize], request: mvcc::Request) -> Option<(Revision, LeaseId)> {
         let first = *group.first()?;
         let mut answer = None;
@@ -146,11 +147,11 @@ impl Replicas {
         let message = Message::Request { number: 0, timeout_ms: 1, request };
         let timers = [Timer::Election, Timer::Resend, Timer::Resend].into_iter().cycle().take(12).map(Input::Timeout);
         for input in [Input::Deliver { src: 9.into(), msg: message }].into_iter().chain(timers) {
-            cluster::exchange((first, input), |network, at, input| {
+            cluster::exchange(first, input, |network, at, input| {
                 let Some((state, stored)) = self.0.get_mut(&at).filter(|_| group.contains(&at)) else { return };
                 let mut stepped = cluster::step_among(
                     replica,
-                    (at.into(), &|peer| group.contains(&peer.into())),
+                    at.into(), &|peer| group.contains(&peer.into()),
                     Cow::Borrowed(state),
                     input,
                 );
@@ -176,43 +177,45 @@ fn put() -> mvcc::Request {
     mvcc::Request::Write(Write { key: "k".into(), value: "v".into(), lease: WithLease::New(5), ..Write::default() })
 }
 
-/// The cluster that the operator has made last.
+/// The newest cluster that the operator has created.
 #[derive(Clone, Debug, Hash)]
 struct Successor {
     replicas: Replicas,
-    /// How many nodes its file has.
+    /// The number of nodes in its configuration file.
     file: usize,
     address: usize,
     predecessors: Predecessors,
 }
 
 #[derive(Clone, Debug, Hash)]
-struct World {
+struct LostMajorityWorld {
     old: Replicas,
     /// The identity of each old node that runs.
     identities: VecMap<usize, Identity>,
-    /// The record of node 0 while it is stopped, and whether its disk is retired.
-    survivor: (Record, bool),
+    /// The identity record of node 0 while it is stopped.
+    survivor_record: Record,
+/// Whether the disk of node 0 has been retired, so that it no longer starts.
+is_survivor_retired: bool,
     new: Option<Successor>,
     clock: i64,
-    /// The judge's own: the highest revision that a client was told.
+    /// Ghost state: the highest revision that a client has received.
     highest: Revision,
-    /// The judge's own: the lease IDs that clients were told.
+    /// Ghost state: the lease IDs that clients have received.
     leases: VecSet<LeaseId>,
-    /// The judge's own: the old nodes that a successor has answered, or whose address it has taken.
+    /// Ghost state: the old nodes that a successor has answered, or whose address it has taken.
     replaced: Vec<usize>,
-    /// The judge's own: whether the old cluster has answered a write that node 0 lacks.
+    /// Ghost state: whether the old cluster has answered a write that node 0 lacks.
     has_lost: bool,
 }
 
-impl World {
+impl LostMajorityWorld {
     fn view(&self, node: usize) -> View {
         let (state, stored) = &self.old.0[&node];
         View::of(3, state, stored)
     }
 
     fn takes_part(&self, node: usize) -> bool {
-        self.identities.get(&node).is_some_and(|it| it.participation(&self.view(node)) != Participation::Excluded)
+        self.identities.get(&node).is_some_and(|identity| identity.participation(&self.view(node)) != Participation::Excluded)
     }
 
     fn write_old(&mut self, group: &str, found: &mut Findings) {
@@ -221,7 +224,7 @@ impl World {
         let Some((revision, lease)) = self.old.ask(&replica(3), &group, put()) else { return };
         self.note_lease(lease, found);
         self.has_lost |= !group.contains(&0);
-        // What the old cluster answers after it was given up is lost in any case.
+        // Writes that the old cluster answers after it was abandoned are lost in any case.
         if self.new.is_none() {
             self.highest = revision;
         }
@@ -249,7 +252,7 @@ impl World {
         found.require(LEASE_IDS_DIFFER, self.leases.insert(lease), || format!("two clients get the lease ID {lease}"));
     }
 
-    /// Nothing tells this cluster of earlier revisions, so it may repeat them.
+    /// Starts a new cluster that knows nothing of earlier revisions, and so may repeat them.
     fn start_unaware(&mut self, file: usize, stored: Durable<Mvcc>) {
         let mut replicas = Replicas::default();
         replicas.start(&replica(file), 0, stored);
@@ -260,13 +263,14 @@ impl World {
     /// Stops node 0, and returns what it has saved.
     fn stop_survivor(&mut self) -> Durable<Mvcc> {
         if let Some(identity) = self.identities.remove(&0) {
-            self.survivor.0 = identity.record().clone();
+            self.survivor_record = identity.record().clone();
         }
         self.clock += PAUSE;
         Durable::clone(&self.old.0[&0].1)
     }
 
-    /// The new store of node 0, whose file has so many nodes, and the ID of its old cluster.
+    /// Recovers `stored`, the state of a node 0 whose configuration file lists `file` nodes.
+    /// Returns the new store, and the ID of the old cluster.
     fn recovered(&self, file: usize, stored: Durable<Mvcc>, clock: i64) -> (Durable<Mvcc>, Option<u64>) {
         let replica = replica(file);
         let stored = Arc::new(stored);
@@ -280,11 +284,11 @@ impl World {
         let new = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
         found.require(OLD_CLUSTER_ENDS, new != cluster, || "the new cluster has the ID of the old one".into());
         let predecessors =
-            Predecessors::default().after(Predecessor { cluster, survivor: 0.into(), store: self.survivor.0.store });
+            Predecessors::default().after(Predecessor { cluster, survivor: 0.into(), store: self.survivor_record.store });
         let mut replicas = Replicas::default();
         replicas.start(&replica(0), 0, recovered);
         self.new = Some(Successor { replicas, file: 0, address, predecessors });
-        self.survivor.1 |= succession::retires_survivor(&address.to_string(), &["0".into()]);
+        self.is_survivor_retired |= succession::retires_survivor(&address.to_string(), &["0".into()]);
         self.replaced.extend((address == 0).then_some(0));
     }
 
@@ -310,7 +314,8 @@ impl World {
         self.new = Some(Successor { replicas, file: 1, address: 0, predecessors: Predecessors::default() });
     }
 
-    /// If the command is obeyed, two empty disks are admitted under the numbers of the lost ones.
+    /// Runs `node replace --accept-lost-writes`. If that is allowed, two empty disks are admitted
+    /// under the numbers of the lost nodes.
     fn force(&mut self) {
         if succession::may_accept_lost_writes(self.old.0[&0].0.executor.level()) {
             let mut replicas = Replicas::default();
@@ -332,25 +337,25 @@ impl World {
 
     fn start_old(&mut self, node: usize, found: &mut Findings) {
         let running = self.identities.remove(&node).map(|identity| identity.record().clone());
-        if node == 0 && self.survivor.1 {
+        if node == 0 && self.is_survivor_retired {
             found.seen.insert(RETIRED);
             return;
         }
         self.old.start(&replica(3), node, Durable::clone(&self.old.0[&node].1));
-        self.identities.insert(node, Identity::start(node.into(), running.unwrap_or(self.survivor.0.clone()), None));
+        self.identities.insert(node, Identity::start(node.into(), running.unwrap_or(self.survivor_record.clone()), None));
     }
 }
 
-impl Coarse for World {
+impl Coarse for LostMajorityWorld {
     type Seat = ();
-    type Action = Step;
+    type Action = RecoveryStep;
     const STEPS: &'static str = "coarse steps";
 
     fn properties() -> Vec<&'static str> {
         vec![REVISIONS_RISE, OLD_CLUSTER_ENDS, LEASE_IDS_DIFFER]
     }
 
-    fn new(_: &[()]) -> World {
+    fn new(_: &[()]) -> LostMajorityWorld {
         let store = |node: usize| 10 + node as u128;
         let record = |node: usize| {
             let mut record = Record::new(store(node), Origin::Explicit, true, 1);
@@ -362,13 +367,11 @@ impl Coarse for World {
         (0..3)
             .for_each(|node| old.start(&replica(3), node, Durable::of_founder_at(7 << node << 40, mvcc::NEWEST_LEVEL)));
         let identities = (0..3).map(|node| (node, Identity::start(node.into(), record(node), None))).collect();
-        let survivor = (record(0), false);
+        
         let replaced = Vec::new();
-        World {
+        LostMajorityWorld {
             old,
-            identities,
-            survivor,
-            new: None,
+            identities, survivor_record: record(0), is_survivor_retired: false, new: None,
             clock: CLOCK,
             highest: 0,
             leases: VecSet::new(),
@@ -377,7 +380,7 @@ impl Coarse for World {
         }
     }
 
-    fn apply(&mut self, step: &Step) -> Findings {
+    fn apply(&mut self, step: &RecoveryStep) -> Findings {
         let mut found = Findings::default();
         match *step {
             WriteOld(group) => self.write_old(group, &mut found),
@@ -395,8 +398,8 @@ impl Coarse for World {
             Restore => self.restore(),
             Force => self.force(),
             Grow => self.new.iter_mut().for_each(|new| {
-                let told = std::mem::take(&mut new.predecessors);
-                new.predecessors.adopt(&told);
+                let advertised = std::mem::take(&mut new.predecessors);
+                new.predecessors.adopt(&advertised);
             }),
             Dial(node) => self.dial(node),
             StartOld(node) => self.start_old(node, &mut found),
@@ -404,7 +407,7 @@ impl Coarse for World {
         for node in 0..3 {
             let is_replaced = self.replaced.contains(&node);
             let takes_part = self.takes_part(node);
-            let is_stopped = !(self.identities.contains_key(&node) || node == 0 && self.survivor.1);
+            let is_stopped = !(self.identities.contains_key(&node) || node == 0 && self.is_survivor_retired);
             found.seen.extend((node > 0 && !takes_part).then_some(OLD_FENCED));
             found.require(OLD_CLUSTER_ENDS, is_replaced != takes_part || is_stopped, || match is_replaced {
                 true => {

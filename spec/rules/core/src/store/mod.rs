@@ -5,8 +5,8 @@
 //! - [`messages`] runs it on real replicas, one message at a time.
 //! - `lost_majority` runs it through recoveries and restores.
 //!
-//! No other file of this crate uses the store. Therefore a change of the store or of this folder
-//! leaves the results of all other scopes valid.
+//! No other file of this crate uses the store. So a change to the store or to this folder leaves
+//! the results of all other scopes valid.
 
 mod lost_majority;
 pub mod messages;

@@ -1,12 +1,14 @@
-//! `recovery-keeps-served`: a recovery keeps what the survivor has served, on real replicas of the
-//! store whose decisions are not saved yet.
+//! `recovery-keeps-served`: a recovery keeps the writes that the surviving node has served, even if
+//! it has not saved their decisions yet. Runs on real replicas of the store.
 //!
-//! Node 0 misses writes, is overruled, and catches up by the log or by a snapshot. In each state a
-//! cluster is recovered from its disk, once after a kill and once after a clean stop. Each write
-//! has a key of its own, which must keep its value and its revisions. Only a kill may lose a write,
-//! and only if the node has learned something without a vote since its last tick but one.
+//! Node 0 misses writes, has a vote overruled, and catches up from the log or from a snapshot. In
+//! each state, a cluster is recovered from its disk, once after a kill and once after a clean stop.
+//! Each write has its own key, which must keep its value and its revisions. Only a kill may lose a
+//! write, and only if the node has learned a decision without voting for it since its second-last
+//! tick.
 //!
-//! Against false alarms: a tick or a stop saves nothing unless the node has learned without a vote.
+//! The scope also rules out needless saves: a tick or a stop saves nothing unless the node has
+//! learned a decision without voting for it.
 
 use super::lost_majority::{CLOCK, replica};
 use crate::scopes::cluster::{self, InputOf};
@@ -14,7 +16,7 @@ use crate::scopes::coarse::{self, Coarse};
 use crate::scopes::identity::Findings;
 use crate::scopes::space::salted;
 use crate::scopes::standalone::Alone;
-use Step::{Compact, Elect, Restart, Tick, Write};
+use SurvivorStep::{Compact, Elect, Restart, Tick, Write};
 use paxos_model::mvcc::{self, Call, Caller, KeyRange, Mvcc, Record, RevisionJump};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::inputs::Measurements;
@@ -49,13 +51,14 @@ pub(super) const SCOPE: Alone = Alone {
             (1, vec![Compact("1"), Restart]),
             (2, vec![Tick("0")]),
         ];
-        coarse::explore::<World>(script, moves, vec![0], &[ONLY_VOTED, ONLY_LEARNED, OVERRULED, BY_SNAPSHOT])
+        coarse::explore::<SurvivorWorld>(script, moves, vec![0], &[ONLY_VOTED, ONLY_LEARNED, OVERRULED, BY_SNAPSHOT])
     },
 };
 
-/// The first node of a group gets the input, and only the nodes of the group reach each other.
+/// A coarse step. The first node of the group gets the input, and only the nodes of the group reach
+/// each other.
 #[derive(Clone, Debug)]
-enum Step {
+enum SurvivorStep {
     Elect(&'static str),
     Write(&'static str),
     Tick(&'static str),
@@ -63,7 +66,7 @@ enum Step {
     Restart,
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for SurvivorStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (what, group) = match self {
             Elect(group) => ("an election timeout", group),
@@ -77,16 +80,16 @@ impl fmt::Display for Step {
 }
 
 #[derive(Clone, Debug, Hash)]
-struct Node {
+struct StoreNode {
     state: State<Mvcc>,
     stored: Arc<Durable<Mvcc>>,
     unsaved: Unsaved,
 }
 
-impl Node {
-    fn start(node: usize, stored: Arc<Durable<Mvcc>>) -> Node {
+impl StoreNode {
+    fn start(node: usize, stored: Arc<Durable<Mvcc>>) -> StoreNode {
         let state = replica(3).on_start(node.into(), &Some(stored.clone()), &mut Out::new());
-        Node { state, stored, unsaved: Unsaved::default() }
+        StoreNode { state, stored, unsaved: Unsaved::default() }
     }
 
     fn served(&self) -> Vec<Record> {
@@ -95,19 +98,19 @@ impl Node {
 }
 
 #[derive(Clone, Debug, Hash)]
-struct World {
-    nodes: Vec<Node>,
+struct SurvivorWorld {
+    nodes: Vec<StoreNode>,
     writes: u64,
-    /// The judge's own: what node 0 served at each of its last two ticks, the earlier one first.
+    /// Ghost state: what node 0 served at each of its last two ticks, the earlier one first.
     at_ticks: [Vec<Record>; 2],
-    /// The judge's own: whether node 0 has decided on a peer's word since it last saved.
+    /// Ghost state: whether node 0 has fetched a decision from a peer since it last saved.
     has_fetched: bool,
 }
 
-impl World {
+impl SurvivorWorld {
     fn exchange(&mut self, group: &str, input: InputOf<Mvcc>, measured: Measurements, found: &mut Findings) {
         let group = Vec::from_iter(group.bytes().map(|digit| usize::from(digit - b'0')));
-        cluster::exchange((group[0], input), |network, at, input| {
+        cluster::exchange(group[0], input, |network, at, input| {
             let Some(node) = self.nodes.get_mut(at).filter(|_| group.contains(&at)) else { return };
             let mut replica = replica(3);
             let is_tick = input == Input::Timeout(Timer::Resend);
@@ -116,7 +119,7 @@ impl World {
             let is_part = matches!(input, Input::Deliver { msg: Message::Part { .. }, .. });
             let is_fetched = is_part || matches!(input, Input::Deliver { msg: Message::Decided { .. }, .. });
             let reaches = |peer: stateright::actor::Id| group.contains(&peer.into());
-            let mut stepped = cluster::step_among(&replica, (at.into(), &reaches), Cow::Borrowed(&node.state), input);
+            let mut stepped = cluster::step_among(&replica, at.into(), &reaches, Cow::Borrowed(&node.state), input);
             network.send(at, &mut stepped, |message| message);
             if at == 0 {
                 let has_saved = stepped.saved.is_some();
@@ -135,7 +138,8 @@ impl World {
         });
     }
 
-    /// The first of `served` that a recovery from the disk of node 0, or a backup of it, changes.
+    /// Describes the first record of `served` that would differ after a recovery from the disk of
+    /// node 0, or in a backup of that disk.
     fn lost(&self, served: &[Record]) -> Option<String> {
         let stored = &self.nodes[0].stored;
         let recovered = Mvcc::recover((&replica(3), 0), stored.clone(), (1, &[]), RevisionJump::default(), CLOCK);
@@ -149,21 +153,21 @@ impl World {
     }
 }
 
-impl Coarse for World {
+impl Coarse for SurvivorWorld {
     type Seat = ();
-    type Action = Step;
+    type Action = SurvivorStep;
     const STEPS: &'static str = "coarse steps";
 
     fn properties() -> Vec<&'static str> {
         vec![KEEPS_SERVED]
     }
 
-    fn new(_: &[()]) -> World {
-        let founder = |node| Node::start(node, Durable::of_founder_at(7 << node << 40, mvcc::NEWEST_LEVEL).into());
-        World { nodes: (0..3).map(founder).collect(), writes: 0, at_ticks: Default::default(), has_fetched: false }
+    fn new(_: &[()]) -> SurvivorWorld {
+        let initial_member = |node| StoreNode::start(node, Durable::of_founder_at(7 << node << 40, mvcc::NEWEST_LEVEL).into());
+        SurvivorWorld { nodes: (0..3).map(initial_member).collect(), writes: 0, at_ticks: Default::default(), has_fetched: false }
     }
 
-    fn apply(&mut self, step: &Step) -> Findings {
+    fn apply(&mut self, step: &SurvivorStep) -> Findings {
         let mut found = Findings::default();
         let mut measured = Measurements::default();
         let (group, input) = match *step {
@@ -189,7 +193,7 @@ impl Coarse for World {
                 (group, Input::Deliver { src: 9.into(), msg })
             }
             Restart => {
-                self.nodes[0] = Node::start(0, self.nodes[0].stored.clone());
+                self.nodes[0] = StoreNode::start(0, self.nodes[0].stored.clone());
                 (self.at_ticks[1], self.has_fetched) = (self.at_ticks[0].clone(), false);
                 return found;
             }
@@ -201,7 +205,7 @@ impl Coarse for World {
     fn judge_recovery(&self, _: &[usize]) -> Findings {
         let mut found = Findings::default();
         let served = self.nodes[0].served();
-        let Node { state, stored, .. } = &self.nodes[0];
+        let StoreNode { state, stored, .. } = &self.nodes[0];
         let lost = self.lost(if self.has_fetched { &self.at_ticks[0] } else { &served });
         found.require(KEEPS_SERVED, lost.is_none(), || format!("{}, after a kill", lost.unwrap_or_default()));
 

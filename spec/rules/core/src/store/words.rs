@@ -1,4 +1,5 @@
-//! The store of feature level 2 in words, and the sizes of its keys and values, for trace replay.
+//! Describes the store's commands, replies and state, and gives the sizes of its keys and values,
+//! for trace replay.
 
 use crate::display::{self, Fields, Words};
 use crate::properties::judged::Judged;
@@ -10,9 +11,10 @@ use paxos_model::mvcc::{
 };
 use std::fmt::Debug;
 
-/// A state shows this many keys, leases and latest revisions. A deployed node may have a million.
+/// The number of keys, leases and recent revisions that a description of a state shows. A deployed
+/// node may have a million.
 const LISTED: usize = 12;
-/// The most characters of anything that has no words of its own.
+/// The maximum number of characters for a value that is shown by its debug output.
 const SHOWN_MAX: usize = 200;
 
 fn shortened(value: &impl Debug) -> String {

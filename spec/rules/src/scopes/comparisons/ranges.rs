@@ -71,7 +71,7 @@ struct Cluster<'a> {
 impl Cluster<'_> {
     /// Gives a node an input, and delivers all that follows.
     fn settle(&mut self, node: usize, input: Input<Msg, Timer>) {
-        cluster::exchange((node, input), |network, src, input| {
+        cluster::exchange(node, input, |network, src, input| {
             let sent = self.nodes[src].take(input).into_iter().map(|(dst, message)| (src, dst, message));
             for envelope in sent {
                 if super::compares(&envelope.2) && !self.compared.contains(&envelope) {

@@ -8,7 +8,7 @@
 use crate::display;
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::logged_settings::LoggedSettings;
-use crate::properties::sessions::{self, Twin};
+use crate::properties::sessions::{self, ReferenceModel};
 use crate::scopes::cluster::current_replica;
 use crate::scopes::fields;
 use crate::scopes::identity::Findings;
@@ -140,7 +140,7 @@ fn followed(since: Slot) -> [Act<Tagged>; 7] {
 #[derive(Clone, Default)]
 struct Pair {
     executor: Executor<Audit>,
-    reference: Twin,
+    reference: ReferenceModel,
     /// The slot after the last change, and how many more changes may follow.
     first: Slot,
     depth: u8,

@@ -159,7 +159,7 @@ impl Cluster {
         let node = &mut self.nodes[index];
         skip_ahead(&mut node.state, self.draw.middle - 2);
         let Node { state, stored, timers } = node;
-        let (sends, ..) = cluster::advance((&self.replica, index), (state, stored, timers), &input, |_| {});
+        let sends = cluster::advance(&self.replica, index, state, stored, timers, &input, |_| {}).sends;
         // The saved states are many, and much alike.
         if self.draw.middle == WIDE && (node.state.durable.arriving.is_some() || matches!(input, Input::Start)) {
             fields::note("Durable", || &node.stored);

@@ -70,7 +70,7 @@ fn script_at(level: u32, commands: &[Command], questions: &Questions) -> Result<
     let mut pair = Pair::raised_to(level, &Kv::default())?;
     for command in commands {
         let before = pair.clone();
-        snapshot::travels(command, Mvcc::size(command))?;
+        snapshot::check_round_trip(command, Mvcc::size(command))?;
         let result = pair.apply(command).and_then(|_| pair.inspect(&before, questions));
         result.map_err(|why| format!("{}: {why}", brief(command)))?;
     }
@@ -397,7 +397,7 @@ fn remembered() -> Check {
     let long = text(2 * REMEMBERED_BYTES_MAX);
     let pair = script(&vec![keyed(1, Request::Write(write(&long, &long))); 2], &Questions::default())?;
     let mut kept = pair.machine.items(None).filter(|(place, _)| matches!(place, ItemKey::Remembered(_)));
-    kept.try_for_each(|item| snapshot::travels(&item, REMEMBERED_BYTES_MAX))
+    kept.try_for_each(|item| snapshot::check_round_trip(&item, REMEMBERED_BYTES_MAX))
 }
 
 /// The work of a poll is bounded, also if it finds nothing.

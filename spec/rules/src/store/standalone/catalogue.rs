@@ -2,7 +2,7 @@
 
 use super::generator::kinds;
 use super::requests::{
-    call, call_by, change, delete, first_token, get, if_exists, keys, nest, put, put_leased, released_write, set_user,
+    call, call_by, change, delete, first_token, get, if_exists, keys, nest, put, put_leased, legacy_write, set_user,
     txn, write,
 };
 use super::search::{Search, USERS};
@@ -318,7 +318,7 @@ pub(crate) static SCOPES: &[Alone] = &[
 
 /// A value and a tombstone from feature level 1.
 fn base() -> Vec<Command> {
-    vec![released_write(&[("a", "old", Some(2)), ("b", "", Some(1))], false)]
+    vec![legacy_write(&[("a", "old", Some(2)), ("b", "", Some(1))], false)]
 }
 
 fn ranges() -> Found {
@@ -478,7 +478,7 @@ fn users() -> Found {
     let permissions = Some(vec![Permission::Read("p".repeat(512).into())]);
     let last = vec![by_root(change(UserChange::Set { name: "u".into(), permissions, token: TokenChange::None }))];
     let mut starts = vec![vec![]];
-    starts.extend(RELEASED_USERS.map(|record| vec![released_write(&[("", record, None)], false)]));
+    starts.extend(RELEASED_USERS.map(|record| vec![legacy_write(&[("", record, None)], false)]));
     let callers = vec![Caller::Token("t".into()), Caller::Token("t2".into()), Caller::Certificate("u".into())];
     let questions = Questions { callers, ranges: vec![], reads: vec![Read::Get("a".into())] };
     let wide = Search::of(&["Users", "FirstToken"], &["root"], [2, 1]);

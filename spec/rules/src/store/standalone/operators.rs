@@ -40,7 +40,7 @@ fn labels() -> Check {
     for (node, kind, text) in steps {
         let before = store.clone();
         let command = label(node, kind, text);
-        snapshot::travels(&command, Mvcc::size(&command))?;
+        snapshot::check_round_trip(&command, Mvcc::size(&command))?;
         store.apply(&command);
         snapshot::check(&before, &store)?;
     }

@@ -115,7 +115,7 @@ pub(super) fn as_specified(level: u32) -> Found {
     // The serial numbers of the users pass 2^32.
     let record = r#"{"users":{},"secret":"","first_tokens":{"18446744073709551615":"{\"last\":4294967294}"}}"#;
     let before = [
-        super::requests::released_write(&[("", record, None)], false),
+        super::requests::legacy_write(&[("", record, None)], false),
         call(Request::Restore(jump)),
         super::requests::end_of_restore(),
     ];

@@ -171,7 +171,7 @@ fn declarations() -> Check {
         (txn([put(&"k".repeat(40), "x")]), Some(1089), true, 2 << 20),
     ] {
         let before = pair.clone();
-        snapshot::travels(&command, Mvcc::size(&command))?;
+        snapshot::check_round_trip(&command, Mvcc::size(&command))?;
         pair.apply(&command)?;
         pair.inspect(&before, &Default::default())?;
         let state =

@@ -2,7 +2,7 @@
 //! the last element of a list, or confuse names and numbers that differ only in a part.
 
 use super::requests::{
-    call, call_by, change, delete, first_token, get, if_exists, keys, nest, put, put_leased, released_write, set_user,
+    call, call_by, change, delete, first_token, get, if_exists, keys, nest, put, put_leased, legacy_write, set_user,
     txn, write,
 };
 use super::search::Search;
@@ -145,7 +145,7 @@ pub(super) fn users() -> Found {
     let reads = NAMES.map(|name| Read::Get(format!("{name}/k").as_str().into())).into();
     // The version of the users and their serial numbers pass 2^32.
     let record = r#"{"users":{},"secret":"","first_tokens":{"18446744073709551615":"{\"last\":4294967294}"}}"#;
-    let script = [released_write(&[("", record, Some((1 << 32) - 3))], false), first_token("one", true)];
+    let script = [legacy_write(&[("", record, Some((1 << 32) - 3))], false), first_token("one", true)];
     let starts = [0, NAMES.len()].map(|count| [&script, &NAMES.map(set)[..count]].concat());
     let questions = Questions { callers: callers.collect(), ranges: vec![], reads };
     let wide = Search::of(&["Users"], &["root"], [1, 0]);

@@ -18,7 +18,7 @@ use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
-/// The hash of what a slot holds; `None` if that is truncated.
+/// The hash of a slot's entry, or `None` if the entry is truncated.
 pub(super) type Value = Option<u64>;
 
 fn hashed<M: Specified>(known: Known<AuditOf<M>>) -> Protocol<Value> {
@@ -38,7 +38,7 @@ pub enum Topic {
     Node(Id),
 }
 
-/// Facts on one topic, and when they are to be looked at.
+/// Facts on one topic, and the conditions under which the checker uses them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClauseFacts {
     /// The topic.
@@ -67,7 +67,7 @@ fn asked(topic: Topic, facts: Facts) -> ClauseFacts {
     ClauseFacts { topic, alone: true, of: None, facts }
 }
 
-/// The chosen values whose proposals and votes the record has forgotten, each hashed with its slot.
+/// The chosen values whose proposals and votes the history has dropped, each hashed with its slot.
 pub fn forgotten<M: Specified>(forgets: bool, record: &RecordOf<M>) -> Vec<u64> {
     let chosen = record.chosen.iter().filter(|_| forgets);
     chosen.flat_map(|(slot, values)| values.iter().map(|value| digest(&(*slot, Some(digest(value)))))).collect()
@@ -86,27 +86,28 @@ pub struct Facts {
     /// the checker's recorded history, which may drop the proposals of a value once it is chosen.
     /// For values that are not chosen, the history is complete and this set is not used.
     pub(super) claimed: BTreeSet<Proposal>,
-    /// A node that promised a ballot and reported no votes from a slot on.
+    /// A node, a ballot that it promised, and the slot from which its promise reported no votes.
     #[doc(hidden)]
     pub silent: Option<(Id, Ballot, Slot)>,
     /// The chosen values.
     #[doc(hidden)]
     pub chosen: BTreeSet<(Slot, u64)>,
-    /// The voters under the first slot in which they rule, if the log names members.
+    /// Each set of voters with the first slot in which it is in effect. Empty if the log never
+    /// changes the members.
     pub(super) ruling: Vec<(Slot, Vec<Id>)>,
 }
 
 impl Facts {
-    /// The facts that a replica shows by what it has stored and, if it leads, by what it proposed.
+    /// The facts that follow from a replica's storage and, if it leads, from its proposals.
     pub fn of_replica<M: Specified>(
         node: Id,
         state: &State<AuditOf<M>>,
         stored: &Durable<AuditOf<M>>,
     ) -> Vec<ClauseFacts> {
         let mut known = Known::<AuditOf<M>>::default();
-        refines::stores::<AuditOf<M>>(&mut known, node, stored);
+        refines::add_stored_facts::<AuditOf<M>>(&mut known, node, stored);
         let mut known = hashed::<M>(known);
-        // The record has these.
+        // The recorded history supplies the votes and proposals.
         known.votes.clear();
         known.proposals.clear();
         let mut all = votes(&known);
@@ -123,7 +124,7 @@ impl Facts {
         all
     }
 
-    /// The facts that a message shows. A message that is not from a member shows none.
+    /// The facts that follow from a message. A message from a non-member gives none.
     pub fn of_message<M: Specified>(
         configuration: &Configuration,
         src: Id,
@@ -135,7 +136,7 @@ impl Facts {
         let mut known = Known::<AuditOf<M>>::default();
         let end = row(message).end();
         let domain = Domain::of_quorums(Quorums::new(), Vec::new(), 0..end);
-        refines::tells::<AuditOf<M>>(&domain, &mut known, None, src, message);
+        refines::add_message_facts::<AuditOf<M>>(&domain, &mut known, None, src, message);
         let known = hashed::<M>(known);
         let mut all = votes(&known);
         all.extend(known.proposals.into_iter().flat_map(claims));

@@ -1,5 +1,6 @@
-//! The flow and the window of a node that has found out which links work, and whose repeats are all
-//! due. How a real node gets there is up to the runtime, and is tested in the simulation.
+//! An idealised flow and window for the fair schedule: the node knows which links work, and all its
+//! retransmissions are due. How a real node finds that out is up to the runtime, and is tested in
+//! the simulation.
 
 use super::schedule::Schedule;
 use crate::properties::participants::MsgOf;
@@ -10,7 +11,7 @@ use paxos_model::replica::{Role, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::Id;
 
-/// The nodes to which a step sends requests, and sends proposals again.
+/// The node to which a step sends requests, and the voter to which it resends proposals.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(super) struct FairFlow {
     route: Option<Id>,
@@ -27,8 +28,8 @@ impl FairFlow {
 }
 
 impl<M: Specified> Schedule<'_, M> {
-    /// The flow for a step of node `id`, if its mode has one. Only timers send requests and
-    /// repeats. All other steps share one flow, and so their cached results.
+    /// The flow for a step of node `id`, or `None` if its mode has no flow control. Only timers
+    /// send requests and retransmissions, so all other steps share one flow and its cached results.
     pub(super) fn fair_flow(&self, id: Id, input: &Input<MsgOf<M>, Timer>) -> Option<FairFlow> {
         let controls_flow = self.memo.replicas()[usize::from(id)].mode().controls_flow;
         controls_flow
@@ -45,11 +46,11 @@ impl<M: Specified> Schedule<'_, M> {
             });
             return FairFlow { route: None, voter };
         }
-        let leader_of = |id| self.node(id).following.map(|it| it.node).filter(|leader| self.links.both(id, *leader));
+        let leader_of = |id| self.node(id).following.map(|ballot| ballot.node).filter(|leader| self.links.both(id, *leader));
         let relays = |peer: &Id| {
             members.latest().1.members.contains_key(peer) && leader_of(*peer).is_some_and(|leader| leader != id)
         };
-        // As a node does, this takes the first of the peers with the latest leader.
+        // Like a real node, pick the first of the peers that follow the latest leader.
         let relay = || peers.filter(relays).min_by_key(|peer| std::cmp::Reverse(self.node(*peer).following));
         FairFlow { route: leader_of(id).or_else(relay), voter: None }
     }

@@ -4,7 +4,7 @@ use paxos_model::replica::configuration::Configuration;
 use stateright::actor::Id;
 use std::fmt;
 
-/// How many nodes there can be at most.
+/// The maximum number of nodes.
 const NODES_MAX: usize = 8;
 
 /// The nodes that take part, and the directed links between them that are up. A node always hears

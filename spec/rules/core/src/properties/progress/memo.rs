@@ -35,14 +35,14 @@ pub struct Memo<M: Specified = Kv> {
     states: Arena<State<AuditOf<M>>>,
     inputs: Arena<Input<MsgOf<M>, Timer>>,
     #[allow(clippy::type_complexity, reason = "the key is used only here")]
-    steps: DashMap<(Id, u32, u32, Option<FairFlow>), Arc<Step<M>>, FxBuildHasher>,
+    steps: DashMap<(Id, u32, u32, Option<FairFlow>), Arc<CachedStep<M>>, FxBuildHasher>,
     /// Maps each situation from which a schedule has succeeded to the smallest number of remaining
     /// rounds that is known to be enough.
     passed: DashMap<Situation, u64, FxBuildHasher>,
     ignores: Ignores<M>,
 }
 
-/// Whether a replica in this state ignores this input.
+/// A predicate that says whether a replica in a given state ignores a given input.
 type Ignores<M> = fn(&State<AuditOf<M>>, &Input<MsgOf<M>, Timer>) -> bool;
 
 /// The state of the cluster between two rounds of a fair schedule. It determines the rest of the
@@ -56,9 +56,9 @@ pub struct Situation {
     pub(super) probed: bool,
     /// Whether a single probe was given, which only has to be answered.
     pub(super) lone: bool,
-    /// The number of each node's state.
+    /// Each node's state, as an index into the [`Memo`].
     pub(super) nodes: SmallVec<[(Id, u32); 5]>,
-    /// For each timer, in how many rounds it is due.
+    /// For each timer, the number of rounds until it is due.
     pub(super) due: Vec<(Id, Timer, u64)>,
     pub(super) earlier: Vec<(Id, Id, u64)>,
     pub(super) unanswered: Vec<(Id, u64)>,
@@ -66,22 +66,22 @@ pub struct Situation {
     pub(super) slow: Option<Box<SlowLinks>>,
 }
 
-/// The step of a handler: the number of the state after it, and its outputs in order.
-pub(super) struct Step<M: Specified> {
+/// The cached result of a handler: the index of the next state, and the outputs in order.
+pub(super) struct CachedStep<M: Specified> {
     pub(super) next: u32,
     pub(super) outputs: Vec<Output<M>>,
 }
 
 /// An output of a handler.
 pub(super) enum Output<M: Specified> {
-    /// A message to another node: its destination, and the number of its delivery as an input.
+    /// A message to another node: its destination, and the index of the input that delivers it.
     Send(Id, u32),
     /// Any other output. Replies to clients are among them.
     Other(OutputOf<Replica<AuditOf<M>>>),
 }
 
 impl<M: Specified> Memo<M> {
-    /// Remembers steps of these replicas. The number of each is its index.
+    /// Creates empty caches for these replicas. A replica's node number is its index.
     pub fn of(replicas: Vec<Replica<AuditOf<M>>>) -> Self {
         Memo {
             replicas,
@@ -93,8 +93,8 @@ impl<M: Specified> Memo<M> {
         }
     }
 
-    /// Like [`Self::of`], for replicas that never get the inputs which `ignores` picks. That puts a
-    /// fixed bug back from outside, to show what the property finds.
+    /// Like [`Self::of`], but the replicas never receive the inputs that `ignores` selects. Tests
+    /// use this to reintroduce a fixed bug, and show that the property finds it.
     #[doc(hidden)]
     pub fn ignoring(replicas: Vec<Replica<AuditOf<M>>>, ignores: Ignores<M>) -> Self {
         Memo { ignores, ..Self::of(replicas) }
@@ -129,13 +129,13 @@ impl<M: Specified> Memo<M> {
     /// # Panics
     ///
     /// If the handler panics.
-    pub(super) fn step(&self, node: Id, state: u32, input: u32, flow: Option<FairFlow>) -> Arc<Step<M>> {
+    pub(super) fn step(&self, node: Id, state: u32, input: u32, flow: Option<FairFlow>) -> Arc<CachedStep<M>> {
         let key = (node, state, input, flow);
         if let Some(known) = self.steps.get(&key) {
             return Arc::clone(&known);
         }
         if (self.ignores)(self.state(state), self.input(input)) {
-            return Arc::new(Step { next: state, outputs: Vec::new() });
+            return Arc::new(CachedStep { next: state, outputs: Vec::new() });
         }
         let mut replica = Cow::Borrowed(&self.replicas[usize::from(node)]);
         if let Some(measured) = flow.map(|flow| flow.measured(replica.options.bytes_max)) {
@@ -149,7 +149,7 @@ impl<M: Specified> Memo<M> {
             }
             output => Output::Other(output),
         });
-        let step = Arc::new(Step { next, outputs: outputs.collect() });
+        let step = Arc::new(CachedStep { next, outputs: outputs.collect() });
         self.steps.insert(key, Arc::clone(&step));
         step
     }

@@ -2,7 +2,7 @@
 //! node can exchange messages with a quorum. Then a leader must emerge, answer every request, and
 //! remain the leader.
 //!
-//! *How it is judged.* From each state of the scope, a fair schedule is run (`schedule.rs`). All
+//! *How it is checked.* From each state of the scope, a fair schedule is run (`schedule.rs`). All
 //! messages in flight are lost first. Then every message over a working link is delivered, and
 //! every timer runs out when it is due. The schedule is repeated for each set of working links that
 //! the scope names, and with each node as the one with the shortest election timeout. `settled.rs`
@@ -76,30 +76,31 @@ pub fn tell<M: Specified>(
     links: &Links,
     first: usize,
 ) -> Option<String> {
-    Timeouts::with_first(first, memo.replicas().len()).find_map(|timeouts| tell_with(memo, frozen, links, timeouts))
+    Timeouts::with_first(first, memo.replicas().len()).find_map(|timeouts| describe_failure(memo, frozen, links, timeouts))
 }
 
-fn tell_with<M: Specified>(
+fn describe_failure<M: Specified>(
     memo: &Memo<M>,
     frozen: &BTreeMap<Id, Frozen>,
     links: &Links,
     timeouts: Timeouts,
 ) -> Option<String> {
     let mut run = Schedule::new(memo, frozen, links, timeouts);
-    let mut told: Vec<(u64, String)> = Vec::new();
+    let mut lines: Vec<(u64, String)> = Vec::new();
     let mut known: VecMap<Id, String> = VecMap::new();
     let mut last = 0;
     let why = run.guarded(|run| {
-        // A run with a single probe goes back to the round before the probes.
+        // A run with a single probe restarts from the round before the probes, so drop the later
+        // lines.
         if std::mem::replace(&mut last, run.round) > run.round {
-            told.retain(|(round, _)| *round < run.round);
+            lines.retain(|(round, _)| *round < run.round);
             known.clear();
         }
         for (id, node) in run.nodes() {
-            let doing = doing(node);
-            if known.get(&id) != Some(&doing) {
-                told.push((run.round, format!("  round {}: node {} {doing}", run.round, usize::from(id))));
-                known.insert(id, doing);
+            let activity = activity(node);
+            if known.get(&id) != Some(&activity) {
+                lines.push((run.round, format!("  round {}: node {} {activity}", run.round, usize::from(id))));
+                known.insert(id, activity);
             }
         }
     });
@@ -108,16 +109,16 @@ fn tell_with<M: Specified>(
     let first = timeouts.first;
     let mut text = format!("{why}, if the links {links:?} are up, and node {first} times out first, then {others}\n");
     text += "All messages are lost, and then:\n";
-    text += &told.into_iter().map(|(_, line)| line).collect::<Vec<_>>().join("\n");
+    text += &lines.into_iter().map(|(_, line)| line).collect::<Vec<_>>().join("\n");
     text += &format!("\nAt the end, after round {}:\n", run.round);
     for (id, node) in run.nodes() {
-        text += &format!("  node {} {}{}\n", usize::from(id), doing(node), run.waiting(id));
+        text += &format!("  node {} {}{}\n", usize::from(id), activity(node), run.waiting(id));
     }
     Some(text)
 }
 
 /// A node's current activity, in a few words.
-fn doing<M: Specified>(state: &State<AuditOf<M>>) -> String {
+fn activity<M: Specified>(state: &State<AuditOf<M>>) -> String {
     let State { durable, role, following, outbid, .. } = state;
     let role = match role {
         Role::Following => "wants nothing".into(),

@@ -38,7 +38,7 @@ pub(super) const PROBES: [u64; 2] = [0, 1];
 /// A replica at the moment when faults end.
 #[derive(Clone, Debug)]
 pub struct Frozen {
-    /// The number of its state in the [`Memo`].
+    /// The index of the replica's state in the [`Memo`].
     #[doc(hidden)]
     pub state: u32,
     /// The timers that are set.
@@ -60,12 +60,12 @@ pub type Taken<M> = (u64, Id, Input<MsgOf<M>, Timer>);
 pub struct Schedule<'a, M: Specified> {
     pub(super) memo: &'a Memo<M>,
     pub(super) links: &'a Links,
-    /// The number of each node's state.
+    /// Each node's state, as an index into the [`Memo`].
     pub nodes: VecMap<Id, u32>,
     pub due: VecMap<(Id, Timer), u64>,
     pub round: u64,
     pub(super) timeouts: Timeouts,
-    /// The messages under way: the destination, and the number of the delivery as an input.
+    /// The messages in flight, each as the index of the input that delivers it.
     pub network: Network<u32>,
     pub(super) slow: Option<Box<SlowLinks>>,
     /// The unanswered requests that were already pending when faults ended. Each is given as the
@@ -87,14 +87,14 @@ pub struct Schedule<'a, M: Specified> {
 /// How the election timeouts of the nodes differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Timeouts {
-    /// The node with the shortest one.
+    /// The node with the shortest election timeout.
     pub first: usize,
-    /// Whether all others have the same one. If not, no two are equal.
+    /// Whether all other nodes have the same timeout. If false, all timeouts differ.
     pub others_are_equal: bool,
 }
 
 impl Timeouts {
-    /// The ways in which they may differ if node `first` of `nodes` has the shortest one.
+    /// The assignments of timeouts to try, when node `first` of `nodes` nodes has the shortest.
     pub(super) fn with_first(first: usize, nodes: usize) -> impl Iterator<Item = Timeouts> {
         let of = move |others_are_equal| Timeouts { first, others_are_equal };
         // Node `first` has the shortest election timeout. Always try the case in which all other
@@ -104,7 +104,7 @@ impl Timeouts {
         [true, false].into_iter().filter(move |equal| *equal || first == 0 && nodes > 2).map(of)
     }
 
-    /// The timeout of node `id` of `nodes`, in rounds.
+    /// The election timeout of node `id` in a cluster of `nodes` nodes, in rounds.
     fn rounds(self, id: Id, nodes: usize) -> u64 {
         let rank = (usize::from(id) + nodes - self.first % nodes) % nodes;
         ELECTION_ROUNDS + SPREAD * (if self.others_are_equal { rank.min(1) } else { rank }) as u64
@@ -191,7 +191,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
         }
     }
 
-    /// For each timer, in how many rounds it is due.
+    /// For each timer, the number of rounds until it is due.
     pub(super) fn timers_left(&self) -> Vec<(Id, Timer, u64)> {
         self.due.iter().map(|((id, timer), at)| (*id, timer.clone(), at - self.round)).collect()
     }
@@ -199,7 +199,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
     pub(super) fn round(&mut self) -> Result<(), String> {
         self.round += 1;
         if let Some(slow) = &mut self.slow {
-            // The number of a message also stands for its sender.
+            // The interned input already names its sender, so 0 is only a placeholder.
             self.network.messages.extend(slow.arrivals().into_iter().map(|(dst, message)| (0, dst.into(), message)));
             self.nodes.iter().for_each(|(id, state)| slow.timer(*id).on_round(self.memo.state(*state).following));
         }

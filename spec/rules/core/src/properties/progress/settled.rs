@@ -17,13 +17,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 /// try.
 const STABLE_ROUNDS: u64 = 20;
 
-/// How it was found out that the schedule succeeds.
+/// How a schedule was found to succeed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Settled {
-    /// This schedule has shown it.
-    Anew,
+    /// By running it to its end.
+    ByThisRun,
     /// Another schedule has succeeded from the same situation.
-    AsBefore,
+    FromCache,
 }
 
 /// The moment when a leader had answered every request, with the state of all nodes at that time.
@@ -37,12 +37,13 @@ struct Stable {
 }
 
 impl<M: Specified> Schedule<'_, M> {
-    /// Runs the schedule and shows each round to `watch`. A panic of a handler counts as a failure.
+    /// Runs the schedule, and calls `watch` after each round. A panic in a handler counts as a
+    /// failure.
     pub fn guarded(&mut self, mut watch: impl FnMut(&Self)) -> Result<(), String> {
         let ran = catch_unwind(AssertUnwindSafe(|| self.run(&mut watch)));
-        ran.unwrap_or_else(|said| {
-            let text = said.downcast_ref::<String>().map(String::as_str);
-            let text = text.or_else(|| said.downcast_ref::<&str>().copied()).unwrap_or("for no stated reason");
+        ran.unwrap_or_else(|payload| {
+            let text = payload.downcast_ref::<String>().map(String::as_str);
+            let text = text.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or("for no stated reason");
             Err(format!("a handler panicked: {text}"))
         })
     }
@@ -55,7 +56,7 @@ impl<M: Specified> Schedule<'_, M> {
             writes.chain(reads).map(move |client| (id, client.id, client.number))
         });
         self.earlier = waiting.collect();
-        if (!self.earlier.is_empty() || self.halfway().is_some()) && self.settle(watch)? == Settled::AsBefore {
+        if (!self.earlier.is_empty() || self.unfinished_change().is_some()) && self.settle(watch)? == Settled::FromCache {
             return Ok(());
         }
         self.probed = true;
@@ -85,7 +86,7 @@ impl<M: Specified> Schedule<'_, M> {
     fn lone_probes(&self) -> Vec<(Id, u64)> {
         let from_first = self.nodes.keys().filter(|id| usize::from(**id) >= self.timeouts.first);
         let in_turn = from_first.chain(self.nodes.keys()).copied();
-        in_turn.zip(PROBES).filter(|(id, _)| self.timeouts.others_are_equal && !self.is_out(*id)).collect()
+        in_turn.zip(PROBES).filter(|(id, _)| self.timeouts.others_are_equal && !self.is_removed(*id)).collect()
     }
 
     /// Runs rounds until a leader has answered every request and then stayed the leader for
@@ -93,8 +94,7 @@ impl<M: Specified> Schedule<'_, M> {
     /// which it began: the schedule is deterministic, so it would repeat this cycle forever. Slow
     /// links get more rounds for both, and the whole wait, because their timeouts shrink during it.
     fn settle(&mut self, watch: &mut impl FnMut(&Self)) -> Result<Settled, String> {
-        let (stretch, stable_rounds) =
-            if self.links.is_slow { (3 * DELAY, (DELAY + 1) * STABLE_ROUNDS) } else { (1, STABLE_ROUNDS) };
+        let stretch = if self.links.is_slow { 3 * DELAY } else { 1 }; let stable_rounds = if self.links.is_slow { (DELAY + 1) * STABLE_ROUNDS } else { STABLE_ROUNDS };
         let answered_by = self.round + stretch * self.timeouts.rounds_to_answer(self.memo.replicas().len());
         let mut first_to_serve: Option<(Id, Ballot)> = None;
         let mut stable: Option<Stable> = None;
@@ -103,14 +103,14 @@ impl<M: Specified> Schedule<'_, M> {
                 let situation = self.situation();
                 let left = answered_by - self.round;
                 if self.memo.passes(&situation, left) {
-                    return Ok(Settled::AsBefore);
+                    return Ok(Settled::FromCache);
                 }
                 self.trail.push((situation, left));
             }
             self.round()?;
             watch(self);
             if self.lone && self.unanswered.is_empty() && self.round <= answered_by {
-                return Ok(Settled::Anew);
+                return Ok(Settled::ByThisRun);
             }
             if let Some(leader) = self.leader().filter(|leader| self.unserved(*leader).is_none()) {
                 let now = (leader, self.ballot(leader));
@@ -122,8 +122,9 @@ impl<M: Specified> Schedule<'_, M> {
                             now.1
                         ));
                     }
-                    // A leader from before may step down while its timeout is still too short. Only
-                    // the answers to all probes show that it has outlasted a round trip.
+                    // An earlier leader may still step down while its timeout is too short for the
+                    // slow links. Only the answers to all probes show that it has survived a round
+                    // trip.
                     None if self.links.is_slow && (!self.probed || self.lone) => {}
                     None if self.reaches_quorum(leader) && !self.promised_above(leader) && self.stays(leader) => {
                         first_to_serve = Some(now);
@@ -132,7 +133,7 @@ impl<M: Specified> Schedule<'_, M> {
                 }
             }
             let settled = |leader: &Id| {
-                self.unserved(*leader).is_none() && self.astray(*leader).is_none() && self.halfway().is_none()
+                self.unserved(*leader).is_none() && self.not_following(*leader).is_none() && self.unfinished_change().is_none()
             };
             let served = self.leader().filter(settled);
             let Some(leader) = served else {
@@ -141,8 +142,8 @@ impl<M: Specified> Schedule<'_, M> {
             };
             match &stable {
                 Some(stable) if (stable.leader, stable.ballot) == (leader, self.ballot(leader)) => {
-                    if self.round >= stable.since + stable_rounds || self.is_as(stable) {
-                        return Ok(Settled::Anew);
+                    if self.round >= stable.since + stable_rounds || self.is_same_as(stable) {
+                        return Ok(Settled::ByThisRun);
                     }
                 }
                 _ if self.round > answered_by => break,
@@ -153,7 +154,7 @@ impl<M: Specified> Schedule<'_, M> {
             return Err(format!("there is no leader after {} rounds", self.round));
         };
         let leads = usize::from(leader);
-        Err(match (self.unserved(leader), self.astray(leader)) {
+        Err(match (self.unserved(leader), self.not_following(leader)) {
             (Some(node), _) => {
                 let node = usize::from(node);
                 format!(
@@ -167,7 +168,7 @@ impl<M: Specified> Schedule<'_, M> {
                     usize::from(node)
                 )
             }
-            (None, None) if self.halfway().is_some() => self.halfway().unwrap_or_default(),
+            (None, None) if self.unfinished_change().is_some() => self.unfinished_change().unwrap_or_default(),
             (None, None) => {
                 format!(
                     "no leader stays for {stable_rounds} rounds, though every request is answered; at the end node {leads} leads"
@@ -187,7 +188,7 @@ impl<M: Specified> Schedule<'_, M> {
         }
     }
 
-    fn is_as(&self, stable: &Stable) -> bool {
+    fn is_same_as(&self, stable: &Stable) -> bool {
         !self.links.is_slow
             && self.nodes == stable.nodes
             && self.timers_left() == stable.timers
@@ -208,7 +209,8 @@ impl<M: Specified> Schedule<'_, M> {
         self.node(id).durable.promised
     }
 
-    /// The configurations as the replica knows them that has decided most, and how much that is.
+    /// The number of decided slots and the configurations, at the replica that has decided the
+    /// most.
     fn configurations(&self) -> (Slot, &Configurations) {
         let file = &self.memo.replicas()[0].configurations;
         let latest = self.nodes().map(|(_, node)| node).max_by_key(|node| node.durable.decided);
@@ -228,7 +230,7 @@ impl<M: Specified> Schedule<'_, M> {
 
     /// Describes an unfinished membership change, if there is one: the change is not complete, or a
     /// removed node does not know that it may be switched off.
-    fn halfway(&self) -> Option<String> {
+    fn unfinished_change(&self) -> Option<String> {
         let latest = self.nodes().map(|(_, node)| node).max_by_key(|node| node.durable.decided)?;
         let settings = latest.executor.settings.as_ref()?;
         if settings.complete_at() > latest.durable.decided {
@@ -243,8 +245,8 @@ impl<M: Specified> Schedule<'_, M> {
         Some(format!("node {} was removed, and does not know that it may be switched off", usize::from(id)))
     }
 
-    /// Whether a node was removed. Nobody need answer its clients.
-    fn is_out(&self, id: Id) -> bool {
+    /// Whether a node has been removed. Its clients need no answer.
+    fn is_removed(&self, id: Id) -> bool {
         !self.configuration().members.contains_key(&id)
     }
 
@@ -266,7 +268,7 @@ impl<M: Specified> Schedule<'_, M> {
                 || self.earlier.iter().any(|(node, ..)| node == id)
                 || PROBES.iter().any(|number| self.unanswered.contains(&(*id, *number)))
         };
-        self.nodes.keys().copied().find(|id| near(*id) && waits(id) && !self.is_out(*id))
+        self.nodes.keys().copied().find(|id| near(*id) && waits(id) && !self.is_removed(*id))
     }
 
     /// Whether `leader` has two-way links to a quorum, itself included. A leader without such links
@@ -290,13 +292,13 @@ impl<M: Specified> Schedule<'_, M> {
         self.nodes().any(|(_, node)| waits(node) && node.durable.promised > self.ballot(leader))
     }
 
-    /// A node that hears the leader, and is heard by it, but does not follow it.
-    fn astray(&self, leader: Id) -> Option<Id> {
+    /// Finds a member that has a two-way link to `leader`, but does not follow it.
+    fn not_following(&self, leader: Id) -> Option<Id> {
         let follows = |id: &Id| self.node(*id).following == Some(self.ballot(leader));
-        self.nodes.keys().copied().find(|id| self.links.both(*id, leader) && !follows(id) && !self.is_out(*id))
+        self.nodes.keys().copied().find(|id| self.links.both(*id, leader) && !follows(id) && !self.is_removed(*id))
     }
 
-    /// The requests that wait at a node, in words.
+    /// Describes the requests that are pending at a node.
     pub(super) fn waiting(&self, id: Id) -> String {
         let gateway = &self.node(id).gateway;
         match (gateway.writes.len(), gateway.reads.len()) {

@@ -1,5 +1,5 @@
-//! What a schedule keeps in addition if its links are slow: the messages in flight, and the
-//! [`Backoff`] of each node, which it drives as the runtime does.
+//! The extra state of a schedule with slow links: the messages in flight, and each node's election
+//! [`Backoff`], which the schedule drives as the runtime does.
 
 use super::schedule::ELECTION_ROUNDS;
 use crate::collections::VecMap;
@@ -10,13 +10,14 @@ use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
 use std::time::Duration;
 
-/// The rounds that a message takes to another node. A round trip is two of the shortest timeouts.
+/// The number of rounds that a message takes to reach another node. A round trip is twice the
+/// shortest election timeout.
 pub(super) const DELAY: u64 = ELECTION_ROUNDS;
 const ROUND_TRIP: u64 = 2 * DELAY;
 /// The shortest timeout grows up to this many rounds.
 const CAP: u64 = 4 * ROUND_TRIP;
-/// A timeout shrinks after this many rounds with one leader. These are ten timeouts that have not
-/// grown, so that it shrinks while the schedule still watches the leader.
+/// A timeout shrinks after this many rounds with the same leader. The value is ten initial
+/// timeouts, so that the timeout shrinks while the schedule still watches the leader.
 const QUIET_ROUNDS: u64 = 10 * ELECTION_ROUNDS;
 
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
@@ -60,8 +61,8 @@ impl ElectionTimer {
         }
     }
 
-    /// The timeout in force, for a node that waits `first` rounds on fast links. The whole range of
-    /// timeouts is stretched, so the nodes still differ at the cap.
+    /// The current election timeout in rounds, for a node whose timeout on fast links is `first`.
+    /// The cap is scaled too, so the nodes' timeouts still differ at the cap.
     pub(super) fn rounds<S: StateMachine>(&self, first: u64, state: &State<S>) -> u64 {
         if matches!(state.role, Role::Polling { .. }) {
             return first + ROUND_TRIP;

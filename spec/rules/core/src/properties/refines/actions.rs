@@ -1,6 +1,6 @@
 //! Finds the actions of the abstract protocol that a step of a replica consists of.
 
-use super::known::{Known, Value, decision, is_decided, leader, leads_in, left, value_in_words};
+use super::known::{Known, Value, decision, is_decided, leader, leads_in, memory_before, describe_value};
 use crate::properties::founding;
 use crate::properties::judged::Judged;
 use crate::properties::seen::Seen;
@@ -18,13 +18,13 @@ pub(super) fn take_actions<S: Judged>(
     seen: &Seen<'_, S>,
 ) -> Result<Vec<Action<Value<S>>>, String> {
     let node = seen.node;
-    let before = left(seen);
+    let before = memory_before(seen);
     let after = seen.after;
     let stored_before = stored_or_empty(seen.stored_before);
     let stored = stored_or_empty(seen.stored_after);
     let mut taken = Vec::new();
     let mut take = |known: &mut Known<S>, action: Action<Value<S>>| {
-        known.take(domain, &action).map_err(|why| format!("{}, but {why}", action.phrase(value_in_words::<S>)))?;
+        known.take(domain, &action).map_err(|why| format!("{}, but {why}", action.phrase(describe_value::<S>)))?;
         taken.push(action);
         Ok::<(), String>(())
     };

@@ -1,4 +1,4 @@
-//! The known part of the abstract state, while a step is judged.
+//! Helpers for the part of the abstract state that is known while a step is checked.
 
 use super::super::seen::Seen;
 use crate::collections::collect;
@@ -19,13 +19,13 @@ pub type Value<S> = Option<Entry<<S as StateMachine>::Command>>;
 /// The part of the abstract state that is known to be true.
 pub type Known<S> = Protocol<Value<S>>;
 
-/// A value in words.
-pub(super) fn value_in_words<S: Judged>(value: &Value<S>) -> String {
+/// Describes a value for an error message.
+pub(super) fn describe_value<S: Judged>(value: &Value<S>) -> String {
     value.as_ref().map_or_else(|| "a truncated value".into(), |entry| format!("`{}`", display::entry::<S>(entry)))
 }
 
-/// The replica's state before a step. A crash leaves none: only what is stored remains.
-pub(super) fn left<'a, S: StateMachine>(seen: &Seen<'a, S>) -> Option<&'a State<S>> {
+/// The replica's state in memory before a step, or `None` if the step is a restart.
+pub(super) fn memory_before<'a, S: StateMachine>(seen: &Seen<'a, S>) -> Option<&'a State<S>> {
     (!seen.is_restart()).then_some(seen.before)
 }
 
@@ -38,7 +38,7 @@ pub(super) fn leader<S: StateMachine>(state: &State<S>) -> Option<&Leader<S::Com
 }
 
 /// The ballot in which the replica leads or wants to lead.
-pub(super) fn begun<S: StateMachine>(state: &State<S>) -> Option<Ballot> {
+pub(super) fn own_ballot<S: StateMachine>(state: &State<S>) -> Option<Ballot> {
     match &state.role {
         Role::Preparing(proposer) => Some(proposer.ballot),
         Role::Leading(leader) => Some(leader.ballot),
@@ -48,7 +48,7 @@ pub(super) fn begun<S: StateMachine>(state: &State<S>) -> Option<Ballot> {
 
 /// Whether the replica leads or wants to lead in this ballot, before or after the step.
 pub(super) fn leads_in<S: StateMachine>(seen: &Seen<'_, S>, ballot: Ballot) -> bool {
-    left(seen).and_then(begun) == Some(ballot) || begun(seen.after) == Some(ballot)
+    memory_before(seen).and_then(own_ballot) == Some(ballot) || own_ballot(seen.after) == Some(ballot)
 }
 
 /// The minimal majorities of the voters. They are computed here, not by the replica's own quorum
@@ -66,18 +66,18 @@ pub fn quorums_always(configuration: &Configuration) -> Quorums {
 /// `members` checks separately that this membership is right.
 pub(super) fn quorums_of<S: StateMachine>(configuration: &Configuration, state: &State<S>) -> Quorums {
     match &state.executor.settings {
-        Some(settings) => collect(settings.configurations.iter().map(|(from, of)| (from, quorums(of)))),
+        Some(settings) => collect(settings.configurations.iter().map(|(from, members)| (from, quorums(members)))),
         None => quorums_always(configuration),
     }
 }
 
-/// Whether a node is a member, or may be one by an entry that the replica lacks.
+/// Whether `node` is a member, or might be one because of an entry that this replica lacks.
 pub(super) fn is_member<S: StateMachine>(configuration: &Configuration, state: &State<S>, node: Id) -> bool {
     state.executor.settings.as_ref().map_or_else(
         || configuration.members.is_empty() || configuration.members.contains_key(&node),
         |settings| {
             usize::from(node) >= settings.next_number
-                || settings.configurations.iter().any(|(_, of)| of.members.contains_key(&node))
+                || settings.configurations.iter().any(|(_, configuration)| configuration.members.contains_key(&node))
         },
     )
 }

@@ -2,7 +2,7 @@
 //! `spec/tla/MultiPaxos.tla`, or no step at all.
 //!
 //! *The abstract state* holds what every node has stored and every message that was ever sent. The
-//! model checker's states do not include this history. So the rule judges each step from local
+//! model checker's states do not include this history. So the rule checks each step from local
 //! facts, called its *premises*: the replica's stored state, its knowledge in memory, and the
 //! message that arrived. The premises are taken to be true of the history. A step is checked in
 //! three stages:
@@ -27,9 +27,9 @@
 //! *Reads* are not actions of the abstract protocol. The theorem `ReadMissesNothing` gives the
 //! conditions under which a read sees every value chosen before it, and `reads.rs` checks them.
 //!
-//! *Not judged here.* A truncated slot is represented by `None`, since its value is no longer
-//! known. The contents of snapshots are judged by `prefix` and `snapshots`. That storage and memory
-//! agree is judged by `promises-kept`.
+//! *Not checked here.* A truncated slot is represented by `None`, since its value is no longer
+//! known. The contents of snapshots are checked by `prefix` and `snapshots`. That storage and memory
+//! agree is checked by `promises-kept`.
 
 mod actions;
 mod known;
@@ -49,15 +49,15 @@ pub(crate) use outcome::remembers;
 #[doc(hidden)]
 pub use outcome::{has_come_about, is_sent};
 pub(crate) use premises::premises;
-pub(super) use premises::{stores, tells};
+pub(super) use premises::{add_stored_facts, add_message_facts};
 
-/// How a step departs from the abstract protocol, if it does.
+/// Describes how a step departs from the abstract protocol, if it does.
 pub fn broken<S: Judged>(configuration: &Configuration, seen: &Seen<'_, S>, extent: Extent) -> Option<String> {
     let (domain, known) = premises(configuration, seen, extent);
     broken_from(configuration, &domain, known, seen)
 }
 
-/// The same, from the given part of the abstract state before the step.
+/// Like [`broken`], but starts from `known`, the given part of the abstract state before the step.
 pub(crate) fn broken_from<S: Judged>(
     configuration: &Configuration,
     domain: &Domain,
@@ -67,7 +67,7 @@ pub(crate) fn broken_from<S: Judged>(
     take_actions(domain, &mut known, seen).and_then(|_| has_come_about(configuration, domain, &known, seen)).err()
 }
 
-/// The actions that a step consists of, in order.
+/// The abstract actions that a step consists of, in order.
 #[doc(hidden)]
 pub fn actions<S: Judged>(
     configuration: &Configuration,

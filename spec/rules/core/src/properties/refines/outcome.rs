@@ -1,7 +1,7 @@
 //! Compares the replica after a step with the abstract state after the step's actions: everything
 //! that the replica stores, sends and knows must be true there.
 
-use super::known::{Known, Value, begun, is_decided, leader, leads_in, left, value_in_words};
+use super::known::{Known, Value, own_ballot, is_decided, leader, leads_in, memory_before, describe_value};
 use super::premises::reports;
 use super::reads;
 use crate::display;
@@ -26,17 +26,17 @@ pub fn has_come_about<S: Judged>(
     seen: &Seen<'_, S>,
 ) -> Result<(), String> {
     let node = seen.node;
-    let before = left(seen);
+    let before = memory_before(seen);
     let after = seen.after;
     let stored_before = stored_or_empty(seen.stored_before);
     let stored = stored_or_empty(seen.stored_after);
     is_stored::<S>(domain, known, node, &stored)
         .and_then(|()| seen.sends.iter().try_for_each(|(dst, message)| is_sent(domain, known, seen, *dst, message)))
         .and_then(|()| is_known::<S>(domain, known, node, after))
-        .and_then(|()| is_begun_once(node, (before, &stored_before), (after, &stored)))
+        .and_then(|()| is_begun_once(node, before, &stored_before, after, &stored))
         .and_then(|()| remembers::<S>(known, after))
         .and_then(|()| may_report::<S>(domain, known, node, &stored))
-        .and_then(|()| reads::keeps(configuration, domain, seen))
+        .and_then(|()| reads::check_reads(configuration, domain, seen))
 }
 
 /// Checks that the replica's storage equals the abstract storage after its actions.
@@ -69,8 +69,8 @@ pub fn is_sent<S: Judged>(
     message: &MessageOf<S>,
 ) -> Result<(), String> {
     let node = seen.node;
-    let told = match message {
-        // The sender vouches for the receiver.
+    let is_true = match message {
+        // With this flag, the sender confirms that the receiver is still the leader.
         Message::ReadIndex { relayed: true, .. } => {
             dst != node && seen.after.following.is_some_and(|led| led.node == dst && known.promised(node) <= led)
         }
@@ -79,9 +79,9 @@ pub fn is_sent<S: Judged>(
         // A promise must list the node's vote for every slot from `first` on in which it has one.
         // The list must be sorted by slot and contain nothing else.
         Message::Promise { ballot, first, votes } => {
-            let is_looked_at = |slot: &Slot| slot >= first && domain.slots.contains(slot);
+            let is_in_range = |slot: &Slot| slot >= first && domain.slots.contains(slot);
             votes.is_sorted_by(|a, b| a.slot < b.slot)
-                && votes.iter().all(|vote| is_looked_at(&vote.slot))
+                && votes.iter().all(|vote| is_in_range(&vote.slot))
                 && domain.slots.clone().filter(|slot| slot >= first).all(|slot| {
                     let vote = votes.iter().find(|vote| vote.slot == slot && is_vote(slot, vote.ballot));
                     let vote = vote.map(|vote| (vote.ballot, Some(vote.entry.clone())));
@@ -91,13 +91,13 @@ pub fn is_sent<S: Judged>(
         Message::Accept { ballot, slot, entry } => {
             ballot.node == node && known.proposals.contains(&(*ballot, *slot, Some(entry.clone())))
         }
-        // To itself, a node also announces the vote of the ballot's owner.
+        // A node's `Accepted` to itself also asserts that the ballot's owner has voted.
         Message::Accepted { ballot, slot } => {
             let has_voted = |node| known.votes.iter().any(|(b, s, _, voter)| (b, s, *voter) == (ballot, slot, node));
             has_voted(node) && (dst != node || has_voted(ballot.node))
         }
         Message::Heartbeat { ballot, decided, round } => {
-            let leaders = [left(seen), Some(seen.after)].into_iter().flatten().filter_map(leader);
+            let leaders = [memory_before(seen), Some(seen.after)].into_iter().flatten().filter_map(leader);
             let is_begun = leaders.into_iter().any(|leader| leader.ballot == *ballot && *round <= leader.round);
             dst != node && leads_in(seen, *ballot) && known.marked(*ballot) >= *decided && is_begun
         }
@@ -127,7 +127,7 @@ pub fn is_sent<S: Judged>(
         | Message::Compare { .. }
         | Message::Compared { .. } => true,
     };
-    if told {
+    if is_true {
         Ok(())
     } else {
         Err(format!("sends {}, but what this message says is not true", display::message::<S>(message)))
@@ -139,11 +139,10 @@ pub fn is_sent<S: Judged>(
 /// time in this step. A leader must not return to phase 1 in the same ballot.
 fn is_begun_once<S: Judged>(
     node: Id,
-    (before, stored_before): (Option<&State<S>>, &Durable<S>),
-    (after, stored): (&State<S>, &Durable<S>),
+    before: Option<&State<S>>, stored_before: &Durable<S>, after: &State<S>, stored: &Durable<S>,
 ) -> Result<(), String> {
-    let Some(ballot) = begun(after) else { return Ok(()) };
-    let goes_on = before.and_then(begun) == Some(ballot);
+    let Some(ballot) = own_ballot(after) else { return Ok(()) };
+    let goes_on = before.and_then(own_ballot) == Some(ballot);
     let begins = stored_before.promised < ballot;
     if ballot.node != node || ballot != stored.promised || !(goes_on || begins) {
         return Err(format!("leads or wants to lead in ballot {ballot}, which is not its own or not new"));
@@ -161,7 +160,7 @@ fn is_begun_once<S: Judged>(
 /// ballot, the node must be leading. It must also still hold that proposal, unless it knows the
 /// slot to be decided.
 pub(crate) fn remembers<S: Judged>(known: &Known<S>, state: &State<S>) -> Result<(), String> {
-    let Some(ballot) = begun(state) else { return Ok(()) };
+    let Some(ballot) = own_ballot(state) else { return Ok(()) };
     let is_remembered = |slot: &Slot, value: &Value<S>| match &state.role {
         Role::Leading(leader) => {
             *slot < state.durable.decided || leader.proposals.get(slot).map(|own| &own.entry) == value.as_ref()
@@ -198,7 +197,7 @@ fn may_report<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &D
 fn is_known<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, after: &State<S>) -> Result<(), String> {
     let durable = &after.durable;
     let vote = |vote: Option<&(Ballot, Value<S>)>| match vote {
-        Some((ballot, value)) => format!("{} at ballot {ballot}", value_in_words::<S>(value)),
+        Some((ballot, value)) => format!("{} at ballot {ballot}", describe_value::<S>(value)),
         None => "no vote".into(),
     };
     if let Some(slot) =
@@ -228,8 +227,8 @@ fn is_known<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, after: &Stat
                 let remembered = proposer.votes.get(&slot).filter(|(ballot, _)| is_vote(slot, *ballot));
                 let remembered = remembered.map(|(ballot, entry)| (*ballot, Some(entry.clone())));
                 if remembered.as_ref() != top {
-                    let [kept, top] = display::contrast([&remembered.as_ref(), &top], |it| vote(*it));
-                    return Err(format!("remembers {kept} as the highest vote in slot {slot}, but {top} was reported"));
+                    let [remembered_text, top] = display::contrast([&remembered.as_ref(), &top], |cast| vote(*cast));
+                    return Err(format!("remembers {remembered_text} as the highest vote in slot {slot}, but {top} was reported"));
                 }
             }
             Ok(())

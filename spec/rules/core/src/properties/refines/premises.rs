@@ -1,7 +1,7 @@
 //! Builds the abstract state in which a step begins. It is derived from the step's *premises*: what
 //! the replica had stored, what it held in memory, and the message that arrived.
 
-use super::known::{Known, is_member, left, quorums_of};
+use super::known::{Known, is_member, memory_before, quorums_of};
 use crate::messages::row;
 use crate::properties::founding::{self, is_vote};
 use crate::properties::judged::Judged;
@@ -24,14 +24,14 @@ pub(crate) fn premises<S: Judged>(
     seen: &Seen<'_, S>,
     extent: Extent,
 ) -> (Domain, Known<S>) {
-    let before = left(seen);
+    let before = memory_before(seen);
     let domain = domain(configuration, seen, before, seen.after, extent);
-    let known = rests_on(configuration, &domain, seen, before, &stored_or_empty(seen.stored_before));
+    let known = abstract_state_before(configuration, &domain, seen, before, &stored_or_empty(seen.stored_before));
     (domain, known)
 }
 
 /// The part of the abstract state that follows from the premises.
-fn rests_on<S: Judged>(
+fn abstract_state_before<S: Judged>(
     configuration: &Configuration,
     domain: &Domain,
     seen: &Seen<'_, S>,
@@ -41,13 +41,13 @@ fn rests_on<S: Judged>(
     let mut known = Known::<S>::default();
     let node = seen.node;
     known.first = domain.slots.start;
-    stores(&mut known, node, stored);
+    add_stored_facts(&mut known, node, stored);
     let memory = before.map_or(stored, |state| &state.durable);
     for durable in [stored, memory] {
         known.decided.extend((known.first..durable.decided).map(|slot| (slot, durable.log.get(&slot).cloned())));
     }
     if let Some(state) = before {
-        knows(domain, &mut known, state);
+        add_memory_facts(domain, &mut known, state);
     }
     if reports(stored) {
         for slot in domain.slots.clone().filter(|slot| *slot >= stored.decided) {
@@ -61,8 +61,9 @@ fn rests_on<S: Judged>(
     if let Some((src, message)) = seen.delivered()
         && (is_heard || is_member(configuration, seen.before, src) || is_past_level_0(message, seen))
     {
-        tells(domain, &mut known, before, src, message);
-        // A ballot has one proposal in a slot, so its owner has voted for what this node has.
+        add_message_facts(domain, &mut known, before, src, message);
+        // A ballot has only one proposal per slot, so its owner has voted for the same value as
+        // this node.
         if let Message::Accepted { ballot, slot } = *message
             && [ballot.node, node].contains(&src)
             && let Some((_, value)) = known.accepted.get(&(node, slot)).filter(|(own, _)| *own == ballot)
@@ -93,8 +94,8 @@ pub(super) fn reports<S: Judged>(stored: &Durable<S>) -> bool {
     promised > Ballot::default() && stored.promised_at == stored.decided && !voted
 }
 
-/// Adds what a node has stored.
-pub(in crate::properties) fn stores<S: Judged>(known: &mut Known<S>, node: Id, stored: &Durable<S>) {
+/// Adds to `known` the facts that follow from a node's storage.
+pub(in crate::properties) fn add_stored_facts<S: Judged>(known: &mut Known<S>, node: Id, stored: &Durable<S>) {
     known.promised.insert(node, stored.promised);
     known.log.insert(node, (known.first..stored.decided).map(|slot| stored.log.get(&slot).cloned()).collect());
     for (slot, ballot) in founding::votes(stored) {
@@ -105,8 +106,8 @@ pub(in crate::properties) fn stores<S: Judged>(known: &mut Known<S>, node: Id, s
     }
 }
 
-/// Adds what a candidate or a leader knows beyond what it has stored.
-fn knows<S: Judged>(domain: &Domain, known: &mut Known<S>, state: &State<S>) {
+/// Adds to `known` the facts that a candidate or a leader holds only in memory.
+fn add_memory_facts<S: Judged>(domain: &Domain, known: &mut Known<S>, state: &State<S>) {
     match &state.role {
         Role::Following | Role::Polling { .. } => {}
         Role::Preparing(proposer) => {
@@ -139,8 +140,8 @@ fn knows<S: Judged>(domain: &Domain, known: &mut Known<S>, state: &State<S>) {
     }
 }
 
-/// Adds what a message from a member says.
-pub(in crate::properties) fn tells<S: Judged>(
+/// Adds to `known` the facts that a member's message asserts.
+pub(in crate::properties) fn add_message_facts<S: Judged>(
     domain: &Domain,
     known: &mut Known<S>,
     before: Option<&State<S>>,
@@ -198,7 +199,7 @@ pub(in crate::properties) fn tells<S: Judged>(
     }
 }
 
-/// The quorums, and the slots that the step mentions with one more after them.
+/// The quorums and the slots to check: all slots that the step mentions, plus one.
 fn domain<S: Judged>(
     configuration: &Configuration,
     seen: &Seen<'_, S>,
@@ -223,7 +224,7 @@ fn domain<S: Judged>(
     Domain::of_quorums(quorums_of(configuration, after), Vec::new(), first..end)
 }
 
-/// The end of the slots that a replica's state mentions.
+/// The first slot after all those that a replica's state mentions.
 fn end_of_state<S: Judged>(state: &State<S>) -> Slot {
     let log = state.durable.log.get_max().map_or(0, |(slot, _)| slot + 1);
     let role = match &state.role {

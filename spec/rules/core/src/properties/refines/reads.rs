@@ -1,4 +1,4 @@
-//! Judges that linearizable reads miss nothing: a read sees every value that was chosen before the
+//! Checks that linearizable reads miss nothing: a read sees every value that was chosen before the
 //! read was requested.
 //!
 //! The leader confirms reads in *rounds*. Each round has a slot, its *read index*. The reads of a
@@ -19,12 +19,12 @@
 //! 2. The read index of a new round is above all of the leader's proposals. The round covers only
 //!    requests that the leader has already received.
 //! 3. The leader counts a member's acknowledgement of a round only if it has received one.
-//! 4. A node is told a read index, and a read is answered, only after a quorum has acknowledged the
+//! 4. A node is given a read index, and a read is answered, only after a quorum has acknowledged the
 //!    round. The request stands for its origin's acknowledgement if the origin vouches for the
 //!    leader with it: see the theorem `VouchedReadMissesNothing`.
 //! 5. A node follows only a ballot in which its owner has led, since it vouches for that one.
 
-use super::known::{is_member, leader, left};
+use super::known::{is_member, leader, memory_before};
 use crate::display;
 use crate::properties::judged::Judged;
 use crate::properties::seen::Seen;
@@ -38,16 +38,16 @@ use paxos_model::replica::message::{Message, MessageOf, Outcome, ReadId, Request
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 
-/// Judges a step by these rules. The error says how it breaks one.
-pub(super) fn keeps<S: Judged>(
+/// Checks a step against the rules in the module documentation. The error describes the violation.
+pub(super) fn check_reads<S: Judged>(
     configuration: &Configuration,
     domain: &Domain,
     seen: &Seen<'_, S>,
 ) -> Result<(), String> {
-    let led = left(seen).and_then(leader);
+    let led = memory_before(seen).and_then(leader);
     let delivered = seen.delivered();
     if let Some(ballot) = seen.after.following
-        && left(seen).and_then(|before| before.following) != Some(ballot)
+        && memory_before(seen).and_then(|before| before.following) != Some(ballot)
         && leader(seen.after).is_none_or(|leads| leads.ballot != ballot)
         && !matches!(delivered, Some((src, &Message::Heartbeat { ballot: b, .. })) if b == ballot && src == b.node)
     {
@@ -89,7 +89,7 @@ struct Reads<'a, S: Judged> {
 }
 
 impl<S: Judged> Reads<'_, S> {
-    /// Whether the replica has given out this number for its own reads.
+    /// Whether this replica has issued `read` for its own clients' reads.
     fn is_own(&self, read: &ReadId) -> bool {
         let gateway = &self.seen.after.gateway;
         read.origin == self.seen.node
@@ -105,9 +105,9 @@ impl<S: Judged> Reads<'_, S> {
                 .chain(led.rounds.values().flat_map(|(_, reads)| reads))
                 .any(|other| *other == (*src, *read))
         };
-        let comes =
-            matches!(self.delivered, Some((of, Message::ReadIndex { read: other, .. })) if (of, other) == (*src, read));
-        self.led.is_some_and(known) || comes || *src == self.seen.node && self.is_own(read)
+        let arrives_now =
+            matches!(self.delivered, Some((sender, Message::ReadIndex { read: other, .. })) if (sender, other) == (*src, read));
+        self.led.is_some_and(known) || arrives_now || *src == self.seen.node && self.is_own(read)
     }
 
     /// Checks rule 1 of the module documentation: a read-index request must cover only reads that
@@ -125,7 +125,7 @@ impl<S: Judged> Reads<'_, S> {
             return Err("counts its rounds of reads from the beginning again".into());
         }
         if after.incarnation != before.and_then(|before| before.incarnation)
-            && after.incarnation.is_some_and(|life| life <= stored_or_empty(self.seen.stored_before).incarnation)
+            && after.incarnation.is_some_and(|incarnation| incarnation <= stored_or_empty(self.seen.stored_before).incarnation)
         {
             return Err("asks for reads in an incarnation that is not new".into());
         }
@@ -161,14 +161,14 @@ impl<S: Judged> Reads<'_, S> {
         // before this step. A node that became leader in this step had no such slot, so use its
         // `next` after the step. That slot lies above those in which the new leader proposed values
         // of earlier ballots again.
-        let (before, next) = led.map_or((0, leads.next), |led| (led.round, led.next));
-        let is_so = |round: u64, slot: Slot, reads: &[(Id, ReadId)]| match led.and_then(|led| led.rounds.get(&round)) {
+        let before = led.map_or(0, |led| led.round); let next = led.map_or(leads.next, |led| led.next);
+        let is_valid_round = |round: u64, slot: Slot, reads: &[(Id, ReadId)]| match led.and_then(|led| led.rounds.get(&round)) {
             Some((begun_at, asked)) => slot == *begun_at && reads == asked.as_slice(),
             None => {
                 before < round && round <= leads.round && slot >= next && reads.iter().all(|read| self.was_asked(read))
             }
         };
-        match leads.rounds.iter().find(|(round, (slot, reads))| !is_so(**round, *slot, reads)) {
+        match leads.rounds.iter().find(|(round, (slot, reads))| !is_valid_round(**round, *slot, reads)) {
             Some((round, (slot, _))) => {
                 Err(format!("has a read round {round} from slot {slot}, but did not begin it so"))
             }
@@ -191,9 +191,9 @@ impl<S: Judged> Reads<'_, S> {
     }
 
     /// Returns the read index of each round that a quorum has acknowledged and that contains a
-    /// matching read: one that comes from `src` and satisfies `is_it`.
-    fn confirmed(&self, src: Id, is_it: impl Fn(&ReadId) -> bool) -> Vec<Slot> {
-        let asked = |reads: &[(Id, ReadId)]| reads.iter().any(|(of, read)| *of == src && is_it(read));
+    /// matching read: one that comes from `src` and satisfies `is_match`.
+    fn confirmed(&self, src: Id, is_match: impl Fn(&ReadId) -> bool) -> Vec<Slot> {
+        let asked = |reads: &[(Id, ReadId)]| reads.iter().any(|(sender, read)| *sender == src && is_match(read));
         let rounds = self.led.into_iter().flat_map(|led| &led.rounds);
         let confirmed =
             rounds.filter(|(round, (slot, reads))| asked(reads) && self.is_acknowledged(*slot, Some(**round)));
@@ -206,7 +206,8 @@ impl<S: Judged> Reads<'_, S> {
         self.led.is_some_and(|led| led.next <= slot) && self.is_acknowledged(slot, None)
     }
 
-    /// The same if the origin of `read` vouches for the leader in this step.
+    /// Whether `slot` is a valid read index without a round of heartbeats, because the origin of
+    /// `read` vouches for the leader in this step and the two form a quorum.
     fn is_vouched_for(&self, read: ReadId, slot: Slot) -> bool {
         let both = [self.seen.node, read.origin].into();
         self.delivered == Some((read.origin, &Message::ReadIndex { read, relayed: true }))
@@ -214,8 +215,8 @@ impl<S: Judged> Reads<'_, S> {
             && self.domain.quorums_at(slot).iter().any(|quorum| quorum.is_subset(&both))
     }
 
-    /// The slots that the replica was told for its own reads of this number.
-    fn told(&self, round: u64) -> Vec<Slot> {
+    /// The confirmed read indexes that this replica has for its own read-index request `round`.
+    fn read_indexes_for(&self, round: u64) -> Vec<Slot> {
         let node = self.seen.node;
         let incarnation = self.seen.after.gateway.incarnation;
         let is_own =
@@ -229,7 +230,8 @@ impl<S: Judged> Reads<'_, S> {
         slots
     }
 
-    /// Rule 4, for slots: what the replica tells other nodes, and what it keeps for its own reads.
+    /// Checks rule 4 for read indexes: those that the replica sends, and those that it keeps for
+    /// its own reads.
     fn slots(&self) -> Result<(), String> {
         for (dst, message) in self.seen.sends {
             if let Message::ReadIndex { read, .. } = message {
@@ -257,7 +259,7 @@ impl<S: Judged> Reads<'_, S> {
             if let ReadStage::From(round, slot) = read.stage
                 && stage(number) != Some(read.stage)
                 && !self.is_alone(slot)
-                && !self.told(round).contains(&slot)
+                && !self.read_indexes_for(round).contains(&slot)
             {
                 return Err(format!(
                     "would serve the read of request {number} from slot {slot} on, but no quorum confirmed that"
@@ -271,22 +273,22 @@ impl<S: Judged> Reads<'_, S> {
     /// index and all slots below that index are applied.
     fn answers(&self) -> Result<(), String> {
         let is_served = |stage: ReadStage, applied: Slot| {
-            let told = |round| self.told(round).iter().any(|slot| *slot <= applied);
+            let is_applied = |round| self.read_indexes_for(round).iter().any(|slot| *slot <= applied);
             self.led.is_some_and(|led| (led.next..=applied).any(|slot| self.is_alone(slot)))
                 || match stage {
                     ReadStage::Waiting => false,
-                    ReadStage::Asked(round) => told(round),
-                    ReadStage::From(round, slot) => slot <= applied || told(round),
+                    ReadStage::Asked(round) => is_applied(round),
+                    ReadStage::From(round, slot) => slot <= applied || is_applied(round),
                 }
         };
         let was_current = self.before().is_some_and(|before| before.current);
         let mut is_current = was_current;
         for (dst, message) in self.seen.sends {
             let Message::Reply { number, outcome: Outcome::Answer { applied, .. } } = message else { continue };
-            let is_it = |read: &PendingRead<S>| (read.client.id, read.client.number) == (*dst, *number);
+            let is_match = |read: &PendingRead<S>| (read.client.id, read.client.number) == (*dst, *number);
             let waited = self
                 .before()
-                .is_some_and(|before| before.reads.values().any(|read| is_it(read) && is_served(read.stage, *applied)));
+                .is_some_and(|before| before.reads.values().any(|read| is_match(read) && is_served(read.stage, *applied)));
             let is_local = matches!(self.seen.delivered(),
                 Some((src, Message::Request { number: asked, request: Request::LocalRead(_), .. })) if (src, asked) == (*dst, number));
             if !(waited || is_local && was_current) {
@@ -304,6 +306,6 @@ impl<S: Judged> Reads<'_, S> {
     }
 
     fn before(&self) -> Option<&ClientRequests<S>> {
-        left(self.seen).map(|state| &state.gateway)
+        memory_before(self.seen).map(|state| &state.gateway)
     }
 }

@@ -1,8 +1,8 @@
-//! Checks that no case is missing from the replica states and messages that [`super::states`] and
-//! `messages.rs` enumerate.
+//! Checks that the enumeration of replica states and messages in [`super::states`] and
+//! `messages.rs` misses no case.
 //!
 //! After a step from an enumerated state, the new state and each message sent must either be
-//! enumerated too, or exceed the bounds as `is_beyond` and `is_told_beyond` define them. Anything
+//! enumerated too, or exceed the bounds as `is_beyond` and `is_message_beyond` define them. Anything
 //! else shows that the enumeration misses a kind of vote, promise, decision or proposal.
 //!
 //! States are compared only in the fields that the proved invariant (`spec/proof/`) mentions.
@@ -29,7 +29,8 @@ use std::sync::Arc;
 /// enumerated message may mention one slot more.
 const SLOTS: Slot = 1;
 
-/// The listed states and messages of one node, by what the abstract protocol asks about them.
+/// The enumerated states and messages of one node, hashed by the fields that the abstract protocol
+/// reads.
 pub struct Closed {
     bounds: Bounds,
     pub(super) replica: Replica<Audit>,
@@ -38,7 +39,8 @@ pub struct Closed {
     begun: State<Audit>,
     states: BTreeSet<u64>,
     pub messages: BTreeSet<u64>,
-    /// The hashes of the states after steps that have passed. Most steps end in one of them.
+    /// The hashes of the states that have already passed the check after a step. Most steps end in
+    /// one of them.
     pub(super) passed: dashmap::DashSet<u64, rustc_hash::FxBuildHasher>,
 }
 
@@ -53,19 +55,19 @@ impl Closed {
         Closed { states: states.iter().map(|(state, stored)| empty.state(state, stored)).collect(), ..empty }
     }
 
-    /// Says so if a state after a step is neither listed nor beyond the bounds.
+    /// Reports a state that is within the bounds, but not enumerated.
     pub(super) fn leaves_out(&self, state: &State<Audit>, stored: &Durable<Audit>) -> Option<String> {
-        let is_there = self.is_beyond(state, stored) || self.states.contains(&self.state(state, stored));
-        (!is_there).then(|| {
+        let is_covered = self.is_beyond(state, stored) || self.states.contains(&self.state(state, stored));
+        (!is_covered).then(|| {
             format!("the state {} is within the bounds, but not enumerated", display::memory_and_disk(state, stored))
         })
     }
 
-    /// Says so if a message that was sent is neither listed nor beyond the bounds.
+    /// Reports a sent message that is within the bounds, but not enumerated.
     pub(super) fn leaves_out_sent(&self, sends: &[(Id, Msg)]) -> Option<String> {
-        let is_there =
-            |message: &Msg| self.is_told_beyond(message) || self.messages.contains(&salted(0, &plain(message)));
-        let (_, message) = sends.iter().find(|(_, message)| !is_there(message))?;
+        let is_covered =
+            |message: &Msg| self.is_message_beyond(message) || self.messages.contains(&salted(0, &plain(message)));
+        let (_, message) = sends.iter().find(|(_, message)| !is_covered(message))?;
         let message = display::message::<Audit>(message);
         Some(format!("{message} is within the bounds, but not among the messages that may come"))
     }
@@ -105,8 +107,8 @@ impl Closed {
                 };
             }
         }
-        let durable = Arc::new(lasting(&state.durable));
-        salted(0, &(State { durable, role, following: state.following, ..self.begun.clone() }, lasting(stored)))
+        let durable = Arc::new(votes_and_decisions(&state.durable));
+        salted(0, &(State { durable, role, following: state.following, ..self.begun.clone() }, votes_and_decisions(stored)))
     }
 
     /// Whether a state exceeds the bounds, and so need not be among the enumerated states. It does
@@ -125,15 +127,15 @@ impl Closed {
         let is_far = |leader: &Leader<Tagged>| {
             let unheard = !leader.heard_quorum(self.node, &self.replica.configurations);
             leader.proposals.len() > if unheard { 1 } else { 2 }
-                || leader.proposals.values().any(|proposal| self.is_other(&proposal.entry))
+                || leader.proposals.values().any(|proposal| self.is_unlisted_value(&proposal.entry))
                 || leader.proposals.range(state.durable.decided + 1..).any(|(_, p)| p.votes.contains(&self.node))
         };
-        durables.iter().any(|durable| self.is_another(durable.promised) || durable.decided > self.bounds.first + SLOTS)
-            || logged.any(|(slot, entry)| *slot >= votes || self.is_other(entry))
+        durables.iter().any(|durable| self.is_unlisted_ballot(durable.promised) || durable.decided > self.bounds.first + SLOTS)
+            || logged.any(|(slot, entry)| *slot >= votes || self.is_unlisted_value(entry))
             || matches!(&state.role, Role::Leading(leader) if is_far(leader))
     }
 
-    fn is_told_beyond(&self, message: &Msg) -> bool {
+    fn is_message_beyond(&self, message: &Msg) -> bool {
         let row = row(message);
         let by_ballot = match row.stance {
             // These messages ask for no promise and no vote, and decide nothing.
@@ -144,29 +146,29 @@ impl Closed {
             // it is not compared with them.
             Stance::ToPoller(_) => false,
             Stance::Polls(ballot) | Stance::Owns(ballot) | Stance::ToCandidate(ballot) | Stance::ToLeader(ballot) => {
-                self.is_another(ballot)
+                self.is_unlisted_ballot(ballot)
             }
         };
         let by_value = match row.load {
-            Load::Proposed(entry) => self.is_other(entry),
-            Load::Votes(votes) => votes.iter().any(|vote| self.is_other(&vote.entry)),
-            Load::Decisions(entries) => entries.iter().any(|entry| self.is_other(entry)),
+            Load::Proposed(entry) => self.is_unlisted_value(entry),
+            Load::Votes(votes) => votes.iter().any(|vote| self.is_unlisted_value(&vote.entry)),
+            Load::Decisions(entries) => entries.iter().any(|entry| self.is_unlisted_value(entry)),
             Load::Nothing | Load::Forwarded(_) | Load::Chunk(_) => false,
         };
         row.end() > self.bounds.first + SLOTS + 1 || by_ballot || by_value
     }
 
-    fn is_another(&self, ballot: Ballot) -> bool {
+    fn is_unlisted_ballot(&self, ballot: Ballot) -> bool {
         ballot != Ballot::default() && !self.bounds.ballots.contains(&ballot)
     }
 
-    fn is_other(&self, entry: &Entry<Tagged>) -> bool {
+    fn is_unlisted_value(&self, entry: &Entry<Tagged>) -> bool {
         !self.bounds.values.contains(entry)
     }
 }
 
 /// The part of the durable state that holds votes and decisions.
-fn lasting(durable: &Durable<Audit>) -> Durable<Audit> {
+fn votes_and_decisions(durable: &Durable<Audit>) -> Durable<Audit> {
     Durable {
         promised: durable.promised,
         promised_at: durable.promised_at,

@@ -66,7 +66,7 @@ pub(super) fn messages(bounds: &Bounds, src: Id) -> Vec<Msg> {
     all
 }
 
-/// The number of a client. It is no member.
+/// The node number of a client, which is not a member.
 pub(super) const CLIENT: usize = NODES;
 
 /// The requests of a client: a write in a session of its own, a write without a session, and a

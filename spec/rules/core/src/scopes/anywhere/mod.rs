@@ -63,12 +63,12 @@ pub const SCOPE: Alone = Alone {
     explore: || explore(&[Bounds::of(&OF_ALL)], &at_rest()),
 };
 
-/// The scope in which a replica is also busy with something that the invariant says nothing about.
+/// The scope in which a replica also has work in progress that the invariant does not mention.
 pub const SCOPE_AT_WORK: Alone = Alone {
     name: "one-step-from-anywhere-at-work",
     description: "As one-step-from-anywhere, while the replica fetches, was outbid, receives a snapshot, heard only some nodes, has an operation to propose, or serves a request.",
     bounds: "as in one-step-from-anywhere, but with two ballots of one replica and one of another; one of these conditions at a time",
-    explore: || explore(&[Bounds::of(&OF_TWO)], &at_rest().map(|(options, _)| (options, true))),
+    explore: || explore(&[Bounds::of(&OF_TWO)], &at_rest().map(|variant| Variant { is_at_work: true, ..variant })),
     ..SCOPE
 };
 
@@ -80,9 +80,8 @@ pub const SCOPE_OF_TWO_SLOTS: Alone = Alone {
     description: "As one-step-from-anywhere, with votes in two slots, values whose operations have the same names, and snapshots.",
     bounds: "as in one-step-from-anywhere, and also with two ballots of one replica and one of another",
     explore: || {
-        let [(wide, at_work), narrow] = at_rest();
-        let snapshots = Options { snapshot_every: 1, tail: 0, ..wide };
-        explore(&[OF_TWO, OF_ALL].map(|ballots| Bounds::of_two_slots(&ballots)), &[(snapshots, at_work), narrow])
+        let [wide, narrow] = at_rest(); let snapshots = Variant { options: Options { snapshot_every: 1, tail: 0, ..wide.options }, ..wide };
+        explore(&[OF_TWO, OF_ALL].map(|ballots| Bounds::of_two_slots(&ballots)), &[snapshots, narrow])
     },
     ..SCOPE
 };
@@ -123,8 +122,10 @@ pub const OF_ALL: Ballots = [(1, 1), (1, 2), (2, 0)];
 /// Two ballots of one replica, and a higher one of another.
 const OF_TWO: Ballots = [(1, 0), (2, 0), (2, 1)];
 
-/// Options, and whether the replica is busy with something that the invariant says nothing about.
-type Way = (Options, bool);
+/// One variant of the replica to check.
+struct Variant { options: Options,
+/// Whether the replica has work in progress that the invariant does not mention.
+is_at_work: bool }
 
 /// The two sets of options under which an idle replica is checked. Neither takes snapshots.
 ///
@@ -132,11 +133,11 @@ type Way = (Options, bool);
 ///   are off. The size limits for a message and for a leader's undecided proposals are 1 byte, so
 ///   that every operation exceeds them.
 /// - `narrow`: a replica proposes and votes only in its first undecided slot. Pre-votes are on.
-fn at_rest() -> [Way; 2] {
+fn at_rest() -> [Variant; 2] {
     let shipped = Options { snapshot_every: 0, ..Options::default() };
     let narrow = Options { window: 1, horizon: 1, ..shipped.clone() };
     let wide = Options { pre_vote: false, bytes_max: 1, window_bytes_max: 1, ..shipped };
-    [(wide, false), (narrow, false)]
+    [wide, narrow].map(|options| Variant { options, is_at_work: false })
 }
 
 /// The clauses of the invariant that the state of a single replica can break. The other clauses
@@ -155,10 +156,10 @@ pub fn is_allowed(configuration: &Configuration, seen: &Seen<'_>) -> bool {
 /// As [`is_allowed`], but `known` already has the premises of the step as an abstract state.
 fn allows(domain: &Domain, known: &mut Known<Audit>, seen: &Seen<'_>) -> bool {
     // A node never sends itself a `Heartbeat`, a `Prepare` or a `ReadIndex`.
-    let is_told = |message: &Msg| {
+    let is_never_sent_to_self = |message: &Msg| {
         matches!(message, Message::Heartbeat { .. } | Message::Prepare { .. } | Message::ReadIndex { .. })
     };
-    if seen.delivered().is_some_and(|(src, message)| src == seen.node && is_told(message))
+    if seen.delivered().is_some_and(|(src, message)| src == seen.node && is_never_sent_to_self(message))
         || refines::remembers(known, seen.before).is_err()
     {
         return false;
@@ -177,18 +178,19 @@ fn allows(domain: &Domain, known: &mut Known<Audit>, seen: &Seen<'_>) -> bool {
     holds && agree.into_iter().all(|(slot, value)| *values.get_or_insert_with(slot, || value) == value)
 }
 
-/// A bug tends to show in many states of a few parts, so a sample of all parts comes first.
-fn explore(all: &[Bounds], ways: &[Way]) -> Found {
+/// Searches a sample of every part first, and then everything. A bug tends to show in many states
+/// of a few parts, so the sample finds it early.
+fn explore(all: &[Bounds], variants: &[Variant]) -> Found {
     /// A prime, so that the sample does not follow the pattern in which the states are listed.
     const SAMPLE: usize = 53;
     let of_nodes = all.iter().flat_map(|bounds| (0..NODES).map(move |node| (bounds, node.into())));
     let parts: Arc<[Part]> =
-        of_nodes.flat_map(|(bounds, node)| ways.iter().map(move |way| Part::new(bounds, node, way))).collect();
+        of_nodes.flat_map(|(bounds, node)| variants.iter().map(move |variant| Part::new(bounds, node, variant))).collect();
     let search = |stride| {
-        SpaceModel::new(Anywhere { parts: parts.clone(), stride }, SCOPE.property, vec![(Vec::new(), Ok(Place::Start))])
+        SpaceModel::new(AllSteps { parts: parts.clone(), stride }, SCOPE.property, vec![(Vec::new(), Ok(Selection::Start))])
             .found()
     };
-    Some(search(SAMPLE)).filter(|sampled| sampled.broken.is_some()).unwrap_or_else(|| search(1))
+    let sampled = search(SAMPLE); if sampled.broken.is_some() { sampled } else { search(1) }
 }
 
 /// The states and inputs of one node, within some bounds and with one set of options.
@@ -199,7 +201,7 @@ struct Part {
 }
 
 impl Part {
-    fn new(bounds: &Bounds, node: Id, (options, is_at_work): &Way) -> Part {
+    fn new(bounds: &Bounds, node: Id, Variant { options, is_at_work }: &Variant) -> Part {
         let sent =
             (0..NODES).map(Id::from).flat_map(|src| messages(bounds, src).into_iter().map(move |msg| (src, msg)));
         let sent = sent.chain(requests().map(|msg| (CLIENT.into(), msg)));
@@ -217,83 +219,84 @@ impl Part {
     }
 }
 
-/// A path picks a part, one in `stride` of its states, and an input.
-struct Anywhere {
+/// The search space. A path picks a part, then one of every `stride` states, then an input.
+struct AllSteps {
     parts: Arc<[Part]>,
     stride: usize,
 }
 
 #[derive(Clone, Copy, Hash)]
-enum Place {
+enum Selection {
     Start,
     Part(usize),
     State(usize, usize),
     Input(usize, usize, usize),
 }
 
-impl Space for Anywhere {
-    type State = Place;
-    type Action = Place;
+impl Space for AllSteps {
+    type State = Selection;
+    type Action = Selection;
 
-    fn actions(&self, place: &Place) -> Vec<Place> {
-        match *place {
-            Place::Start => (0..self.parts.len()).map(Place::Part).collect(),
-            Place::Part(part) => {
-                (0..self.parts[part].states.len()).step_by(self.stride).map(|it| Place::State(part, it)).collect()
+    fn actions(&self, selection: &Selection) -> Vec<Selection> {
+        match *selection {
+            Selection::Start => (0..self.parts.len()).map(Selection::Part).collect(),
+            Selection::Part(part) => {
+                (0..self.parts[part].states.len()).step_by(self.stride).map(|state| Selection::State(part, state)).collect()
             }
-            Place::State(part, state) => {
-                (0..self.parts[part].inputs.len()).map(|it| Place::Input(part, state, it)).collect()
+            Selection::State(part, state) => {
+                (0..self.parts[part].inputs.len()).map(|input| Selection::Input(part, state, input)).collect()
             }
-            Place::Input(..) => Vec::new(),
+            Selection::Input(..) => Vec::new(),
         }
     }
 
-    fn take(&self, _: &Place, to: &Place, _: &mut Findings) -> Check<Next<Place>> {
-        let (Place::State(part, state) | Place::Input(part, state, _)) = *to else { return Ok(Next::To(*to)) };
+    fn take(&self, _: &Selection, to: &Selection, _: &mut Findings) -> Check<Next<Selection>> {
+        let (Selection::State(part, state) | Selection::Input(part, state, _)) = *to else { return Ok(Next::To(*to)) };
         let Part { closed: closed @ Closed { replica, node, .. }, states, inputs } = &self.parts[part];
         let local = (&states[state].0, &states[state].1);
         Ok(match *to {
-            Place::Input(.., input) if take(replica, closed, *node, local, &inputs[input])? => Next::End,
-            Place::State(..) if is_allowed(replica.configurations.at(0), &resting(*node, local, &AT_REST)) => {
+            Selection::Input(.., input) if take(replica, closed, *node, local, &inputs[input])? => Next::End,
+            Selection::State(..) if is_allowed(replica.configurations.at(0), &resting(*node, local, &AT_REST)) => {
                 Next::To(*to)
             }
             _ => Next::Skipped,
         })
     }
 
-    fn fingerprint(&self, place: &Place, salt: u64) -> u64 {
-        let Place::State(part, state) = *place else { return salted(salt, place) };
+    fn fingerprint(&self, selection: &Selection, salt: u64) -> u64 {
+        let Selection::State(part, state) = *selection else { return salted(salt, selection) };
         salted(salt, &(self.parts[part].closed.node, &self.parts[part].states[state]))
     }
 
-    /// A state counts once, and has one step in each part that lists it.
-    fn budget(&self, place: &Place) -> Vec<u8> {
-        let Place::State(own, _) = *place else { return Vec::new() };
+    /// Gives a state a separate budget for each part that lists it. The state is counted once, but
+    /// is explored in each part.
+    fn budget(&self, selection: &Selection) -> Vec<u8> {
+        let Selection::State(own, _) = *selection else { return Vec::new() };
         (0..self.parts.len()).map(|part| u8::from(part == own)).collect()
     }
 
-    fn tell(&self, place: &Place) -> String {
-        match *place {
-            Place::Start => "no node is picked yet".into(),
-            Place::Part(part) => {
+    fn tell(&self, selection: &Selection) -> String {
+        match *selection {
+            Selection::Start => "no node is picked yet".into(),
+            Selection::Part(part) => {
                 let Closed { node, replica, .. } = &self.parts[part].closed;
                 format!("{} runs with a window of {}", display::node(*node), replica.options.window)
             }
-            Place::State(part, state) => {
+            Selection::State(part, state) => {
                 let (state, stored) = &self.parts[part].states[state];
                 format!("it has {}", display::memory_and_disk(state, &stored_or_empty(stored)))
             }
-            Place::Input(part, _, input) => input_in_words(&self.parts[part].inputs[input]),
+            Selection::Input(part, _, input) => describe_input(&self.parts[part].inputs[input]),
         }
     }
 
-    fn show(&self, place: &Place) -> String {
-        self.tell(place)
+    fn show(&self, selection: &Selection) -> String {
+        self.tell(selection)
     }
 }
 
-/// The input of a step: `its election timer runs out`.
-fn input_in_words(input: &Input<Msg, Timer>) -> String {
+/// Describes the input of a step: `its election timer runs out`.
+fn describe_input(input: &Input<Msg, Timer>) -> String {
     match input {
         Input::Start => "it crashes and starts again".into(),
         Input::Timeout(timer) => format!("its {} timer runs out", display::timer(timer)),
@@ -304,7 +307,7 @@ fn input_in_words(input: &Input<Msg, Timer>) -> String {
     }
 }
 
-/// An input that brings no message, so that a step rests on the state alone.
+/// An input that carries no message, so that only the state is examined.
 #[doc(hidden)]
 pub const AT_REST: Input<Msg, Timer> = Input::Timeout(Timer::Flush);
 

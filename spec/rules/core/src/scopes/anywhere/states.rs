@@ -46,7 +46,7 @@ impl Bounds {
         Bounds { values, votes: 2, ..Bounds::of(ballots) }
     }
 
-    /// The same bounds behind a truncated log.
+    /// The same bounds, with all slots before `first` decided and truncated.
     pub(super) fn behind(self, first: Slot) -> Bounds {
         Bounds { first, ..self }
     }
@@ -57,10 +57,10 @@ impl Bounds {
         Durable { decided, snapshot, ..Durable::default() }
     }
 
-    /// No vote, and each vote for a value in a ballot for which `is_so` holds.
-    pub(super) fn votes(&self, is_so: impl Fn(&Ballot) -> bool) -> Vec<Option<(Ballot, Entry<Tagged>)>> {
+    /// Lists `None`, and every possible vote in a ballot that `is_wanted` accepts.
+    pub(super) fn votes(&self, is_wanted: impl Fn(&Ballot) -> bool) -> Vec<Option<(Ballot, Entry<Tagged>)>> {
         let cast = |ballot: Ballot| self.values.clone().map(|entry| Some((ballot, entry)));
-        [None].into_iter().chain(self.ballots.iter().copied().filter(is_so).flat_map(cast)).collect()
+        [None].into_iter().chain(self.ballots.iter().copied().filter(is_wanted).flat_map(cast)).collect()
     }
 }
 
@@ -137,7 +137,7 @@ fn durables(bounds: &Bounds) -> Vec<(Durable<Audit>, Durable<Audit>)> {
     all
 }
 
-/// The ways in which a replica may be preparing the ballot that it has promised.
+/// Enumerates the states of a candidate in the ballot that it has promised.
 fn candidacies(bounds: &Bounds, node: Id, stored: &Durable<Audit>) -> Vec<Proposer<Tagged>> {
     if stored.accepted.values().any(|ballot| *ballot == stored.promised) {
         return Vec::new();
@@ -170,7 +170,7 @@ fn candidacies(bounds: &Bounds, node: Id, stored: &Durable<Audit>) -> Vec<Propos
     all
 }
 
-/// The ways in which a replica may lead in the ballot that it has promised.
+/// Enumerates the states of a leader in the ballot that it has promised.
 pub fn leaderships(bounds: &Bounds, node: Id, stored: &Durable<Audit>, decided: Slot) -> Vec<Leader<Tagged>> {
     let values = &bounds.values;
     let mut all = Vec::new();

@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// show only in a busy replica. Each returned state differs from an idle state in one of these
 /// ways:
 ///
-/// - The replica has received requests (see `asked`).
+/// - The replica has received requests (see `after_requests`).
 /// - It waits for the answer to a `Fetch`.
 /// - It remembers that it was outbid by one of the ballots in `bounds`.
 /// - It is receiving a snapshot.
@@ -35,7 +35,7 @@ pub(super) fn at_work(replica: &Replica<Audit>, bounds: &Bounds, node: Id, at_re
     let heard = [BTreeSet::new(), BTreeSet::from([other]), (0..NODES).map(Id::from).collect()];
     let mut all = Vec::new();
     for (state, stored) in at_rest {
-        all.extend(asked(replica, node, other, (state, stored)));
+        all.extend(after_requests(replica, node, other, state, stored));
         let mut add = |state: State<Audit>| all.push((state, stored.clone()));
         add(State { fetching: true, ..state.clone() });
         bounds.ballots.iter().for_each(|outbid| add(State { outbid: *outbid, ..state.clone() }));
@@ -76,11 +76,11 @@ pub(super) fn at_work(replica: &Replica<Audit>, bounds: &Bounds, node: Id, at_re
 /// - a `Fetch` from `other` for the log from slot 0 on.
 ///
 /// A result that equals the given state is omitted.
-fn asked(
+fn after_requests(
     replica: &Replica<Audit>,
     node: Id,
     other: Id,
-    (state, stored): (&State<Audit>, &Durable<Audit>),
+    state: &State<Audit>, stored: &Durable<Audit>,
 ) -> Vec<Local> {
     let deliver = |src, msg| Input::Deliver { src, msg };
     let asks = requests().map(|request| deliver(CLIENT.into(), request)).to_vec();
@@ -93,7 +93,7 @@ fn asked(
         let mut saved = Some(Arc::new(stored.clone()));
         let mut timers = BTreeSet::new();
         for input in inputs.into_iter().chain([Input::Timeout(Timer::Flush)]) {
-            let run = || cluster::advance((replica, node.into()), (&mut now, &mut saved, &mut timers), &input, |_| {});
+            let run = || cluster::advance(replica, node.into(), &mut now, &mut saved, &mut timers, &input, |_| {});
             // A step that panics here panics again in the exploration, which reports it.
             let Ok(_) = catch_unwind(AssertUnwindSafe(run)) else { break };
         }

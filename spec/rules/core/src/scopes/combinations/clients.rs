@@ -1,7 +1,8 @@
-//! The clients of a run. They draw their scripts while it goes on, since the members change.
+//! The clients of a random run. They generate their scripts during the run, because the members
+//! change.
 
 use super::Draw;
-use super::cluster::{Cluster, DEADLINE, Verdict};
+use super::cluster::{Cluster, DEADLINE, Checked};
 use super::workload::Workload;
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{ATTEMPTS, ItemOf, WantOf};
@@ -9,8 +10,8 @@ use crate::properties::sequential::RetOf;
 use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionId};
 use stateright::actor::Id;
 
-/// The most reads and writes of a run, and the most writes that stay without an outcome. The time
-/// that `linearizable` takes grows steeply with both.
+/// The maximum number of reads and writes in a run. The time that `linearizable` takes grows
+/// steeply with this, and with the number of writes whose outcome stays unknown.
 pub(super) const OPERATIONS_MAX: u8 = 24;
 const UNKNOWN_MAX: usize = 3;
 /// The number of the first client. Later ones have lower numbers: `linearizable` then tries the
@@ -22,8 +23,8 @@ pub(super) struct Client {
     id: Id,
     /// Its session, and the number of its latest operation there.
     pub(super) session: Option<(SessionId, u64)>,
-    /// The attempts at the last item of its script, and the round of the latest one. `None` if the
-    /// item has ended.
+    /// The number of attempts at the current operation, and the round of the latest attempt. `None`
+    /// if the operation has ended.
     attempts: Option<(usize, u64)>,
 }
 
@@ -32,21 +33,21 @@ impl Client {
         Client { id: id.into(), session: None, attempts: None }
     }
 
-    /// Asks for `want` at the first of `nodes`.
-    pub(super) fn begin<M: Workload>(&mut self, cluster: &mut Cluster<M>, want: WantOf<M>, nodes: Vec<Id>) -> Verdict {
+    /// Begins the operation `want`, by sending it to the first of `nodes`.
+    pub(super) fn begin<M: Workload>(&mut self, cluster: &mut Cluster<M>, want: WantOf<M>, nodes: Vec<Id>) -> Checked {
         if let Some((_, sequence)) = &mut self.session {
             *sequence += 1;
         }
-        cluster.judge.scripts.entry(self.id).or_default().push(ItemOf { want, nodes });
+        cluster.checker.scripts.entry(self.id).or_default().push(ItemOf { want, nodes });
         self.attempt(cluster, 0)
     }
 
     fn item<M: Workload>(&self, cluster: &Cluster<M>) -> (usize, ItemOf<M>) {
-        let script = &cluster.judge.scripts[&self.id];
+        let script = &cluster.checker.scripts[&self.id];
         (script.len() - 1, script[script.len() - 1].clone())
     }
 
-    fn attempt<M: Workload>(&mut self, cluster: &mut Cluster<M>, attempt: usize) -> Verdict {
+    fn attempt<M: Workload>(&mut self, cluster: &mut Cluster<M>, attempt: usize) -> Checked {
         let (index, ItemOf { want, nodes }) = self.item(cluster);
         let session = self.session.map(|(session, sequence)| (OperationId { session, sequence }, sequence));
         let request = match want {
@@ -64,8 +65,9 @@ impl Client {
         self.attempts.is_none()
     }
 
-    /// Takes the answer, or asks the next node, or gives up unless it waits for a write.
-    pub(super) fn go_on<M: Workload>(&mut self, cluster: &mut Cluster<M>) -> Verdict {
+    /// Advances the current operation: takes its answer, or tries the next node, or gives up. The
+    /// client never gives up on a write that has reached a node.
+    pub(super) fn advance<M: Workload>(&mut self, cluster: &mut Cluster<M>) -> Checked {
         let Some((attempts, _)) = self.attempts else { return Ok(()) };
         let (index, item) = self.item(cluster);
         let progress = cluster.now.record.operations.get(&(self.id, index)).cloned().unwrap_or_default();
@@ -79,7 +81,7 @@ impl Client {
             if !self.is_overdue(cluster) || progress.invoked && matches!(item.want, WantOf::Command(_)) {
                 return Ok(());
             }
-            // A read without an answer says as little as one that was refused.
+            // A read without an answer constrains the history no more than a refused one.
             let in_history = progress.invoked && matches!(item.want, WantOf::Read(_));
             cluster.now.record.answer(self.id, index, RetOf::Refused, in_history);
         }
@@ -104,11 +106,11 @@ impl Clients {
         Clients { all: [Client::new(FIRST), Client::new(FIRST - 1)], operations: 0, unknown: 0 }
     }
 
-    /// Lets one client go on.
-    pub(super) fn act<M: Workload>(&mut self, cluster: &mut Cluster<M>) -> Verdict {
+    /// Lets one random client take a step.
+    pub(super) fn act<M: Workload>(&mut self, cluster: &mut Cluster<M>) -> Checked {
         let successor = FIRST - self.all.len() - self.unknown;
         let client = &mut self.all[cluster.random.below(2)];
-        client.go_on(cluster)?;
+        client.advance(cluster)?;
         if client.is_overdue(cluster) && self.unknown < UNKNOWN_MAX {
             // The write may take effect at any later time, so its client can begin nothing else.
             *client = Client::new(successor);

@@ -1,4 +1,4 @@
-//! The nodes of a run: takes their steps, keeps their timers, and judges steps and states.
+//! The nodes of a random run. Takes their steps, keeps their timers, and checks steps and states.
 
 use super::features::NODES;
 use super::workload::Workload;
@@ -24,8 +24,8 @@ use std::collections::BTreeSet;
 
 /// A message with its sender and its receiver.
 pub(super) type Envelope<M> = (Id, Id, MsgOf<M>);
-/// The error has the properties that are violated, each with the reason.
-pub(super) type Verdict = Result<(), Vec<(&'static str, String)>>;
+/// The error lists the violated properties, each with an explanation.
+pub(super) type Checked = Result<(), Vec<(&'static str, String)>>;
 
 /// After this many rounds, a request has reached its deadline.
 pub(super) const DEADLINE: u64 = 20;
@@ -33,9 +33,9 @@ pub(super) const DEADLINE: u64 = 20;
 pub(super) struct Cluster<M: Workload> {
     scope: ScopeInMode<M>,
     parties: Vec<ParticipantOf<M>>,
-    /// Clients and the operator tell it what they ask for.
-    pub(super) judge: Judge<M>,
-    /// Judges states. It is kept for what it has cached of nodes and messages.
+    /// Checks each step. Clients and the operator add their requests to it.
+    pub(super) checker: Judge<M>,
+    /// Checks states. It is reused because it caches facts about nodes and messages.
     system: SystemOf<M>,
     pub(super) now: Beginning<M>,
     /// The nodes that run.
@@ -45,24 +45,24 @@ pub(super) struct Cluster<M: Workload> {
     /// The round in which each timer runs out.
     due: VecMap<(usize, Timer), u64>,
     pub(super) random: Random,
-    /// Whether the measurements are drawn. Otherwise a node only knows which peers run.
+    /// Whether measurements are random. Otherwise a node only knows which peers are running.
     pub(super) varies: bool,
     /// The measurements that were drawn, each with the index of its step.
     pub(super) measured: Vec<(usize, Measurements)>,
-    /// Events that are no steps, each with the index of the step after it.
+    /// Events other than steps, each with the index of the next step.
     pub(super) notes: Vec<(usize, String)>,
     pub(super) witnessed: BTreeSet<&'static str>,
 }
 
 impl<M: Workload> Cluster<M> {
     pub(super) fn new(scope: &ScopeInMode<M>, random: Random) -> Result<Self, Box<Broken<M>>> {
-        let judge = Judge { names_members: true, reads_locally: true, ..scope.judge() };
+        let checker = Judge { names_members: true, reads_locally: true, ..scope.judge() };
         let mut cluster = Cluster {
             now: scope.begin(None)?,
             scope: scope.clone(),
             parties: scope.parties(),
-            system: system(scope.clone(), &judge),
-            judge,
+            system: system(scope.clone(), &checker),
+            checker,
             up: (0..NODES).filter(|node| !scope.joining.contains(node)).collect(),
             round: 0,
             due: VecMap::new(),
@@ -97,7 +97,7 @@ impl<M: Workload> Cluster<M> {
     }
 
     /// Fires the timers that are due.
-    pub(super) fn fire(&mut self) -> Verdict {
+    pub(super) fn fire_due_timers(&mut self) -> Checked {
         for (node, timer) in self.due.keys().cloned().collect::<Vec<_>>() {
             if self.due.get(&(node, timer.clone())).is_some_and(|due| *due <= self.round) {
                 self.step(node, Input::Timeout(timer))?;
@@ -106,12 +106,12 @@ impl<M: Workload> Cluster<M> {
         Ok(())
     }
 
-    pub(super) fn deliver(&mut self, (src, dst, msg): Envelope<M>) -> Verdict {
+    pub(super) fn deliver(&mut self, (src, dst, msg): Envelope<M>) -> Checked {
         self.step(dst.into(), Input::Deliver { src, msg })
     }
 
-    /// Takes a step of a node, unless the node is down, and judges it.
-    pub(super) fn step(&mut self, node: usize, input: Input<MsgOf<M>, Timer>) -> Verdict {
+    /// Runs and checks one step of `node`, unless the node is down.
+    pub(super) fn step(&mut self, node: usize, input: Input<MsgOf<M>, Timer>) -> Checked {
         if !self.up.contains(&node) {
             return Ok(());
         }
@@ -119,8 +119,7 @@ impl<M: Workload> Cluster<M> {
         let before = self.now.seats[node].clone();
         let Seat { state, stored, timers } = &mut self.now.seats[node];
         let mut set = Vec::new();
-        let (sends, saved, changed) =
-            cluster::advance((&self.parties[node], node), (state, stored, timers), &input, |it| set.push(it.clone()));
+        let on_set = |timer: &Timer| set.push(timer.clone()); let cluster::Advanced { sends, has_saved: saved, has_changed: changed } = cluster::advance(&self.parties[node], node, state, stored, timers, &input, on_set);
         set.into_iter().for_each(|timer| self.set(node, timer));
         self.due.retain(|(node, timer), _| self.now.seats[*node].timers.contains(timer));
         // Clients find their answers in the record.
@@ -129,12 +128,12 @@ impl<M: Workload> Cluster<M> {
         let played = Played { node, input, before, after: self.now.seats[node].clone(), sends, saved };
         let mut seen = played.seen().expect("every participant is a replica");
         if !changed && !saved {
-            // The properties recognise an idle step by these addresses, and then have less to do.
+            // The rules recognise an idle step by equal addresses, and then skip some work.
             (seen.after, seen.stored_after) = (seen.before, seen.stored_before);
         }
-        let broken = self.judge_step(&seen);
+        let broken = self.check_step(&seen);
         self.now.steps.push(played);
-        verdict(self.now.explain(&self.judge, broken))
+        verdict(self.now.explain(&self.checker, broken))
     }
 
     fn measure(&mut self, node: usize, input: &Input<MsgOf<M>, Timer>) {
@@ -159,12 +158,12 @@ impl<M: Workload> Cluster<M> {
         replica.measure(measured);
     }
 
-    fn judge_step(&mut self, seen: &Seen<'_, AuditOf<M>>) -> Vec<(Rule, String)> {
+    fn check_step(&mut self, seen: &Seen<'_, AuditOf<M>>) -> Vec<(Rule, String)> {
         let ParticipantOf::Replica(replica) = &self.parties[usize::from(seen.node)] else { return Vec::new() };
-        let mut broken = self.judge.broken_by(replica, !self.measured.is_empty(), seen);
+        let mut broken = self.checker.broken_by(replica, !self.measured.is_empty(), seen);
         let effect = Effect::of(seen);
         if !effect.is_nothing() {
-            let (record, by_record) = self.judge.observe(&self.now.record, &effect);
+            let (record, by_record) = self.checker.observe(&self.now.record, &effect);
             self.now.record = record;
             broken.extend(by_record);
         }
@@ -184,20 +183,20 @@ impl<M: Workload> Cluster<M> {
         broken
     }
 
-    /// Judges the present state by all properties of states but `progress` and `recovery`. The
-    /// `late` messages are in flight, too.
-    pub(super) fn judge_state(&self, late: &[Envelope<M>]) -> Verdict {
-        self.judge_in(self.system.clone(), late)
+    /// Checks all properties of states except `progress` and `recovery`. The `late` messages count
+    /// as in flight, too.
+    pub(super) fn check_state(&self, late: &[Envelope<M>]) -> Checked {
+        self.check_state_in(self.system.clone(), late)
     }
 
-    /// Judges the present state by all properties; by `progress` as if only these nodes ran.
-    pub(super) fn judge_progress(&self, nodes: &[usize]) -> Verdict {
+    /// Checks all properties of states. `progress` is checked as if only `nodes` were running.
+    pub(super) fn check_progress(&self, nodes: &[usize]) -> Checked {
         let mut scope = self.scope.clone();
-        (scope.scope.progress, scope.recovers) = (vec![Links::among(nodes)], true);
-        self.judge_in(system(scope, &self.judge), &[])
+        scope.scope.progress = vec![Links::among(nodes)]; scope.recovers = true;
+        self.check_state_in(system(scope, &self.checker), &[])
     }
 
-    fn judge_in(&self, system: SystemOf<M>, late: &[Envelope<M>]) -> Verdict {
+    fn check_state_in(&self, system: SystemOf<M>, late: &[Envelope<M>]) -> Checked {
         let seats = self.now.seats.clone();
         let record = self.now.record.clone();
         let now = Beginning { seats, record, network: [&self.now.network, late].concat(), steps: Vec::new() };
@@ -207,10 +206,10 @@ impl<M: Workload> Cluster<M> {
     }
 }
 
-fn system<M: Workload>(scope: ScopeInMode<M>, judge: &Judge<M>) -> SystemOf<M> {
-    System::new(scope.parties(), Referee::of(scope, judge.clone()), Settings::plain())
+fn system<M: Workload>(scope: ScopeInMode<M>, checker: &Judge<M>) -> SystemOf<M> {
+    System::new(scope.parties(), Referee::of(scope, checker.clone()), Settings::plain())
 }
 
-fn verdict(broken: Vec<(&'static str, String)>) -> Verdict {
+fn verdict(broken: Vec<(&'static str, String)>) -> Checked {
     if broken.is_empty() { Ok(()) } else { Err(broken) }
 }

@@ -1,4 +1,4 @@
-//! The features of a run, which are drawn before it begins.
+//! The features of a random run, which are chosen before it begins.
 
 use super::Draw;
 use super::workload::Workload;
@@ -10,10 +10,11 @@ use paxos_model::mvcc::NEWEST_LEVEL;
 use paxos_model::replica::{Mode, Options};
 use std::fmt;
 
-/// The number of nodes, members or not. `progress` allows no more.
+/// The number of nodes, including non-members. This is the most that `progress` supports.
 pub(super) const NODES: usize = 8;
 
-/// What a run has. Each feature is left out of some runs, so that the others have room to go deep.
+/// The features of one run. Each feature is left out of some runs, so that those runs can explore
+/// the others more deeply.
 pub(super) struct Features<M: Workload> {
     /// The nodes and their options. Its bounds are not used.
     pub(super) scope: ScopeInMode<M>,
@@ -35,8 +36,8 @@ impl<M: Workload> Features<M> {
         let voters = random.pick(&[1, 2, 3, 3, 3, 3, 4, 5]);
         let members = voters + random.pick(&[0, 0, 1, 2]);
         let is_shipped = random.one_in(12);
-        // A founder's horizon is the shipped one, whatever its options say.
-        let founders = if is_shipped { random.pick(&[0, voters - 1, voters, voters]) } else { 0 };
+        // An initial member always uses the default horizon, whatever its options say.
+        let initial_members = if is_shipped { random.pick(&[0, voters - 1, voters, voters]) } else { 0 };
         let scope = ScopeOf {
             replicas: NODES,
             learners: (voters..members).collect(),
@@ -44,7 +45,7 @@ impl<M: Workload> Features<M> {
             options: options(random, is_shipped),
             // With fewer sessions than nodes, the sessions of the nodes would evict each other.
             sessions: (random.pick(&[NODES + 1, 4096]), random.pick(&[1, 3, 1024])),
-            prefix: (0..founders).map(Play::found).collect(),
+            prefix: (0..initial_members).map(Play::found).collect(),
             ..base(super::COMBINATIONS, "")
         };
         let mut scope =
@@ -68,15 +69,14 @@ impl<M: Workload> Features<M> {
         }
     }
 
-    /// A run with every feature at once. Its horizon is short, so that it soon has them all.
+    /// A run with every feature at once. Its horizon is short, so that it soon exercises them all.
     pub(super) fn all(random: &mut Random) -> Self {
         let mut drawn = Features::draw(random);
         while drawn.scope.options.horizon == Options::default().horizon || drawn.scope.joining.len() > NODES - 3 {
             drawn = Features::draw(random);
         }
         let scope = ScopeInMode { level: NEWEST_LEVEL, ..drawn.scope.scope.in_mode(Mode::CURRENT) };
-        let [raises_level, changes_members, changes_settings, restarts, wipes, varies] = [true; 6];
-        Features { scope, raises_level, changes_members, changes_settings, restarts, wipes, varies, ..drawn }
+        Features { scope, raises_level: true, changes_members: true, changes_settings: true, restarts: true, wipes: true, varies: true, ..drawn }
     }
 }
 
@@ -112,12 +112,12 @@ impl<M: Workload> fmt::Display for Features<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ScopeOf { learners, joining, options, sessions, prefix, .. } = &*self.scope;
         let learners = learners.len();
-        let founders = prefix.len();
+        let initial_members = prefix.len();
         let voters = NODES - joining.len() - learners;
         let older = Vec::from_iter((0..NODES).filter(|node| self.scope.modes[*node] != Mode::CURRENT));
         if !older.is_empty() {
             write!(f, "an older mode at nodes {older:?}, ")?;
         }
-        write!(f, "{voters} voters, {learners} learners, {founders} founders, sessions {sessions:?}, {options:?}")
+        write!(f, "{voters} voters, {learners} learners, {initial_members} founders, sessions {sessions:?}, {options:?}")
     }
 }

@@ -1,5 +1,6 @@
-//! Runs in the world of the scopes of identity, where voters lose their disks and start again under
-//! their numbers. Any action may follow any other, and that world's own properties judge them.
+//! Random runs in the world of the scopes of identity, where voters lose their disks and start
+//! again under the same node numbers. Any action may follow any other, and that world checks its
+//! own properties.
 
 use super::{COMBINATIONS, Draw, Walked};
 use crate::engine::{NO_PANIC, Random, panic_text};
@@ -8,13 +9,13 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 const ACTIONS: usize = 80;
-/// The draws that lose a disk, bring one back, or declare one lost.
+/// The random numbers whose actions lose a disk, bring one back, or declare one lost.
 const ACCIDENTS: [usize; 11] = [32, 32, 33, 33, 34, 35, 35, 35, 36, 36, 39];
 
-/// `name` says which run this is.
+/// Generates and checks one random run. `name` identifies the run in a counterexample.
 pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
     let (hosts, file) = random.pick(&[(2, 2), (3, 1), (3, 2), (3, 3), (3, 3), (4, 3), (5, 5)]);
-    // With the founder's mark, a change of members takes the shipped 129 slots.
+    // With the bootstrap mark, a membership change takes the default 129 slots.
     let is_marked = random.one_in(6);
     let actions = draw(random, hosts, file);
     let mut world = World::new(&Seat::cluster(hosts, file, is_marked));
@@ -25,7 +26,7 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
                 witnessed.extend(findings.seen);
                 findings.violated.pop_first()
             }
-            Err(said) => Some((NO_PANIC, panic_text(&*said))),
+            Err(payload) => Some((NO_PANIC, panic_text(&*payload))),
         };
         if let Some((property, why)) = violated {
             let mark = if is_marked { "with" } else { "without" };
@@ -38,13 +39,13 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
 }
 
 fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
-    let founding = random.pick(&[Founding::Implicit, Founding::Init]);
-    let mut actions: Vec<Action> = (0..file).map(|host| Action::Empty(host, founding)).collect();
+    let bootstrap_mode = random.pick(&[Founding::Implicit, Founding::Init]);
+    let mut actions: Vec<Action> = (0..file).map(|host| Action::Empty(host, bootstrap_mode)).collect();
     actions.extend([Action::Listen, Action::Write(0, (0..file).collect())]);
     if file < hosts || random.one_in(2) {
         actions.extend([Action::Raise((0..file).collect()), Action::Chores((0..file).collect())]);
     }
-    // The hosts that have started at some time.
+    // The number of hosts that have been started so far.
     let mut known = file;
     // Some bugs take several accidents in a row.
     let is_unlucky = random.one_in(2);

@@ -1,4 +1,4 @@
-//! Draws what a node has measured before a step. The values need not be true, nor fit together.
+//! Generates a node's measurements for one step. The values need not be true or consistent.
 
 use super::Draw;
 use crate::engine::Random;
@@ -7,7 +7,8 @@ use paxos_model::replica::inputs::{Flow, Measurements, Proposals, Successor, Win
 use stateright::actor::Id;
 use std::time::Duration;
 
-/// For a node with these `peers`, which has `decided` so many slots and a `snapshot` of that slot.
+/// Random measurements for a node with these `peers`. `decided` is its number of decided slots, and
+/// `snapshot` is the slot of its snapshot.
 pub(super) fn draw(random: &mut Random, peers: &[Id], decided: Slot, snapshot: Slot) -> Measurements {
     let waits = [None, Some(Duration::ZERO), Some(Duration::ZERO), Some(Duration::from_millis(1))];
     let mut peer = || peers.get(random.below(peers.len() + 1)).copied();

@@ -1,16 +1,16 @@
-//! Random combinations of features, walked deeply: `check simulate` without a scope.
+//! Long random runs with random combinations of features. This is `check simulate` without a scope.
 //!
-//! A scope has the features that its author thought of together. A run here draws its own
-//! (`features.rs`), and is then driven for thousands of steps by faults (`schedule.rs`), clients
-//! (`clients.rs`) and an operator (`operator.rs`). What the nodes measure changes from step to step
-//! (`measurements.rs`). Some runs have the store that ships (`workload.rs`).
+//! A scope has only the features that its author thought of combining. A run here picks its own
+//! (`features.rs`). It is then driven for thousands of steps by faults (`schedule.rs`), clients
+//! (`clients.rs`) and an operator (`operator.rs`). The nodes' measurements change from step to step
+//! (`measurements.rs`). Some runs use the production store (`workload.rs`).
 //!
-//! The properties are those of the scopes, and the same code judges them (`cluster.rs`). The choice
-//! of steps is not the engine's: a uniform choice among all messages ever sent seldom decides a
-//! slot, and a change of members needs up to 129. A run depends only on its seed and its number.
+//! The properties are those of the scopes, and the same code checks them (`cluster.rs`). The engine
+//! does not choose the steps: a uniform choice among all messages ever sent seldom decides a slot,
+//! and a membership change needs up to 129. A run depends only on its seed and its number.
 //!
-//! A replica alone must not come back without its votes. So three of four runs, which are short,
-//! have identities in front of the replicas, and wipe the disks of voters (`hosts.rs`).
+//! A bare replica must not come back without its votes. So three of four runs, which are short, put
+//! the identity code in front of the replicas, and wipe the disks of voters (`hosts.rs`).
 
 mod clients;
 mod cluster;
@@ -37,7 +37,7 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use workload::Workload;
 
-/// The name that stands for these runs where a scope has its name.
+/// The name that reports show for these runs, in place of a scope's name.
 pub const COMBINATIONS: &str = "combinations";
 
 const CHANGED: &str = "a complete change of members";
@@ -54,8 +54,8 @@ const RETURNED: &str = "a removed node that returns";
 const RESTARTED_AT_LEVEL_0: &str = "a restart that goes back to level 0";
 const PROGRESS: &str = "progress";
 
-/// What some run must show, or the runs say too little: situations, and the properties that must
-/// have had something to judge.
+/// The witnesses that some run must reach, and the properties that some run must exercise. Without
+/// them, passing runs would show too little.
 pub fn witnesses() -> impl Iterator<Item = &'static str> {
     let of_members =
         [CHANGED, CHANGED_TWICE, CHANGED_AS_SHIPPED, CHANGED_AT_NEWEST, PERMITTED, SETTINGS_CHANGED, REGISTERED];
@@ -67,15 +67,15 @@ pub fn witnesses() -> impl Iterator<Item = &'static str> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Walked {
-    /// The number of its steps.
+    /// The number of steps in the run.
     pub steps: usize,
-    /// Those of [`witnesses`] that it has shown.
+    /// The [`witnesses`] that the run reached.
     pub witnessed: BTreeSet<&'static str>,
     /// The whole run, if its last step or state violates a property.
     pub counterexample: Option<Counterexample>,
 }
 
-/// Draws and walks run `number` of `seed`.
+/// Generates and checks run `number` of `seed`.
 #[inline(never)]
 pub fn walk(seed: u64, number: u64) -> Walked {
     let mut random = Random::new(seed, number);
@@ -149,8 +149,8 @@ fn walk_with<M: Workload>(features: &Features<M>, random: Random, name: &str) ->
             return Walked { steps: broken.steps.len(), witnessed: BTreeSet::new(), counterexample };
         }
     };
-    let ended = catch_unwind(AssertUnwindSafe(|| schedule.run())).unwrap_or_else(|said| {
-        Err(vec![(NO_PANIC, format!("the step after the last one panicked: {}", panic_text(&*said)))])
+    let ended = catch_unwind(AssertUnwindSafe(|| schedule.run())).unwrap_or_else(|payload| {
+        Err(vec![(NO_PANIC, format!("the step after the last one panicked: {}", panic_text(&*payload)))])
     });
     let cluster = schedule.cluster;
     let count = cluster.now.steps.len();
@@ -165,7 +165,7 @@ fn walk_with<M: Workload>(features: &Features<M>, random: Random, name: &str) ->
     Walked { steps: count, witnessed: cluster.witnessed, counterexample }
 }
 
-/// Ways to draw from a generator.
+/// Convenience methods for a random number generator.
 trait Draw {
     fn one_in(&mut self, count: usize) -> bool;
     fn pick<T: Copy>(&mut self, among: &[T]) -> T;

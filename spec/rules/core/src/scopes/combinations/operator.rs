@@ -2,7 +2,7 @@
 //! growing. As in the scopes, the operations arrive as `Forward` messages in a session.
 
 use super::clients::{Client, OPERATIONS_MAX};
-use super::cluster::{Cluster, Verdict};
+use super::cluster::{Cluster, Checked};
 use super::features::{Features, NODES};
 use super::workload::Workload;
 use super::{CHANGED, CHANGED_AS_SHIPPED, CHANGED_AT_NEWEST, CHANGED_TWICE, Draw, REGISTERED, SETTINGS_CHANGED};
@@ -31,9 +31,10 @@ pub(super) struct Operator<M: Workload> {
     file: Configuration,
     /// The change of members that is being requested, and how many tries are left.
     desired: Option<(Act<Tagged<M::Command>>, usize)>,
-    /// The voters of each requested change, with the settings that it is based on.
+    /// Each requested membership change: the slot of the settings that it is based on, and its
+    /// voters.
     requested: Vec<(Slot, Vec<Id>)>,
-    /// The ends of the changes that are complete.
+    /// The slots at which membership changes were completed.
     completed: BTreeSet<Slot>,
     /// The nodes whose disks are lost for good.
     pub(super) lost: BTreeSet<usize>,
@@ -45,7 +46,7 @@ impl<M: Workload> Operator<M> {
         Operator {
             client: Client::new(OPERATOR),
             known: Executor::default(),
-            file: cluster.judge.configuration.clone(),
+            file: cluster.checker.configuration.clone(),
             desired: None,
             requested: Vec::new(),
             completed: BTreeSet::new(),
@@ -54,8 +55,8 @@ impl<M: Workload> Operator<M> {
         }
     }
 
-    /// Looks at the nodes, and starts those that were added.
-    pub(super) fn look(&mut self, cluster: &mut Cluster<M>) {
+    /// Updates the operator's view of the nodes, and starts those that were added.
+    pub(super) fn observe(&mut self, cluster: &mut Cluster<M>) {
         let had = self.numbers();
         for node in &cluster.up {
             if cluster.state(*node).executor.applied > self.known.applied {
@@ -69,7 +70,7 @@ impl<M: Workload> Operator<M> {
         }
         let changes = self.completed.len();
         let shipped = Options::default();
-        let seen = [
+        let witnesses = [
             (changes > 0, CHANGED),
             (changes > 1, CHANGED_TWICE),
             (changes > 0 && settings.level == NEWEST_LEVEL, CHANGED_AT_NEWEST),
@@ -77,10 +78,10 @@ impl<M: Workload> Operator<M> {
                 changes > 0 && (settings.window, settings.horizon) == (shipped.window, shipped.horizon),
                 CHANGED_AS_SHIPPED,
             ),
-            (settings.window != cluster.judge.options.window, SETTINGS_CHANGED),
+            (settings.window != cluster.checker.options.window, SETTINGS_CHANGED),
             (!settings.registered.is_empty(), REGISTERED),
         ];
-        cluster.witnessed.extend(seen.into_iter().filter_map(|(is_so, witness)| is_so.then_some(witness)));
+        cluster.witnessed.extend(witnesses.into_iter().filter_map(|(is_reached, witness)| is_reached.then_some(witness)));
     }
 
     /// How many node numbers were given out.
@@ -88,7 +89,8 @@ impl<M: Workload> Operator<M> {
         self.known.settings.as_ref().map_or(self.file.members.len(), |settings| settings.next_number)
     }
 
-    /// Whether the level is raised, and the operator can ask for more.
+    /// Whether the feature level is fully raised, and the operator has a session for further
+    /// requests.
     pub(super) fn is_ready(&self, features: &Features<M>) -> bool {
         self.known.level() == features.scope.level && self.client.session.is_some()
     }
@@ -107,7 +109,8 @@ impl<M: Workload> Operator<M> {
         !self.needed().iter().any(|configuration| configuration.members.contains_key(&Id::from(node)))
     }
 
-    /// Whether `nodes` have a majority of all voters that are needed, or may come to be.
+    /// Whether `nodes` include a majority of every set of voters that is needed now, or has been
+    /// requested.
     pub(super) fn suffice(&self, nodes: &BTreeSet<usize>) -> bool {
         let since = self.known.settings.as_ref().map_or(0, |settings| settings.since);
         let open = self.requested.iter().filter(|(based_on, _)| *based_on >= since).map(|(_, voters)| voters.clone());
@@ -115,14 +118,14 @@ impl<M: Workload> Operator<M> {
         all.all(|voters: Vec<Id>| 2 * voters.iter().filter(|id| nodes.contains(&(**id).into())).count() > voters.len())
     }
 
-    /// Requests one thing, or nothing.
-    pub(super) fn act(&mut self, cluster: &mut Cluster<M>, features: &Features<M>) -> Verdict {
+    /// Sends at most one random request.
+    pub(super) fn act(&mut self, cluster: &mut Cluster<M>, features: &Features<M>) -> Checked {
         let up: Vec<usize> = cluster.up.iter().copied().collect();
         let leads = |node: &usize| matches!(cluster.state(*node).role, replica::Role::Leading(_));
         let leaders: Vec<usize> = up.iter().copied().filter(leads).collect();
         let among = if leaders.is_empty() || cluster.random.one_in(6) { &up } else { &leaders };
         let node = Id::from(cluster.random.pick(among));
-        self.client.go_on(cluster)?;
+        self.client.advance(cluster)?;
         let Executor { applied, sessions, .. } = &self.known;
         self.client.session.take_if(|(session, _)| session.slot < *applied && !sessions.contains_key(session));
         let Some((session, sequence)) = self.client.session else {
@@ -133,7 +136,7 @@ impl<M: Workload> Operator<M> {
         let id = OperationId { session, sequence: sequence + 1 };
         self.client.session = Some((session, id.sequence));
         let operation = Operation::InSession { id, by_node: false, acknowledged_below: id.sequence, act };
-        cluster.judge.operations.push(operation.clone());
+        cluster.checker.operations.push(operation.clone());
         cluster.deliver((OPERATOR.into(), node, Message::Forward { operations: [operation].into(), relayed: false }))
     }
 
@@ -174,12 +177,13 @@ impl<M: Workload> Operator<M> {
         }
     }
 
-    /// A write beside the key of the clients. The values make a state of several chunks.
+    /// A write to a key that the clients do not use. The values make a snapshot span several
+    /// chunks.
     fn write(&mut self, random: &mut Random) -> Option<Act<Tagged<M::Command>>> {
         self.tag = self.tag.checked_add(1)?;
         Some(Act::Apply(Tagged {
             tag: self.tag,
-            command: M::ballast(&format!("l{}", random.below(6)), &"v".repeat(random.pick(&[1, 60]))),
+            command: M::filler_write(&format!("l{}", random.below(6)), &"v".repeat(random.pick(&[1, 60]))),
         }))
     }
 

@@ -1,11 +1,11 @@
-//! The order of events in a run. Time passes in rounds of one resend interval.
+//! The order of events in a random run. Time passes in rounds of one resend interval.
 //!
-//! Periods of faults alternate with calm ones, in which some majority runs undisturbed. Every step
-//! is judged, and the state after each round. `progress` is judged at the end of each calm period:
-//! it allows a fixed number of rounds, which is too few for the backlog that faults leave here.
+//! Periods of faults alternate with calm periods, in which some majority runs undisturbed. Every
+//! step is checked, and so is the state after each round. `progress` is checked only at the end of
+//! a calm period, because it allows too few rounds for the backlog that faults leave here.
 
 use super::clients::Clients;
-use super::cluster::{Cluster, Envelope, Verdict};
+use super::cluster::{Cluster, Envelope, Checked};
 use super::features::{Features, NODES};
 use super::operator::Operator;
 use super::workload::Workload;
@@ -23,11 +23,12 @@ use std::collections::BTreeSet;
 use std::mem::{Discriminant, discriminant, take};
 
 const CALM_ROUNDS: usize = 25;
-/// The most messages that are held back.
+/// The maximum number of delayed messages.
 const LATE_MAX: usize = 48;
-/// How often messages and their answers go back and forth in a round, at most.
+/// The maximum number of message hops in one round.
 const HOPS_MAX: usize = 40;
-/// No further round of faults begins after this many slots. The properties read the whole log.
+/// No further round of faults begins after this many slots, because the properties read the whole
+/// log.
 const SLOTS_MAX: usize = 320;
 
 pub(super) struct Schedule<'a, M: Workload> {
@@ -50,8 +51,9 @@ impl<'a, M: Workload> Schedule<'a, M> {
         Ok(Schedule { features, cluster, clients, operator, cut: VecSet::new(), filtered: None, late: Vec::new() })
     }
 
-    pub(super) fn run(&mut self) -> Verdict {
-        // To raise the level takes every member, which faults seldom allow.
+    pub(super) fn run(&mut self) -> Checked {
+        // Raising the level needs every member, which faults seldom allow. So most runs begin
+        // calmly.
         for _ in 0..self.cluster.random.pick(&[0, CALM_ROUNDS, CALM_ROUNDS, CALM_ROUNDS]) {
             if !self.operator.is_ready(self.features) {
                 self.operator.act(&mut self.cluster, self.features)?;
@@ -70,7 +72,7 @@ impl<'a, M: Workload> Schedule<'a, M> {
         Ok(())
     }
 
-    fn round_of_faults(&mut self) -> Verdict {
+    fn round_of_faults(&mut self) -> Checked {
         if self.cluster.random.one_in(self.features.fault_every) {
             self.fault()?;
         }
@@ -87,10 +89,10 @@ impl<'a, M: Workload> Schedule<'a, M> {
         self.round(hops, self.features.loss)
     }
 
-    fn round(&mut self, hops: usize, loss: usize) -> Verdict {
+    fn round(&mut self, hops: usize, loss: usize) -> Checked {
         self.cluster.round += 1;
         for _ in 0..hops {
-            self.cluster.fire()?;
+            self.cluster.fire_due_timers()?;
             let mut flying = take(&mut self.cluster.now.network);
             if flying.is_empty() {
                 break;
@@ -101,12 +103,12 @@ impl<'a, M: Workload> Schedule<'a, M> {
                 self.carry(flying.swap_remove(next), loss)?;
             }
         }
-        self.operator.look(&mut self.cluster);
-        self.cluster.judge_state(&self.late)
+        self.operator.observe(&mut self.cluster);
+        self.cluster.check_state(&self.late)
     }
 
     /// Delivers a message or loses it. A copy may arrive much later in both cases.
-    fn carry(&mut self, envelope: Envelope<M>, loss: usize) -> Verdict {
+    fn carry(&mut self, envelope: Envelope<M>, loss: usize) -> Checked {
         let src = usize::from(envelope.0);
         let dst = usize::from(envelope.1);
         let random = &mut self.cluster.random;
@@ -127,7 +129,7 @@ impl<'a, M: Workload> Schedule<'a, M> {
         (0..self.operator.numbers()).filter(|node| !self.operator.lost.contains(node)).collect()
     }
 
-    fn fault(&mut self) -> Verdict {
+    fn fault(&mut self) -> Checked {
         let startable = self.startable();
         let cluster = &mut self.cluster;
         let leader = cluster.up.iter().copied().find(|node| matches!(cluster.state(*node).role, Role::Leading(_)));
@@ -175,7 +177,7 @@ impl<'a, M: Workload> Schedule<'a, M> {
     }
 
     /// Starts a node, after a crash if it runs.
-    fn start(&mut self, node: usize) -> Verdict {
+    fn start(&mut self, node: usize) -> Checked {
         if self.cluster.up.insert(node) && self.operator.is_removed(node) {
             self.cluster.witnessed.insert(RETURNED);
         }
@@ -189,12 +191,12 @@ impl<'a, M: Workload> Schedule<'a, M> {
         }
     }
 
-    /// A node loses its disk. If it never promised or voted, it starts again under its number. Any
-    /// other stays away, and the operator gives its successor a new number.
-    fn wipe(&mut self, node: usize) -> Verdict {
+    /// Wipes a node's disk. A node that never promised or voted starts again under its number. Any
+    /// other node stays down, and the operator gives its successor a new number.
+    fn wipe(&mut self, node: usize) -> Checked {
         let cluster = &mut self.cluster;
-        let is_blank = cluster.state(node).durable.promised == Ballot::default();
-        if is_blank && !cluster.judge.configuration.is_voter(node.into()) {
+        let has_never_promised = cluster.state(node).durable.promised == Ballot::default();
+        if has_never_promised && !cluster.checker.configuration.is_voter(node.into()) {
             let store = Durable::of_new_store(cluster.random.below(1 << 30) as u64 * 1024);
             cluster.now.seats[node].stored = Some(Stored::new(store));
             cluster.note(format!("node {node} has a new disk"));
@@ -210,8 +212,9 @@ impl<'a, M: Workload> Schedule<'a, M> {
         Ok(())
     }
 
-    /// Lets some nodes that suffice run without faults or new requests, and judges `progress`.
-    fn calm(&mut self) -> Verdict {
+    /// Runs a set of nodes that is a quorum, without faults or new requests, and then checks
+    /// `progress`.
+    fn calm(&mut self) -> Checked {
         self.heal();
         self.cluster.varies = false;
         let mut nodes = self.startable();
@@ -226,6 +229,6 @@ impl<'a, M: Workload> Schedule<'a, M> {
         (0..CALM_ROUNDS).try_for_each(|_| self.round(HOPS_MAX, 0))?;
         let members = self.cluster.up.iter().copied().filter(|node| !self.operator.is_removed(*node));
         self.cluster.witnessed.insert(PROGRESS);
-        self.cluster.judge_progress(&members.collect::<Vec<_>>())
+        self.cluster.check_progress(&members.collect::<Vec<_>>())
     }
 }

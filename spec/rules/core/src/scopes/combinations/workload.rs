@@ -1,4 +1,5 @@
-//! What the clients and the operator of a run ask of each state machine.
+//! The commands and queries that clients and the operator send to each state machine in a random
+//! run.
 
 use super::Draw;
 use crate::engine::Random;
@@ -12,25 +13,25 @@ use paxos_model::kv::{self, Kv};
 use paxos_model::mvcc::{self, Caller, KeyRange, Range, Read, Request, TokenChange};
 
 pub(super) trait Workload: Specified {
-    /// A write of a client, with a value of its own.
+    /// A random client write. `value` is unique to this write.
     fn write(random: &mut Random, value: &str) -> Self::Command;
 
     fn read(random: &mut Random) -> Self::Query;
 
-    /// A write that no client can see, and that takes the space of `value` in the log.
-    fn ballast(key: &str, value: &str) -> Self::Command;
+    /// A write that no client can observe, and that takes up as much space in the log as `value`.
+    fn filler_write(key: &str, value: &str) -> Self::Command;
 }
 
 impl Workload for Kv {
     fn write(_: &mut Random, value: &str) -> kv::Command {
-        Kv::ballast("k", value)
+        Kv::filler_write("k", value)
     }
 
     fn read(_: &mut Random) -> kv::Query {
         kv::Query::Get("k".into())
     }
 
-    fn ballast(key: &str, value: &str) -> kv::Command {
+    fn filler_write(key: &str, value: &str) -> kv::Command {
         blocks::put(0, key, value, None).command
     }
 }
@@ -58,8 +59,9 @@ impl Workload for RaisedStore {
         }
     }
 
-    /// Every answer shows the revision, so this one's condition fails.
-    fn ballast(key: &str, value: &str) -> mvcc::Command {
+    /// Every answer shows the revision, so this write has a condition that fails and changes
+    /// nothing.
+    fn filler_write(key: &str, value: &str) -> mvcc::Command {
         call(Request::Txn(if_exists(key, vec![put(key, value)], Vec::new())))
     }
 }

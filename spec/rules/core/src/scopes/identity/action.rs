@@ -1,82 +1,87 @@
 //! The steps of a [`World`](super::World). A number in an action is the index of a host.
 //!
-//! A *group* is the hosts that reach each other during an action. They first shake hands. Then the
-//! first of them tries to lead: in its present ballot if it has one, and else in higher ones.
+//! A *group* lists the hosts that can reach each other during an action. They first perform
+//! handshakes. Then the first host of the group tries to become the leader: in its current ballot
+//! if it has one, and otherwise in higher ballots.
 
 use crate::display::listed;
 use std::fmt;
 
-/// What a node does if its directory is empty.
+/// The bootstrap mode: what a node does when it starts with an empty data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Founding {
-    /// It takes that for a first start.
+    /// The node assumes that this is the first start of a new cluster.
     Implicit,
-    /// It waits for `node init`, or to be admitted.
+    /// The node waits until `node init` has been run or a peer admits it.
     RequireInit,
     /// The operator has run `node init`.
     Init,
-    /// The directory has a snapshot to restore. All snapshots in a world are the same.
+    /// The directory contains a snapshot to restore. All snapshots in a world are the same.
     Restore,
 }
 
-/// One step.
+/// One coarse step in a scope of identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action {
-    /// The host starts on an empty disk. A disk that it had is kept as its image.
+    /// The host starts on an empty disk. Its previous disk, if any, is kept as its image.
     Empty(usize, Founding),
     /// The process crashes.
     Stop(usize),
-    /// The process crashes if it runs, and starts from what it has saved.
+    /// The host's process crashes if it is running, and starts again from its saved state.
     Restart(usize),
-    /// The host's disk is copied, and kept as its image. The copy is hot if the process runs.
+    /// The host's disk is copied and kept as its image. If the process is running, this is a hot
+    /// copy.
     Image(usize),
     /// The second host starts on the image of the first one.
     Restore(usize, usize),
-    /// The host restarts with the present release.
+    /// The host restarts with the current release.
     Upgrade(usize),
-    /// A listening period of every process ends.
+    /// In every process, one period of listening for peers ends.
     Listen,
-    /// The first host calls the second one: one handshake.
+    /// The first host dials the second, and they perform one handshake.
     Call(usize, usize),
-    /// The hosts shake hands until that changes nothing. No message flows.
+    /// The hosts repeat handshakes until nothing changes. The replicas exchange no messages.
     Meet(Vec<usize>),
-    /// The group runs without a client.
+    /// The group exchanges messages without any client request.
     Run(Vec<usize>),
     /// The group runs, and a client writes at the host.
     Write(usize, Vec<usize>),
-    /// The group runs, and a client writes at its first host. The connections break as soon as that
-    /// is answered, so the other hosts do not learn of the decision. Earlier heartbeats are lost,
-    /// too, unless a horizon of one slot needs them.
+    /// The group runs, and a client writes at its first host. The connections break as soon as the
+    /// write is answered, so the other hosts do not learn of the decision. Earlier heartbeats are
+    /// lost too, unless the horizon is one slot and the hosts need them to vote.
     WriteAndBreak(Vec<usize>),
     /// The group runs, and a client reads at the host.
     Read(usize, Vec<usize>),
-    /// The group runs, and a client writes at its first host. That host is also connected with all
-    /// others, but its messages to them are held.
+    /// The group runs, and a client writes at its first host. That host also connects to all hosts
+    /// outside the group, but its messages to them are delayed until [`Action::Arrive`].
     Hold(Vec<usize>),
-    /// The held messages arrive where their connection is still admitted. The answers are lost.
+    /// The messages that [`Action::Hold`] delayed arrive, if the receiver still admits the sender.
+    /// Answers to them are lost.
     Arrive,
-    /// A host of the group does the next chore.
+    /// One host of the group runs its next background task, such as registering its disk ID.
     Chore(Vec<usize>),
-    /// The same, and the connections break with the first answer, as in [`Action::WriteAndBreak`].
+    /// Like [`Action::Chore`], but the connections break at the first answer, as in
+    /// [`Action::WriteAndBreak`].
     ChoreAndBreak(Vec<usize>),
-    /// The hosts of the group do chores until none is left that they can do.
+    /// The hosts of the group run background tasks until none can make progress.
     Chores(Vec<usize>),
-    /// `node replace` at the first host, for the number of the second. The first one restarts.
+    /// The operator runs `node replace` at the first host, for the node number of the second. The
+    /// first host restarts.
     Replace(usize, usize),
-    /// The same with `--accept-lost-writes`.
+    /// Like [`Action::Replace`], with `--accept-lost-writes`.
     ForceReplace(usize, usize),
     /// The group raises the feature level, with a horizon of one slot so that changes are short.
     Raise(Vec<usize>),
-    /// The group adds the host's number as a learner that is to vote.
+    /// The group adds the host's node number as a learner that will be promoted to a voter.
     Add(usize, Vec<usize>),
-    /// The group removes the host's number.
+    /// The group removes the host's node number from the members.
     Remove(usize, Vec<usize>),
-    /// The group raises the feature level from 1 or above to the next.
+    /// The group raises the feature level by one. The level must already be at least 1.
     RaiseAgain(Vec<usize>),
-    /// The process crashes if it runs. The next one calls its store damaged, and asks for a repair
-    /// or ends. The disk stays as it is.
+    /// The process crashes if it is running. The next process reports its data directory as
+    /// damaged, and either asks for a repair or exits. The disk is not changed.
     Damage(usize),
 }
 

@@ -1,4 +1,5 @@
-//! The scopes of identity. A group is written as its hosts, the candidate first.
+//! The scopes that check node identity. A group of hosts is written as a string of digits, such as
+//! `"201"`, and its first host is the one that tries to lead.
 
 use super::IdentityScope;
 use super::action::Action::{
@@ -6,8 +7,8 @@ use super::action::Action::{
     Remove, Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
 };
 use super::action::Founding::{self, Implicit, Init, RequireInit};
-use super::judge::{
-    COPY_FENCED, FOREIGN_MET, NEW_STORE_FENCED, NEW_STORE_VOTES, REMOVED_FENCED, SECOND_CLUSTER_FENCED, UNDETECTABLE,
+use super::safety::{
+    COPY_FENCED, FOREIGN_HANDSHAKE, NEW_STORE_FENCED, NEW_STORE_VOTES, REMOVED_FENCED, SECOND_CLUSTER_FENCED, UNDETECTABLE,
     WRITE_ANSWERED,
 };
 use super::replace_scopes::{self, replaced_store_returns};
@@ -27,7 +28,7 @@ pub fn scopes() -> Vec<IdentityScope> {
         lost_without_witness(),
         late_node_at_level_0(),
     ];
-    scopes.extend(super::stranger_scopes::scopes());
+    scopes.extend(super::foreign_node_scopes::scopes());
     scopes.extend(replace_scopes::scopes());
     scopes.extend([
         copies(),
@@ -42,7 +43,7 @@ pub fn scopes() -> Vec<IdentityScope> {
         foreign_cluster(),
         beside_a_release(),
         replaced_before_an_upgrade(),
-        in_any_group("any-group-at-level-0", "As replaced-at-level-0, with every group.", &founded("012", Implicit)),
+        in_any_group("any-group-at-level-0", "As replaced-at-level-0, with every group.", &bootstrapped("012", Implicit)),
         in_any_group("any-group-at-level-1", "As replaced-at-level-1, with every group.", &raised("012")),
         longer("lost-without-witness-longer", "As lost-without-witness, with two more steps.", lost_without_witness()),
         longer(
@@ -61,19 +62,19 @@ pub fn find(name: &str) -> Option<IdentityScope> {
     scopes().into_iter().find(|scope| scope.name == name)
 }
 
-/// The hosts with these digits.
-pub(super) fn g(hosts: &str) -> Vec<usize> {
+/// Parses a group of hosts: `"201"` is hosts 2, 0 and 1.
+pub(super) fn hosts_in(hosts: &str) -> Vec<usize> {
     hosts.bytes().map(|digit| usize::from(digit - b'0')).collect()
 }
 
-/// A client writes at the candidate.
+/// The action in which `group` runs and a client writes at its first host.
 pub(super) fn write(group: &str) -> Action {
-    Write(g(group)[0], g(group))
+    Write(hosts_in(group)[0], hosts_in(group))
 }
 
-/// A client reads at the candidate.
+/// The action in which `group` runs and a client reads at its first host.
 pub(super) fn read(group: &str) -> Action {
-    Read(g(group)[0], g(group))
+    Read(hosts_in(group)[0], hosts_in(group))
 }
 
 pub(super) fn scope(
@@ -86,32 +87,33 @@ pub(super) fn scope(
     IdentityScope { name, description, default: true, seats, script: script.concat(), moves, recovering, witnesses }
 }
 
-/// One more host, at another address, with the command line of host 1.
-pub(super) fn with_twin(mut seats: Vec<Seat>) -> Vec<Seat> {
+/// Adds a host that has the same command line as host 1, but another address.
+pub(super) fn with_second_host_1(mut seats: Vec<Seat>) -> Vec<Seat> {
     seats.push(seats[1].clone());
     seats
 }
 
-/// The hosts start for the first time, and answer a write.
-pub(super) fn founded(group: &str, founding: Founding) -> Vec<Action> {
-    g(group).into_iter().map(|host| Empty(host, founding)).chain([Listen, write(group)]).collect()
+/// The actions that bootstrap a cluster: the hosts start for the first time, and answer a write.
+pub(super) fn bootstrapped(group: &str, founding: Founding) -> Vec<Action> {
+    hosts_in(group).into_iter().map(|host| Empty(host, founding)).chain([Listen, write(group)]).collect()
 }
 
-/// The hosts begin at level 0, raise the level, and register their stores.
+/// The actions that bootstrap a cluster at feature level 0, raise the level, and register the disk
+/// IDs.
 pub(super) fn raised(group: &str) -> Vec<Action> {
-    [founded(group, Implicit), vec![Raise(g(group)), Chores(g(group)), write(group)]].concat()
+    [bootstrapped(group, Implicit), vec![Raise(hosts_in(group)), Chores(hosts_in(group)), write(group)]].concat()
 }
 
-/// The last host of `group` joins the others, and becomes a voter.
+/// The actions by which the last host of `group` joins the others and becomes a voter.
 pub(super) fn joined(group: &str) -> Vec<Action> {
-    let mut before = g(group);
+    let mut before = hosts_in(group);
     let host = before.pop().expect("a group has a host");
-    vec![Add(host, before), Empty(host, Implicit), Run(g(group)), Chores(g(group))]
+    vec![Add(host, before), Empty(host, Implicit), Run(hosts_in(group)), Chores(hosts_in(group))]
 }
 
 fn lost_after_growth() -> IdentityScope {
     let description = "A cluster has grown from one node to three, and the first node or another loses its disk.";
-    let script: [&[Action]; 4] = [&founded("0", Implicit), &[Chores(g("0"))], &joined("01"), &joined("012")];
+    let script: [&[Action]; 4] = [&bootstrapped("0", Implicit), &[Chores(hosts_in("0"))], &joined("01"), &joined("012")];
     IdentityScope {
         moves: vec![
             (1, vec![Empty(0, Implicit), Empty(0, RequireInit), Empty(1, Implicit)]),
@@ -123,40 +125,40 @@ fn lost_after_growth() -> IdentityScope {
 }
 
 fn two_disks_lost(name: &'static str, description: &'static str, is_marked: bool) -> IdentityScope {
-    let lost = [Chores(g("012")), Empty(1, Implicit), Empty(2, Implicit)];
+    let lost = [Chores(hosts_in("012")), Empty(1, Implicit), Empty(2, Implicit)];
     IdentityScope {
         moves: vec![
             (4, vec![Listen, Call(0, 1), Call(1, 0), Call(2, 1), write("12"), read("012")]),
             (1, vec![Restart(1), Restore(1, 1), ForceReplace(0, 1)]),
         ],
-        witnesses: vec![NEW_STORE_FENCED, if is_marked { FOREIGN_MET } else { SECOND_CLUSTER_FENCED }],
-        ..scope(name, description, Seat::cluster(3, 3, is_marked), &[&founded("012", Implicit), &lost])
+        witnesses: vec![NEW_STORE_FENCED, if is_marked { FOREIGN_HANDSHAKE } else { SECOND_CLUSTER_FENCED }],
+        ..scope(name, description, Seat::cluster(3, 3, is_marked), &[&bootstrapped("012", Implicit), &lost])
     }
 }
 
 fn second_cluster_raised() -> IdentityScope {
     let description = "A second cluster raises its level and registers its stores, and a disk of the first returns.";
-    let second = [Empty(0, Implicit), Empty(1, Implicit), Empty(2, Implicit), Listen, Raise(g("012"))];
+    let second = [Empty(0, Implicit), Empty(1, Implicit), Empty(2, Implicit), Listen, Raise(hosts_in("012"))];
     IdentityScope {
         moves: vec![
-            (2, vec![Chores(g("012")), ChoreAndBreak(g("02")), ChoreAndBreak(g("20"))]),
+            (2, vec![Chores(hosts_in("012")), ChoreAndBreak(hosts_in("02")), ChoreAndBreak(hosts_in("20"))]),
             (1, vec![Restore(1, 1)]),
             (3, vec![Call(1, 0), Call(2, 0), write("02"), write("20")]),
         ],
-        witnesses: vec![FOREIGN_MET],
+        witnesses: vec![FOREIGN_HANDSHAKE],
         default: false,
-        ..scope("second-cluster-raised", description, Seat::cluster(3, 3, false), &[&founded("012", Init), &second])
+        ..scope("second-cluster-raised", description, Seat::cluster(3, 3, false), &[&bootstrapped("012", Init), &second])
     }
 }
 
 fn replaced_in_a_second_cluster() -> IdentityScope {
     let description = "A second cluster replaces a node, and a disk of the first, which is at level 0, returns.";
-    let second = [Empty(0, Implicit), Empty(1, Implicit), Empty(2, Implicit), Listen, Raise(g("201"))];
-    let replaced = [Empty(2, RequireInit), Replace(0, 2), Chores(g("102"))];
-    let script = [&founded("012", Implicit)[..], &second, &replaced];
+    let second = [Empty(0, Implicit), Empty(1, Implicit), Empty(2, Implicit), Listen, Raise(hosts_in("201"))];
+    let replaced = [Empty(2, RequireInit), Replace(0, 2), Chores(hosts_in("102"))];
+    let script = [&bootstrapped("012", Implicit)[..], &second, &replaced];
     IdentityScope {
         moves: vec![(1, vec![Restore(0, 0)]), (3, vec![Call(0, 2), Call(2, 0), Call(0, 1), write("21"), write("12")])],
-        witnesses: vec![FOREIGN_MET],
+        witnesses: vec![FOREIGN_HANDSHAKE],
         ..scope("replaced-in-a-second-cluster", description, Seat::cluster(3, 3, false), &script)
     }
 }
@@ -166,7 +168,7 @@ fn second_cluster_replaced() -> IdentityScope {
     let second = [Empty(0, Implicit), Listen, write("0"), Empty(0, Implicit), Replace(1, 0)];
     let script = [&raised("0")[..], &joined("01"), &second];
     IdentityScope {
-        moves: vec![(1, vec![Restore(0, 0)]), (3, vec![Call(1, 0), Meet(g("01")), Chores(g("10")), write("0")])],
+        moves: vec![(1, vec![Restore(0, 0)]), (3, vec![Call(1, 0), Meet(hosts_in("01")), Chores(hosts_in("10")), write("0")])],
         witnesses: vec![SECOND_CLUSTER_FENCED],
         ..scope("second-cluster-replaced", description, Seat::cluster(2, 1, false), &script)
     }
@@ -175,11 +177,11 @@ fn second_cluster_replaced() -> IdentityScope {
 fn replaced_in_both_clusters() -> IdentityScope {
     let description = "A second cluster at level 0 replaces a node, and then the first, which has an ID, is told to.";
     let second = [Empty(1, Implicit), Empty(2, Implicit), Listen, write("12")];
-    let replaced = [Empty(2, RequireInit), ForceReplace(1, 2), Chores(g("12")), write("12")];
+    let replaced = [Empty(2, RequireInit), ForceReplace(1, 2), Chores(hosts_in("12")), write("12")];
     let script = [&raised("012")[..], &second, &replaced];
     IdentityScope {
         moves: vec![(1, vec![Replace(0, 2), ForceReplace(0, 2)]), (2, vec![Call(0, 2), Call(2, 0), write("02")])],
-        witnesses: vec![FOREIGN_MET],
+        witnesses: vec![FOREIGN_HANDSHAKE],
         ..scope("replaced-in-both-clusters", description, Seat::cluster(3, 3, false), &script)
     }
 }
@@ -193,7 +195,7 @@ fn lost_without_witness() -> IdentityScope {
             (3, vec![Listen, Call(0, 1), write("12"), write("21"), read("02"), read("012"), Restore(1, 1)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, UNDETECTABLE],
-        ..scope("lost-without-witness", description, Seat::cluster(3, 3, true), &[&founded("01", Init), &script])
+        ..scope("lost-without-witness", description, Seat::cluster(3, 3, true), &[&bootstrapped("01", Init), &script])
     }
 }
 
@@ -203,41 +205,41 @@ fn late_node_at_level_0() -> IdentityScope {
     seats[0].is_marked = false;
     let script = [Empty(1, Implicit), Empty(2, Implicit), Listen];
     IdentityScope {
-        moves: vec![(4, vec![write("02"), write("12"), Meet(g("12")), Restore(1, 1), Call(0, 1)])],
-        witnesses: vec![FOREIGN_MET, NEW_STORE_FENCED],
-        ..scope("late-node-at-level-0", description, seats, &[&founded("01", Implicit), &script])
+        moves: vec![(4, vec![write("02"), write("12"), Meet(hosts_in("12")), Restore(1, 1), Call(0, 1)])],
+        witnesses: vec![FOREIGN_HANDSHAKE, NEW_STORE_FENCED],
+        ..scope("late-node-at-level-0", description, seats, &[&bootstrapped("01", Implicit), &script])
     }
 }
 
 fn copies() -> IdentityScope {
     let description = "A cold or hot copy of a disk starts, in the place of the original or beside it.";
-    let seats = with_twin(Seat::cluster(3, 3, true));
-    let script = [Chores(g("012")), Stop(1), Image(1), Restart(1)];
+    let seats = with_second_host_1(Seat::cluster(3, 3, true));
+    let script = [Chores(hosts_in("012")), Stop(1), Image(1), Restart(1)];
     IdentityScope {
         moves: vec![
             (1, vec![Restore(1, 1), Restore(1, 3)]),
             (3, vec![Image(1), Restart(1), write("01"), write("32"), write("21"), read("0123")]),
         ],
         witnesses: vec![COPY_FENCED, UNDETECTABLE],
-        ..scope("disk-copied", description, seats, &[&founded("012", Implicit), &script])
+        ..scope("disk-copied", description, seats, &[&bootstrapped("012", Implicit), &script])
     }
 }
 
 fn copied_beside_a_new_member() -> IdentityScope {
     let description = "An old copy of a disk meets a member that has shaken hands only before it knew any member.";
-    let copied = [Chores(g("01")), Add(2, g("01")), write("01"), Stop(1), Image(1), Restart(1)];
-    let joins = [Empty(2, Implicit), Run(g("012"))];
+    let copied = [Chores(hosts_in("01")), Add(2, hosts_in("01")), write("01"), Stop(1), Image(1), Restart(1)];
+    let joins = [Empty(2, Implicit), Run(hosts_in("012"))];
     IdentityScope {
         moves: vec![
             (1, vec![Restore(1, 3)]),
-            (2, vec![Restart(2), Call(3, 2), write("32"), write("03"), Chores(g("012"))]),
+            (2, vec![Restart(2), Call(3, 2), write("32"), write("03"), Chores(hosts_in("012"))]),
         ],
         witnesses: vec![COPY_FENCED],
         ..scope(
             "copied-after-a-join",
             description,
-            with_twin(Seat::cluster(3, 2, true)),
-            &[&founded("01", Implicit), &copied, &joins],
+            with_second_host_1(Seat::cluster(3, 2, true)),
+            &[&bootstrapped("01", Implicit), &copied, &joins],
         )
     }
 }
@@ -247,10 +249,10 @@ fn copies_of_all() -> IdentityScope {
     let mut seats = Seat::cluster(2, 2, true);
     let copies = [(0, [2, 1]), (1, [2, 3]), (1, [0, 4])];
     seats.extend(copies.map(|(node, addresses)| Seat { addresses: addresses.into(), ..seats[node].clone() }));
-    let imaged = [Chores(g("01")), Stop(0), Stop(1), Image(0), Image(1), Restart(0), Restart(1), write("01")];
-    let script: [&[Action]; 3] = [&founded("01", Implicit), &imaged, &[Restore(0, 2), Restore(1, 3), Restore(1, 4)]];
+    let imaged = [Chores(hosts_in("01")), Stop(0), Stop(1), Image(0), Image(1), Restart(0), Restart(1), write("01")];
+    let script: [&[Action]; 3] = [&bootstrapped("01", Implicit), &imaged, &[Restore(0, 2), Restore(1, 3), Restore(1, 4)]];
     IdentityScope {
-        moves: vec![(3, vec![write("23"), write("21"), write("10"), read("0123"), Restore(0, 0), Meet(g("04"))])],
+        moves: vec![(3, vec![write("23"), write("21"), write("10"), read("0123"), Restore(0, 0), Meet(hosts_in("04"))])],
         witnesses: vec![COPY_FENCED, WRITE_ANSWERED],
         ..scope("all-disks-copied", description, seats, &script)
     }
@@ -261,9 +263,9 @@ fn copies_remove_a_node() -> IdentityScope {
     let images = [Image(0), Image(1), Restart(0), Restart(1)];
     IdentityScope {
         moves: vec![
-            (1, vec![Meet(g("012")), Meet(g("02"))]),
+            (1, vec![Meet(hosts_in("012")), Meet(hosts_in("02"))]),
             (2, vec![Restore(0, 0), Restore(1, 1)]),
-            (2, vec![Remove(2, g("01")), Call(2, 0), Call(2, 1)]),
+            (2, vec![Remove(2, hosts_in("01")), Call(2, 0), Call(2, 1)]),
         ],
         witnesses: vec![COPY_FENCED],
         ..scope("copies-remove-a-node", description, Seat::cluster(3, 3, false), &[&raised("012"), &images])
@@ -290,8 +292,8 @@ fn removed_node_returns() -> IdentityScope {
     let description = "A node is removed, with or without its knowledge, and returns with its disk or an empty one.";
     IdentityScope {
         moves: vec![
-            (1, vec![Remove(2, g("01")), Remove(2, g("012")), Remove(2, g("201"))]),
-            (2, vec![Write(2, g("012")), write("21"), Restart(2), Restart(0), Hold(g("2")), Arrive]),
+            (1, vec![Remove(2, hosts_in("01")), Remove(2, hosts_in("012")), Remove(2, hosts_in("201"))]),
+            (2, vec![Write(2, hosts_in("012")), write("21"), Restart(2), Restart(0), Hold(hosts_in("2")), Arrive]),
             (1, vec![Empty(2, Implicit), write("01")]),
         ],
         witnesses: vec![REMOVED_FENCED],
@@ -303,25 +305,25 @@ fn removed_from_a_pair() -> IdentityScope {
     let description = "One of two nodes is removed. The other needs its vote until the removal is complete.";
     IdentityScope {
         moves: vec![(2, vec![write("10"), write("0"), Restart(0), Restart(1), Empty(1, Implicit)])],
-        recovering: g("0"),
+        recovering: hosts_in("0"),
         witnesses: vec![REMOVED_FENCED],
-        ..scope("removed-from-a-pair", description, Seat::cluster(2, 2, false), &[&raised("01"), &[Remove(1, g("01"))]])
+        ..scope("removed-from-a-pair", description, Seat::cluster(2, 2, false), &[&raised("01"), &[Remove(1, hosts_in("01"))]])
     }
 }
 
 fn removed_nodes_found() -> IdentityScope {
     let description = "Two of three nodes are removed, and found a second cluster on empty disks.";
-    let removed = [Remove(1, g("012")), Remove(2, g("02")), Empty(1, Implicit), Empty(2, Implicit)];
+    let removed = [Remove(1, hosts_in("012")), Remove(2, hosts_in("02")), Empty(1, Implicit), Empty(2, Implicit)];
     IdentityScope {
         moves: vec![(4, vec![Listen, write("12"), Call(1, 0), read("012")])],
-        witnesses: vec![REMOVED_FENCED, FOREIGN_MET],
-        ..scope("removed-nodes-found", description, Seat::cluster(3, 3, true), &[&founded("012", Implicit), &removed])
+        witnesses: vec![REMOVED_FENCED, FOREIGN_HANDSHAKE],
+        ..scope("removed-nodes-found", description, Seat::cluster(3, 3, true), &[&bootstrapped("012", Implicit), &removed])
     }
 }
 
 fn removed_nodes_found_at_level_0() -> IdentityScope {
     let description = "As removed-nodes-found, where both clusters begin at level 0.";
-    let removed = [Remove(1, g("012")), Remove(2, g("02")), Empty(1, Implicit), Empty(2, Implicit)];
+    let removed = [Remove(1, hosts_in("012")), Remove(2, hosts_in("02")), Empty(1, Implicit), Empty(2, Implicit)];
     IdentityScope {
         name: "removed-nodes-found-at-level-0",
         description,
@@ -338,11 +340,11 @@ fn foreign_cluster() -> IdentityScope {
     let of_three = Seat::cluster(3, 3, true);
     let seats = hosts.map(|(site, node, to)| Seat { site, addresses: to.into(), ..of_three[node].clone() });
     let first = [Empty(0, Init), Empty(1, Implicit), Listen, write("01"), Empty(3, Implicit)];
-    let actions = vec![write("01"), write("412"), write("234"), Remove(3, g("24")), Meet(g("043")), read("14")];
+    let actions = vec![write("01"), write("412"), write("234"), Remove(3, hosts_in("24")), Meet(hosts_in("043")), read("14")];
     IdentityScope {
         moves: vec![(3, actions)],
-        witnesses: vec![FOREIGN_MET, WRITE_ANSWERED],
-        ..scope("foreign-cluster", description, seats.into(), &[&first, &founded("24", Implicit)])
+        witnesses: vec![FOREIGN_HANDSHAKE, WRITE_ANSWERED],
+        ..scope("foreign-cluster", description, seats.into(), &[&first, &bootstrapped("24", Implicit)])
     }
 }
 
@@ -354,37 +356,37 @@ fn beside_a_release() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (1, vec![Empty(1, Implicit), Empty(1, RequireInit)]),
-            (3, vec![Call(1, 0), read("21"), write("10"), Replace(0, 1), Chores(g("021")), Upgrade(0), Listen]),
+            (3, vec![Call(1, 0), read("21"), write("10"), Replace(0, 1), Chores(hosts_in("021")), Upgrade(0), Listen]),
         ],
         witnesses: vec![NEW_STORE_FENCED, NEW_STORE_VOTES],
-        ..scope("beside-a-release", description, seats, &[&founded("01", Implicit), &script])
+        ..scope("beside-a-release", description, seats, &[&bootstrapped("01", Implicit), &script])
     }
 }
 
 fn replaced_before_an_upgrade() -> IdentityScope {
     let description = "An earlier release has replaced a disk at one peer, and the other is told after an upgrade.";
     let seats = Seat::cluster(3, 3, false).into_iter().map(|seat| Seat { is_release: true, ..seat }).collect();
-    let script = [Empty(1, Implicit), Replace(0, 1), Chores(g("021")), write("01")];
+    let script = [Empty(1, Implicit), Replace(0, 1), Chores(hosts_in("021")), write("01")];
     IdentityScope {
-        moves: vec![(4, vec![Upgrade(0), Upgrade(1), Upgrade(2), Replace(2, 1), Meet(g("012"))])],
-        recovering: g("012"),
-        ..scope("replaced-before-an-upgrade", description, seats, &[&founded("012", Implicit), &script])
+        moves: vec![(4, vec![Upgrade(0), Upgrade(1), Upgrade(2), Replace(2, 1), Meet(hosts_in("012"))])],
+        recovering: hosts_in("012"),
+        ..scope("replaced-before-an-upgrade", description, seats, &[&bootstrapped("012", Implicit), &script])
     }
 }
 
 fn in_any_group(name: &'static str, description: &'static str, beginning: &[Action]) -> IdentityScope {
-    let lost = [WriteAndBreak(g("01")), Hold(g("1")), Empty(1, RequireInit), Replace(2, 1)];
-    let runs = ["01", "10", "02", "20", "12", "21"].into_iter().flat_map(|pair| [WriteAndBreak(g(pair)), read(pair)]);
-    let others = [Restart(0), Restart(1), Restart(2), Replace(0, 1), Meet(g("012")), Empty(1, RequireInit), Arrive];
+    let lost = [WriteAndBreak(hosts_in("01")), Hold(hosts_in("1")), Empty(1, RequireInit), Replace(2, 1)];
+    let runs = ["01", "10", "02", "20", "12", "21"].into_iter().flat_map(|pair| [WriteAndBreak(hosts_in(pair)), read(pair)]);
+    let others = [Restart(0), Restart(1), Restart(2), Replace(0, 1), Meet(hosts_in("012")), Empty(1, RequireInit), Arrive];
     IdentityScope {
         default: false,
-        moves: vec![(4, vec![Chore(g("021"))]), (3, runs.chain(others).collect())],
+        moves: vec![(4, vec![Chore(hosts_in("021"))]), (3, runs.chain(others).collect())],
         witnesses: vec![NEW_STORE_VOTES],
         ..scope(name, description, Seat::cluster(3, 3, false), &[beginning, &lost])
     }
 }
 
-/// `scope` with two more steps of its second set of actions.
+/// A copy of `scope` that allows two more steps from its second set of actions.
 fn longer(name: &'static str, description: &'static str, mut scope: IdentityScope) -> IdentityScope {
     scope.moves[1].0 += 2;
     IdentityScope { name, description, default: false, ..scope }

@@ -1,33 +1,36 @@
-//! Checks founding, admission and fencing: the rules of [`paxos_model::identity`] in front of the
-//! replica.
+//! Checks bootstrap, admission of peers and fencing, by running [`paxos_model::identity`] in front
+//! of the replica.
 //!
 //! A [`World`] is a few hosts. Each has a disk, and a process with the real replica and the real
-//! identity. A search over single messages would not get through several losses and copies, so an
-//! [`Action`] is coarse: some hosts shake hands, and exchange messages in order until nothing is
-//! left to do. Their connections end with the action.
+//! identity code. A search over single messages could not get through several lost or copied disks,
+//! so an [`Action`] is coarse: some hosts perform handshakes, and exchange messages in order until
+//! nothing is left to do. Their connections close when the action ends.
+//!
+//! A *store* here is the contents of a data directory, identified by its disk ID. A *successor* is
+//! a new store under the node number of a lost one. A *run* is one incarnation of a node.
 //!
 //! | file | job |
 //! |---|---|
-//! | `action.rs` | what can happen, in words |
-//! | `world.rs` | hosts and disks; what the operator and the hardware do to them |
-//! | `meeting.rs` | handshakes and messages: the part of the runtime's transport |
-//! | `chores.rs` | what a node does by itself: the part of the runtime's tasks |
-//! | `past.rs` | the judge's own account of each disk and cluster |
-//! | `judge.rs` | the safety properties, with their assumptions |
-//! | `serving.rs` | the property that no stranger stops a quorum |
-//! | `recovery.rs` | the property that every member comes to vote |
+//! | `action.rs` | the actions, and their descriptions |
+//! | `world.rs` | hosts and disks, and what the operator and the hardware do to them |
+//! | `transport.rs` | handshakes and messages, in place of the runtime's transport |
+//! | `background_tasks.rs` | a node's background tasks, in place of the runtime's |
+//! | `ghost.rs` | the checker's own history of each disk and cluster |
+//! | `safety.rs` | the safety properties, with their assumptions |
+//! | `serving.rs` | the property that no foreign node stops a quorum |
+//! | `recovery.rs` | the property that every member eventually votes |
 //! | `repair.rs` | damaged disks, and the property that says when peers may repair one |
 //! | `restart.rs` | the property that a restart keeps what a node has saved |
-//! | `seen.rs` | what the Explorer shows of a host and of an action |
+//! | `observation.rs` | what the Explorer shows of a host and of an action |
 //! | `catalogue.rs`, `*_scopes.rs` | the scopes |
 //! | `replacement/` | scopes in which the same hosts exchange single messages |
 
 mod action;
 mod catalogue;
-mod chores;
-mod judge;
-mod meeting;
-mod past;
+mod background_tasks;
+mod safety;
+mod transport;
+mod ghost;
 mod recovery;
 mod repair;
 mod repair_scopes;
@@ -36,23 +39,23 @@ mod replace_scopes;
 pub mod replacement;
 #[doc(hidden)]
 pub mod restart;
-mod seen;
+mod observation;
 mod serving;
-mod stranger_scopes;
+mod foreign_node_scopes;
 mod world;
 
 pub use action::{Action, Founding};
 pub use catalogue::{find, scopes};
-pub use judge::Findings;
-pub(super) use judge::{NEW_STORE_VOTES, SAFETY};
-pub use seen::{Event, Seen};
+pub use safety::Findings;
+pub(super) use safety::{NEW_STORE_VOTES, SAFETY};
+pub use observation::{Event, Seen};
 pub use world::{Seat, World};
 
 pub(super) use super::coarse::story;
 use super::coarse::{Coarse, CoarseScope};
 use crate::scopes::space::SpaceModel;
 
-/// A scope of identity.
+/// A scope that checks bootstrap, admission of peers and fencing.
 pub type IdentityScope = CoarseScope<World>;
 
 impl Coarse for World {

@@ -1,11 +1,10 @@
-//! A host calls its disk damaged, and its peers repair it: the part of the runtime, and the
-//! property `repair-is-allowed`.
+//! Simulates the runtime's repair of a damaged disk, and checks the property `repair-is-allowed`.
 //!
-//! Every alarm may be false: the disk stays as it is, and a restart runs on it again.
+//! Any report of damage may be a false alarm: the disk is not changed, and a restart uses it again.
 
 use super::action::Founding;
-use super::meeting::Meeting;
-use super::past::registered_store;
+use super::transport::Transport;
+use super::ghost::registered_store;
 use super::world::{Disk, Process, World};
 use crate::collections::VecMap;
 use paxos_model::identity::repair::{Damage, Request};
@@ -19,13 +18,13 @@ pub(super) const REPAIR_IS_ALLOWED: &str = "repair-is-allowed";
 pub(super) const DAMAGED_FENCED: &str = "sometimes a damaged node asks for a repair";
 pub(super) const FILES_SET_ASIDE: &str = "sometimes damaged files are set aside";
 
-/// What a process knows of repairs.
+/// The state of repairs in one process.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Repairs {
-    /// If it asks for one, the number of the store that it would create.
+    /// If this node asks for a repair, the number of the store that it would create.
     pub(super) successor: Option<u64>,
     pub(super) granted: Option<Record>,
-    /// The last request of each peer, with the judge's objection to it.
+    /// The last repair request of each peer, with the reason why it must not be granted, if any.
     requests: VecMap<Id, (Request, Option<&'static str>)>,
 }
 
@@ -34,13 +33,13 @@ impl World {
     pub(super) fn start_damaged(&mut self, host: usize) {
         self.hosts[host].stop();
         let (node, Some(disk)) = (self.node(host), &self.hosts[host].disk) else { return };
-        let has_files_aside = disk.past.has_files_aside;
+        let has_files_aside = disk.history.has_files_aside;
         let damage = Damage { may_repair: true, has_files_aside, is_new_version: false, second_store_fits: true };
-        let successor = self.judge.latest_runs.len() as u64 + 1;
+        let successor = self.ghost.latest_runs.len() as u64 + 1;
         let Ok(identity) = Identity::start_damaged(node, disk.record.clone(), damage, successor) else { return };
-        self.judge.latest_runs.push(None);
+        self.ghost.latest_runs.push(None);
         self.held.retain(|held| held.to != host);
-        let state = Some(self.seats[host].1.on_start(node, &None, &mut Out::new()));
+        let state = Some(self.seats[host].replica.on_start(node, &None, &mut Out::new()));
         let (calling, barriers) = Default::default();
         let repairs = Repairs { successor: Some(successor), ..Repairs::default() };
         self.hosts[host].process = Some(Process { state, identity, calling, barriers, repairs });
@@ -50,12 +49,12 @@ impl World {
     /// since.
     pub(super) fn is_repaired(&self, host: usize) -> bool {
         let site = self.site(host);
-        let store = self.past(host).store;
+        let store = self.history(host).store;
         let registered = site.settings.as_ref().and_then(|settings| registered_store(settings, self.node(host)));
         site.alarms.contains(&store) && registered != Some(store)
     }
 
-    /// The damaged `host` sets its files aside, and starts on the successor.
+    /// Lets the damaged `host` set its files aside, and start on the new store `successor`.
     fn set_aside(&mut self, host: usize, successor: u64, record: Record) {
         let node = self.node(host);
         let site = self.site(host);
@@ -69,34 +68,34 @@ impl World {
             });
         }
         self.findings.seen.insert(FILES_SET_ASIDE);
-        let mut past = self.note_store(host, Founding::RequireInit, successor);
-        (past.is_admitted, past.has_files_aside) = (is_out, true);
+        let mut history = self.note_store(host, Founding::RequireInit, successor);
+        (history.is_admitted, history.has_files_aside) = (is_out, true);
         let at = &mut self.hosts[host];
         at.stop();
         let durable = Arc::new(Durable::of_new_store(successor << 40));
-        at.image = at.disk.replace(Disk { durable, record, past, ..at.disk().clone() }).map(Arc::new);
+        at.image = at.disk.replace(Disk { durable, record, history, ..at.disk().clone() }).map(Arc::new);
         self.start(host);
     }
 }
 
-impl Meeting<'_> {
-    /// `host` has called `peer`, which has answered with `greeting`.
+impl Transport<'_> {
+    /// Records the repair request, if any, in the `greeting` with which `peer` answered `host`.
     pub(super) fn note_request(&mut self, host: usize, peer: usize, greeting: &Greeting, is_at_its_address: bool) {
         if greeting.successor.is_none() {
             return;
         }
         let original_answers = self.peers(host).any(|other| self.world.node(other) == greeting.node);
         let world = &*self.world;
-        let asker = self.world.past(peer);
-        let met = world.past(host).met.get(&greeting.node);
+        let asker = self.world.history(peer);
+        let last_admitted = world.history(host).last_admitted.get(&greeting.node);
         let objections = [
             (original_answers, "while the original answers"),
             (!is_at_its_address, "at another address than the member's"),
             (world.hosts[peer].disk().record.fence.is_some(), "that is fenced"),
             (asker.has_files_aside, "that has files aside"),
-            (met.is_some_and(|(_, run)| run.is_some_and(|run| !asker.runs.contains(&run))), "that it knows to be old"),
+            (last_admitted.is_some_and(|peer| peer.run.is_some_and(|run| !asker.runs.contains(&run))), "that it knows to be old"),
         ];
-        let objection = objections.into_iter().find(|(is_so, _)| *is_so).map(|(_, what)| what);
+        let objection = objections.into_iter().find(|(applies, _)| *applies).map(|(_, what)| what);
         let dialed_at = world.view(host).settings.map_or(0, |settings| settings.since);
         let store = asker.store;
         let request = Request { peer: greeting.clone(), is_at_its_address, original_answers, dialed_at };
@@ -104,7 +103,8 @@ impl Meeting<'_> {
         self.world.hosts[host].process_mut().repairs.requests.insert(greeting.node, (request, objection));
     }
 
-    /// The chore of a damaged host, and that of its peers.
+    /// The background task for repairs, both at a damaged host and at its peers. Returns whether it
+    /// made progress.
     pub(super) fn repair(&mut self, host: usize) -> bool {
         let repairs = &mut self.world.hosts[host].process_mut().repairs;
         if let (Some(successor), Some(record)) = (repairs.successor, repairs.granted.take()) {
@@ -126,7 +126,7 @@ impl Meeting<'_> {
                 (members.is_voter(node) && site.demoted.keys().any(is_out), "while another node is demoted"),
                 (registered > wanted, "by the request of a process that has ended"),
             ];
-            let objection = objection.or(objections.into_iter().find(|(is_so, _)| *is_so).map(|(_, what)| what));
+            let objection = objection.or(objections.into_iter().find(|(applies, _)| *applies).map(|(_, what)| what));
             self.world.findings.require(REPAIR_IS_ALLOWED, objection.is_none(), || {
                 format!("host {host} repairs a store of node {} {}", usize::from(node), objection.unwrap_or_default())
             });

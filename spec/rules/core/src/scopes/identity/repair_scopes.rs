@@ -1,11 +1,11 @@
-//! The scopes in which nodes call their disks damaged.
+//! The scopes in which nodes report their disks as damaged.
 
 use super::IdentityScope;
 use super::action::Action::{
     self, Call, Chore, ChoreAndBreak, Chores, Damage, Image, Meet, RaiseAgain, Remove, Restart, Restore, Stop,
 };
-use super::catalogue::{g, raised, read, scope, with_twin, write};
-use super::judge::NEW_STORE_VOTES;
+use super::catalogue::{hosts_in, raised, read, scope, with_second_host_1, write};
+use super::safety::NEW_STORE_VOTES;
 use super::repair::{DAMAGED_FENCED, FILES_SET_ASIDE};
 use super::world::Seat;
 
@@ -14,7 +14,7 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
 }
 
 fn at_newest_level(group: &str) -> Vec<Action> {
-    [raised(group), vec![RaiseAgain(g(group)); paxos_model::mvcc::NEWEST_LEVEL as usize - 1], vec![write(group)]]
+    [raised(group), vec![RaiseAgain(hosts_in(group)); paxos_model::mvcc::NEWEST_LEVEL as usize - 1], vec![write(group)]]
         .concat()
 }
 
@@ -26,10 +26,10 @@ fn repaired() -> IdentityScope {
     let description = "A damaged node returns as a voter without an operator, while it and a lagging peer restart.";
     IdentityScope {
         moves: vec![
-            (5, vec![Chore(g("201"))]),
-            (1, vec![Restart(2), Restart(0), Meet(g("12")), read("21"), write("20")]),
+            (5, vec![Chore(hosts_in("201"))]),
+            (1, vec![Restart(2), Restart(0), Meet(hosts_in("12")), read("21"), write("20")]),
         ],
-        recovering: g("012"),
+        recovering: hosts_in("012"),
         witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],
         ..of_three("repaired", description, &[write("01"), Damage(1)])
     }
@@ -37,9 +37,9 @@ fn repaired() -> IdentityScope {
 
 fn interrupted() -> IdentityScope {
     let description = "A damaged node crashes during its repair and asks again, while a peer holds its old request.";
-    let script = [Damage(1), Chore(g("021")), Chore(g("021")), Call(2, 1)];
+    let script = [Damage(1), Chore(hosts_in("021")), Chore(hosts_in("021")), Call(2, 1)];
     IdentityScope {
-        moves: vec![(4, vec![Damage(1), Call(0, 1), Chore(g("02")), Chores(g("021"))]), (1, vec![Restart(1)])],
+        moves: vec![(4, vec![Damage(1), Call(0, 1), Chore(hosts_in("02")), Chores(hosts_in("021"))]), (1, vec![Restart(1)])],
         witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],
         ..of_three("repair-interrupted", description, &script)
     }
@@ -48,7 +48,7 @@ fn interrupted() -> IdentityScope {
 fn false_alarms() -> IdentityScope {
     let description = "Up to all three nodes call their disks damaged at once, and then start on them again.";
     IdentityScope {
-        moves: vec![(4, vec![Damage(0), Damage(2), Restart(0), Restart(2)]), (1, vec![Chores(g("201")), read("201")])],
+        moves: vec![(4, vec![Damage(0), Damage(2), Restart(0), Restart(2)]), (1, vec![Chores(hosts_in("201")), read("201")])],
         witnesses: vec![DAMAGED_FENCED, FILES_SET_ASIDE],
         ..of_three("false-alarms", description, &[write("01"), Damage(1)])
     }
@@ -58,7 +58,7 @@ fn false_alarms_longer() -> IdentityScope {
     let name = "false-alarms-longer";
     let description = "As false-alarms, with an alarm at each step of a repair.";
     let mut scope = IdentityScope { name, description, default: false, ..false_alarms() };
-    scope.moves.push((3, vec![Chore(g("201")), ChoreAndBreak(g("201"))]));
+    scope.moves.push((3, vec![Chore(hosts_in("201")), ChoreAndBreak(hosts_in("201"))]));
     scope
 }
 
@@ -66,8 +66,8 @@ fn two_of_five() -> IdentityScope {
     let description = "Two of five nodes are damaged, and are repaired one after the other.";
     let script: [&[Action]; 2] = [&at_newest_level("01234"), &[write("012"), Damage(2)]];
     IdentityScope {
-        moves: vec![(4, vec![Chore(g("34012"))]), (1, vec![Damage(1)])],
-        recovering: g("34012"),
+        moves: vec![(4, vec![Chore(hosts_in("34012"))]), (1, vec![Damage(1)])],
+        recovering: hosts_in("34012"),
         witnesses: vec![FILES_SET_ASIDE],
         ..scope("two-of-five-repaired", description, Seat::cluster(5, 5, false), &script)
     }
@@ -78,21 +78,21 @@ fn copy() -> IdentityScope {
     let script: [&[Action]; 2] = [&at_newest_level("012"), &[Image(1), Stop(1), Restore(1, 3)]];
     IdentityScope {
         moves: vec![
-            (3, vec![Meet(g("023")), Restart(1), Meet(g("021")), Damage(1), Damage(3)]),
-            (1, vec![Chores(g("0231")), Chores(g("021"))]),
+            (3, vec![Meet(hosts_in("023")), Restart(1), Meet(hosts_in("021")), Damage(1), Damage(3)]),
+            (1, vec![Chores(hosts_in("0231")), Chores(hosts_in("021"))]),
         ],
         witnesses: vec![DAMAGED_FENCED],
-        ..scope("damaged-copy", description, with_twin(Seat::cluster(3, 3, false)), &script)
+        ..scope("damaged-copy", description, with_second_host_1(Seat::cluster(3, 3, false)), &script)
     }
 }
 
 fn not_repaired() -> IdentityScope {
     let description = "A node is damaged below feature level 3, after its removal, or as one of two voters.";
-    let script: [&[Action]; 2] = [&raised("012"), &[RaiseAgain(g("012"))]];
+    let script: [&[Action]; 2] = [&raised("012"), &[RaiseAgain(hosts_in("012"))]];
     IdentityScope {
         moves: vec![
-            (3, vec![RaiseAgain(g("012")), Remove(1, g("02")), Remove(2, g("012")), Damage(1)]),
-            (1, vec![Chores(g("021"))]),
+            (3, vec![RaiseAgain(hosts_in("012")), Remove(1, hosts_in("02")), Remove(2, hosts_in("012")), Damage(1)]),
+            (1, vec![Chores(hosts_in("021"))]),
         ],
         witnesses: vec![DAMAGED_FENCED],
         ..scope("not-repaired", description, Seat::cluster(3, 3, false), &script)

@@ -6,8 +6,8 @@ use super::action::Action::{
     Replace, Restart, Restore, Run, Stop, WriteAndBreak,
 };
 use super::action::Founding::{Implicit, RequireInit};
-use super::catalogue::{founded, g, joined, raised, read, scope, with_twin, write};
-use super::judge::{NEW_STORE_FENCED, NEW_STORE_VOTES, OLD_STORE_FENCED, WRITE_ANSWERED};
+use super::catalogue::{bootstrapped, hosts_in, joined, raised, read, scope, with_second_host_1, write};
+use super::safety::{NEW_STORE_FENCED, NEW_STORE_VOTES, OLD_STORE_FENCED, WRITE_ANSWERED};
 use super::world::Seat;
 
 pub(super) fn scopes() -> Vec<IdentityScope> {
@@ -28,12 +28,12 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
         pair_lost_in_turn(
             "pair-lost-after-a-vote",
             "One of two nodes is replaced, and then the other.",
-            Chores(g("01")),
+            Chores(hosts_in("01")),
         ),
         pair_lost_in_turn(
             "pair-lost-before-a-vote",
             "As pair-lost-after-a-vote, where the first new store has only caught up.",
-            Run(g("10")),
+            Run(hosts_in("10")),
         ),
         replaced_after_growth(),
         replaced_by_force(),
@@ -43,10 +43,10 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
 
 fn replaced_under_a_leader() -> IdentityScope {
     let description = "At level 0, a leader has a high ballot that only a lost disk has promised.";
-    let ballots = [Run(g("2")), Restart(2), Run(g("2")), Restart(2), Run(g("21")), Empty(1, RequireInit)];
-    let script: [&[Action]; 3] = [&founded("012", Implicit), &ballots, &[Replace(0, 1), Run(g("20"))]];
+    let ballots = [Run(hosts_in("2")), Restart(2), Run(hosts_in("2")), Restart(2), Run(hosts_in("21")), Empty(1, RequireInit)];
+    let script: [&[Action]; 3] = [&bootstrapped("012", Implicit), &ballots, &[Replace(0, 1), Run(hosts_in("20"))]];
     IdentityScope {
-        moves: vec![(4, vec![Chore(g("201")), Read(1, g("201")), WriteAndBreak(g("10")), write("20"), Restart(0)])],
+        moves: vec![(4, vec![Chore(hosts_in("201")), Read(1, hosts_in("201")), WriteAndBreak(hosts_in("10")), write("20"), Restart(0)])],
         witnesses: vec![NEW_STORE_VOTES],
         ..scope("replaced-under-a-leader", description, Seat::cluster(3, 3, false), &script)
     }
@@ -57,39 +57,39 @@ fn declared_lost_in_error() -> IdentityScope {
     let script = [Stop(1), Image(1), Restart(1), write("102")];
     IdentityScope {
         moves: vec![
-            (1, vec![Raise(g("102"))]),
+            (1, vec![Raise(hosts_in("102"))]),
             (1, vec![Replace(0, 1)]),
-            (2, vec![Chore(g("120")), Chores(g("120")), Chores(g("201"))]),
+            (2, vec![Chore(hosts_in("120")), Chores(hosts_in("120")), Chores(hosts_in("201"))]),
             (1, vec![Restore(1, 3)]),
-            (1, vec![Meet(g("03"))]),
+            (1, vec![Meet(hosts_in("03"))]),
         ],
         ..scope(
             "declared-lost-in-error",
             description,
-            with_twin(Seat::cluster(3, 3, false)),
-            &[&founded("012", Implicit), &script],
+            with_second_host_1(Seat::cluster(3, 3, false)),
+            &[&bootstrapped("012", Implicit), &script],
         )
     }
 }
 
 fn leader_declared_lost() -> IdentityScope {
     let description = "A node refuses the leader, which it was told is lost. The leader stays, and must be admitted.";
-    let actions = vec![Chore(g("120")), Restart(0), Restart(2), write("12"), Raise(g("12"))];
-    let script: [&[Action]; 2] = [&founded("012", Implicit), &[write("102"), Replace(0, 1)]];
+    let actions = vec![Chore(hosts_in("120")), Restart(0), Restart(2), write("12"), Raise(hosts_in("12"))];
+    let script: [&[Action]; 2] = [&bootstrapped("012", Implicit), &[write("102"), Replace(0, 1)]];
     IdentityScope {
         moves: vec![(3, actions)],
-        recovering: g("012"),
+        recovering: hosts_in("012"),
         ..scope("leader-declared-lost", description, Seat::cluster(3, 3, false), &script)
     }
 }
 
 fn replaced_during_demotion() -> IdentityScope {
     let description = "With the shipped horizon, connections break while a lost store's demotion is not complete.";
-    let lost = [Chores(g("012")), Empty(1, Implicit), Replace(0, 1), Chore(g("021"))];
+    let lost = [Chores(hosts_in("012")), Empty(1, Implicit), Replace(0, 1), Chore(hosts_in("021"))];
     IdentityScope {
-        moves: vec![(3, vec![ChoreAndBreak(g("021"))]), (1, vec![Run(g("021")), Chores(g("021"))])],
+        moves: vec![(3, vec![ChoreAndBreak(hosts_in("021"))]), (1, vec![Run(hosts_in("021")), Chores(hosts_in("021"))])],
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-during-demotion", description, Seat::cluster(3, 3, true), &[&founded("012", Implicit), &lost])
+        ..scope("replaced-during-demotion", description, Seat::cluster(3, 3, true), &[&bootstrapped("012", Implicit), &lost])
     }
 }
 
@@ -98,23 +98,23 @@ fn first_node_replaced() -> IdentityScope {
     let lost = [Empty(0, Implicit), Replace(1, 0)];
     let script: [&[Action]; 4] = [&raised("0"), &joined("01"), &joined("012"), &lost];
     IdentityScope {
-        moves: vec![(3, vec![Chore(g("120"))]), (2, vec![Call(1, 0), Call(2, 0), Restart(0), write("0")])],
-        recovering: g("012"),
+        moves: vec![(3, vec![Chore(hosts_in("120"))]), (2, vec![Call(1, 0), Call(2, 0), Restart(0), write("0")])],
+        recovering: hosts_in("012"),
         ..scope("first-node-replaced", description, Seat::cluster(3, 1, false), &script)
     }
 }
 
 fn replaced_at_level_0() -> IdentityScope {
     let description = "A lost disk is replaced at level 0, by a node that has missed a write and may restart.";
-    let script = [write("01"), Hold(g("1")), Empty(1, RequireInit), Replace(2, 1)];
+    let script = [write("01"), Hold(hosts_in("1")), Empty(1, RequireInit), Replace(2, 1)];
     IdentityScope {
         moves: vec![
-            (3, vec![Chore(g("021")), Chore(g("201"))]),
-            (2, vec![Restart(2), Meet(g("12")), read("21"), write("12"), write("02"), Arrive]),
+            (3, vec![Chore(hosts_in("021")), Chore(hosts_in("201"))]),
+            (2, vec![Restart(2), Meet(hosts_in("12")), read("21"), write("12"), write("02"), Arrive]),
         ],
-        recovering: g("012"),
+        recovering: hosts_in("012"),
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-at-level-0", description, Seat::cluster(3, 3, false), &[&founded("012", Implicit), &script])
+        ..scope("replaced-at-level-0", description, Seat::cluster(3, 3, false), &[&bootstrapped("012", Implicit), &script])
     }
 }
 
@@ -123,10 +123,10 @@ fn replaced_at_level_1() -> IdentityScope {
     let script = [write("01"), Empty(1, Implicit), Replace(2, 1)];
     IdentityScope {
         moves: vec![
-            (5, vec![Chore(g("201"))]),
-            (2, vec![Restart(2), Meet(g("12")), read("21"), Empty(1, RequireInit)]),
+            (5, vec![Chore(hosts_in("201"))]),
+            (2, vec![Restart(2), Meet(hosts_in("12")), read("21"), Empty(1, RequireInit)]),
         ],
-        recovering: g("012"),
+        recovering: hosts_in("012"),
         witnesses: vec![NEW_STORE_VOTES],
         ..scope("replaced-at-level-1", description, Seat::cluster(3, 3, false), &[&raised("012"), &script])
     }
@@ -134,27 +134,27 @@ fn replaced_at_level_1() -> IdentityScope {
 
 /// Host 1 was replaced, and its first disk waits at host 3. Then host `next` loses its disk.
 fn replaced_again(name: &'static str, description: &'static str, next: usize) -> IdentityScope {
-    let first = [Empty(1, Implicit), Restore(1, 3), Replace(0, 1), Chores(g("021")), write("12")];
+    let first = [Empty(1, Implicit), Restore(1, 3), Replace(0, 1), Chores(hosts_in("021")), write("12")];
     let script: [&[Action]; 3] = [&raised("012"), &first, &[Empty(next, RequireInit)]];
     IdentityScope {
         moves: vec![
-            (3, vec![Replace(0, next), Chore(g("012")), Chores(g("012"))]),
+            (3, vec![Replace(0, next), Chore(hosts_in("012")), Chores(hosts_in("012"))]),
             (2, vec![Restart(0), Read(next, vec![next, 0]), write("30")]),
         ],
         witnesses: vec![NEW_STORE_FENCED, NEW_STORE_VOTES, OLD_STORE_FENCED],
-        ..scope(name, description, with_twin(Seat::cluster(3, 3, false)), &script)
+        ..scope(name, description, with_second_host_1(Seat::cluster(3, 3, false)), &script)
     }
 }
 
 pub(super) fn replaced_store_returns() -> IdentityScope {
     let description = "A node has missed a write, the growth to five, and a replacement. Both stores meet it.";
-    let seats = with_twin(Seat::cluster(5, 3, false));
-    let lost = [Empty(1, Implicit), Replace(0, 1), Chore(g("0341")), Chore(g("0341"))];
+    let seats = with_second_host_1(Seat::cluster(5, 3, false));
+    let lost = [Empty(1, Implicit), Replace(0, 1), Chore(hosts_in("0341")), Chore(hosts_in("0341"))];
     let script: [&[Action]; 5] = [&raised("012"), &[write("01")], &joined("013"), &joined("0134"), &lost];
     IdentityScope {
         moves: vec![
-            (1, vec![Chore(g("0341")), Chores(g("0341"))]),
-            (2, vec![Call(0, 1), Call(2, 1), read("21"), write("02"), write("52"), Meet(g("05"))]),
+            (1, vec![Chore(hosts_in("0341")), Chores(hosts_in("0341"))]),
+            (2, vec![Call(0, 1), Call(2, 1), read("21"), write("02"), write("52"), Meet(hosts_in("05"))]),
             (1, vec![Restore(1, 5)]),
         ],
         witnesses: vec![NEW_STORE_VOTES, OLD_STORE_FENCED],
@@ -168,9 +168,9 @@ fn replaced_in_a_pair() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (1, vec![Empty(1, Implicit), Empty(1, RequireInit)]),
-            (3, vec![Replace(0, 1), Restart(0), Call(0, 1), write("10"), Chore(g("01"))]),
+            (3, vec![Replace(0, 1), Restart(0), Call(0, 1), write("10"), Chore(hosts_in("01"))]),
         ],
-        recovering: g("01"),
+        recovering: hosts_in("01"),
         witnesses: vec![NEW_STORE_VOTES],
         ..scope("replaced-in-a-pair", description, Seat::cluster(2, 2, false), &[&raised("01"), &script])
     }
@@ -191,7 +191,7 @@ fn both_of_a_pair_lost() -> IdentityScope {
     let script = [Empty(1, RequireInit), Replace(0, 1)];
     IdentityScope {
         moves: vec![
-            (1, vec![Call(0, 1), Chores(g("01"))]),
+            (1, vec![Call(0, 1), Chores(hosts_in("01"))]),
             (3, vec![Empty(0, RequireInit), Replace(1, 0), read("01"), read("10")]),
         ],
         witnesses: vec![NEW_STORE_VOTES],
@@ -201,24 +201,24 @@ fn both_of_a_pair_lost() -> IdentityScope {
 
 /// The new store of host 1 catches up in an idle cluster. After `last`, host 0 loses its disk.
 fn pair_lost_in_turn(name: &'static str, description: &'static str, last: Action) -> IdentityScope {
-    let script = [Run(g("10")), Empty(1, RequireInit), Replace(0, 1), Run(g("01")), last, Empty(0, RequireInit)];
+    let script = [Run(hosts_in("10")), Empty(1, RequireInit), Replace(0, 1), Run(hosts_in("01")), last, Empty(0, RequireInit)];
     IdentityScope {
         moves: vec![(2, vec![Restart(1), Call(1, 0), Replace(1, 0), write("10")])],
-        recovering: g("10"),
-        ..scope(name, description, Seat::cluster(2, 2, false), &[&founded("01", Implicit), &script])
+        recovering: hosts_in("10"),
+        ..scope(name, description, Seat::cluster(2, 2, false), &[&bootstrapped("01", Implicit), &script])
     }
 }
 
 fn replaced_after_growth() -> IdentityScope {
     let description = "A cluster grows from two nodes to three, and a node that lags is told of a lost disk.";
-    let script = [Add(2, g("01")), Empty(2, Implicit), Run(g("012")), Chore(g("012"))];
+    let script = [Add(2, hosts_in("01")), Empty(2, Implicit), Run(hosts_in("012")), Chore(hosts_in("012"))];
     IdentityScope {
         moves: vec![
-            (1, vec![Chore(g("012")), Chore(g("102"))]),
+            (1, vec![Chore(hosts_in("012")), Chore(hosts_in("102"))]),
             (1, vec![write("12")]),
             (1, vec![Empty(1, Implicit)]),
             (1, vec![Replace(0, 1)]),
-            (1, vec![read("01"), write("10"), Chores(g("021"))]),
+            (1, vec![read("01"), write("10"), Chores(hosts_in("021"))]),
         ],
         witnesses: vec![NEW_STORE_VOTES, WRITE_ANSWERED],
         ..scope("replaced-after-growth", description, Seat::cluster(3, 2, false), &[&raised("01"), &script])
@@ -231,9 +231,9 @@ fn replaced_by_force() -> IdentityScope {
     IdentityScope {
         moves: vec![(
             3,
-            vec![Restart(0), Restart(1), Call(0, 1), Call(2, 0), write("10"), write("12"), Chore(g("01"))],
+            vec![Restart(0), Restart(1), Call(0, 1), Call(2, 0), write("10"), write("12"), Chore(hosts_in("01"))],
         )],
-        recovering: g("012"),
+        recovering: hosts_in("012"),
         witnesses: vec![NEW_STORE_VOTES],
         ..scope("replaced-by-force", description, Seat::cluster(3, 3, false), &[&raised("012"), &script])
     }
@@ -241,12 +241,12 @@ fn replaced_by_force() -> IdentityScope {
 
 fn replaced_among_five() -> IdentityScope {
     let description = "A candidate holds the promise of a lost disk, while three others replace that disk.";
-    let ballots: Vec<Action> = (0..6).flat_map(|_| [Run(g("4")), Restart(4)]).collect();
-    let lost = [Run(g("41")), Empty(1, Implicit), Replace(0, 1)];
+    let ballots: Vec<Action> = (0..6).flat_map(|_| [Run(hosts_in("4")), Restart(4)]).collect();
+    let lost = [Run(hosts_in("41")), Empty(1, Implicit), Replace(0, 1)];
     IdentityScope {
         moves: vec![
-            (1, vec![Chores(g("0231"))]),
-            (3, vec![WriteAndBreak(g("021")), write("43"), write("432"), read("143"), Call(4, 1)]),
+            (1, vec![Chores(hosts_in("0231"))]),
+            (3, vec![WriteAndBreak(hosts_in("021")), write("43"), write("432"), read("143"), Call(4, 1)]),
         ],
         witnesses: vec![NEW_STORE_VOTES],
         ..scope("replaced-among-five", description, Seat::cluster(5, 5, false), &[&raised("01234"), &ballots, &lost])

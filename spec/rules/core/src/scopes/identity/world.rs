@@ -1,9 +1,9 @@
 //! The hosts with their disks and processes, and what the operator and the hardware do to them.
 
 use super::action::{Action, Founding};
-use super::judge::Findings;
-use super::meeting::{Handled, Held, Meeting};
-use super::past::{Judge, Past, disk_id, scrambled};
+use super::safety::Findings;
+use super::transport::{RecordedStep, DelayedMessage, Transport};
+use super::ghost::{GhostState, DiskHistory, disk_id, scrambled};
 use super::repair::Repairs;
 use crate::collections::{VecMap, collect};
 use crate::properties::audit::{Audit, Tagged};
@@ -22,28 +22,28 @@ use paxos_model::replica::{Options, Replica, State};
 use stateright::actor::{Actor, Id, Out};
 use std::sync::Arc;
 
-/// What is fixed about a host: its command line and its configuration file. The index of a host is
-/// its address.
+/// The fixed configuration of a host: its command line and its configuration file. The index of a
+/// host is its address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Seat {
-    /// Its node number.
+    /// The host's node number.
     pub node: usize,
-    /// How many nodes its file lists; 0 if it joins.
+    /// The number of nodes in its configuration file, or 0 if it joins an existing cluster.
     pub file: usize,
-    /// The address that it has for each node number.
+    /// The address at which this host expects each node, by node number.
     pub addresses: Vec<usize>,
-    /// The cluster that the operator means it for. Only the judge knows that.
+    /// The cluster that the operator intends this host for. Only the checker knows this.
     pub site: usize,
-    /// Whether its new stores get the founder's mark.
+    /// Whether the host's new stores carry the bootstrap mark of an initial member.
     pub is_marked: bool,
-    /// Whether it runs an earlier release until it is upgraded. Such a node only pins stores: it
-    /// neither gives testimony nor takes any.
+    /// Whether the host runs a legacy release until it is upgraded. Such a node only records its
+    /// peers' disk IDs. It neither sends nor honours evidence about other disks.
     pub is_release: bool,
-    /// The host at whose address it listens while that one is down.
+    /// Another host whose address this host takes over while that host is down.
     #[doc(hidden)]
     pub in_place_of: Option<usize>,
-    /// By how much its clock is ahead.
+    /// How far this host's clock is ahead.
     #[doc(hidden)]
     pub clock: u64,
 }
@@ -60,27 +60,29 @@ impl Seat {
     }
 }
 
-/// What a crash leaves.
+/// The part of a host that survives a crash.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Disk {
     /// The replica's state as it was last saved.
     pub(super) durable: Arc<Durable<Audit>>,
-    /// The record as of the last crash. A process saves each change at once, and has the latest.
+    /// The identity record as of the last crash. A running process holds the current one, and every
+    /// change to it counts as saved at once.
     pub(super) record: Record,
-    /// The addresses of the last start.
+    /// The peer addresses at the last start.
     pub(super) addresses: Addresses,
     pub(super) abandoned: Abandoned,
-    pub(super) past: Past,
+    pub(super) history: DiskHistory,
 }
 
-/// What a crash takes.
+/// The part of a host that a crash loses.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Process {
     /// `None` only while a handler runs.
     pub(super) state: Option<State<Audit>>,
     pub(super) identity: Identity,
     pub(super) calling: Calling,
-    /// For each new store that waits here, the slot of a read that began after it came.
+    /// For each new store that waits for admission, the slot of a read that began after it first
+    /// connected.
     pub(super) barriers: VecMap<StoreNumber, Slot>,
     pub(super) repairs: Repairs,
 }
@@ -91,9 +93,13 @@ pub(super) struct Host {
     pub(super) process: Option<Process>,
     pub(super) image: Option<Arc<Disk>>,
     pub(super) is_release: bool,
-    /// How often it has started.
+    /// The number of times that the host has started.
     pub(super) starts: u64,
 }
+
+/// The parts of a host that no action changes.
+#[derive(Clone, Debug)]
+pub(super) struct HostSetup { pub(super) seat: Seat, pub(super) replica: Replica<Audit> }
 
 impl Host {
     pub(super) fn disk(&self) -> &Disk {
@@ -133,19 +139,19 @@ impl Host {
     }
 }
 
-/// A few hosts, and what the judge remembers of them.
+/// A few hosts, and the checker's ghost state about them.
 #[derive(Clone, Debug)]
 pub struct World {
-    pub(super) seats: Arc<[(Seat, Replica<Audit>)]>,
+    pub(super) seats: Arc<[HostSetup]>,
     pub(super) hosts: Vec<Host>,
-    pub(super) held: Vec<Held>,
-    /// How many writes clients have sent.
+    pub(super) held: Vec<DelayedMessage>,
+    /// The number of writes that clients have sent.
     pub(super) writes: u8,
-    pub(super) judge: Judge,
-    /// What the judge has found in the present action.
+    pub(super) ghost: GhostState,
+    /// The results of checking the current action so far.
     pub(super) findings: Findings,
-    /// The steps of the replicas, if somebody collects them.
-    pub(super) handled: Option<Vec<Handled>>,
+    /// The replicas' steps, if the caller has asked to record them.
+    pub(super) handled: Option<Vec<RecordedStep>>,
 }
 
 impl World {
@@ -159,27 +165,27 @@ impl World {
             replica
         };
         World {
-            seats: seats.iter().map(|seat| (seat.clone(), replica(seat))).collect(),
+            seats: seats.iter().map(|seat| HostSetup { seat: seat.clone(), replica: replica(seat) }).collect(),
             hosts: seats.iter().map(|seat| Host { is_release: seat.is_release, ..Host::default() }).collect(),
             held: Vec::new(),
             writes: 0,
-            judge: Judge::default(),
+            ghost: GhostState::default(),
             findings: Findings::default(),
             handled: None,
         }
     }
 
-    /// A hash of all that can change.
+    /// A hash of all mutable state.
     pub fn fingerprint(&self) -> u64 {
         self.salted(0)
     }
 
     pub(super) fn salted(&self, salt: u64) -> u64 {
-        salted(salt, &(&self.hosts, &self.held, self.writes, &self.judge))
+        salted(salt, &(&self.hosts, &self.held, self.writes, &self.ghost))
     }
 
-    /// Takes a step, and returns what the judge has found in it. Any action may be given: one that
-    /// is impossible changes nothing, and a group leaves out the hosts that are down.
+    /// Performs `action`, and returns the results of checking it. Any action is allowed: an
+    /// impossible one changes nothing, and hosts that are down are left out of a group.
     pub fn apply(&mut self, action: &Action) -> Findings {
         match action {
             Action::Empty(host, founding) => self.start_empty(*host, *founding),
@@ -189,17 +195,17 @@ impl World {
             Action::Restore(from, host) => self.restore(*from, *host),
             Action::Upgrade(host) => self.upgrade(*host),
             Action::Listen => self.listen(),
-            Action::Call(caller, callee) => Meeting::of(self, &[*caller, *callee]).call(*caller, *callee),
-            Action::Meet(group) => Meeting::of(self, group).connect(),
-            Action::Run(group) => Meeting::connected(self, group).run(),
-            Action::Write(host, group) => _ = Meeting::connected(self, group).write(*host),
-            Action::WriteAndBreak(group) => Meeting::connected(self, group).write_and_break(),
-            Action::Read(host, group) => _ = Meeting::connected(self, group).read(*host),
-            Action::Hold(group) => Meeting::hold(self, group),
-            Action::Arrive => Meeting::of(self, &[]).let_arrive(),
-            Action::Chore(group) => _ = Meeting::connected(self, group).do_chore(),
-            Action::ChoreAndBreak(group) => Meeting::connected(self, group).do_chore_and_break(),
-            Action::Chores(group) => Meeting::connected(self, group).do_chores(),
+            Action::Call(caller, callee) => Transport::new(self, &[*caller, *callee]).call(*caller, *callee),
+            Action::Meet(group) => Transport::new(self, group).connect(),
+            Action::Run(group) => Transport::connected(self, group).run(),
+            Action::Write(host, group) => _ = Transport::connected(self, group).write(*host),
+            Action::WriteAndBreak(group) => Transport::connected(self, group).write_and_break(),
+            Action::Read(host, group) => _ = Transport::connected(self, group).read(*host),
+            Action::Hold(group) => Transport::hold(self, group),
+            Action::Arrive => Transport::new(self, &[]).deliver_delayed(),
+            Action::Chore(group) => _ = Transport::connected(self, group).run_one_task(),
+            Action::ChoreAndBreak(group) => Transport::connected(self, group).run_one_task_and_break(),
+            Action::Chores(group) => Transport::connected(self, group).run_all_tasks(),
             Action::Replace(host, lost) => self.declare_lost(*host, self.node(*lost), false),
             Action::ForceReplace(host, lost) => self.declare_lost(*host, self.node(*lost), true),
             Action::Raise(group) => self.raise(group),
@@ -216,13 +222,13 @@ impl World {
                 self.change(group, |settings| change_of_members(settings, node, None));
             }
         }
-        self.judge_fences();
-        self.judge_quorums(action);
+        self.check_fences();
+        self.check_quorums(action);
         std::mem::take(&mut self.findings)
     }
 
     pub(super) fn seat(&self, host: usize) -> &Seat {
-        &self.seats[host].0
+        &self.seats[host].seat
     }
 
     pub(super) fn node(&self, host: usize) -> Id {
@@ -235,7 +241,7 @@ impl World {
 
     pub(super) fn view(&self, host: usize) -> View {
         let mut view = View::of(self.seat(host).file, self.hosts[host].state(), &self.hosts[host].disk().durable);
-        view.is_restored = self.past(host).founding == Some(Founding::Restore);
+        view.is_restored = self.history(host).founding == Some(Founding::Restore);
         view
     }
 
@@ -247,18 +253,19 @@ impl World {
     fn start_empty(&mut self, host: usize, founding: Founding) {
         let seat = self.seat(host).clone();
         // A node joins with the ID of its cluster.
-        let cluster = self.judge.settings(seat.site).map(|settings| settings.cluster_id);
+        let cluster = self.ghost.settings(seat.site).map(|settings| settings.cluster_id);
         if seat.file == 0 && cluster.is_none() {
             return;
         }
         let is_release = self.hosts[host].is_release;
         let joins = seat.file == 0;
         let is_marked = seat.is_marked && !is_release && !joins;
-        let past = self.note_new_store(host, founding);
-        let store = disk_id(past.store);
-        let created = past.store;
+        let history = self.note_new_store(host, founding);
+        let store = disk_id(history.store);
+        let created = history.store;
         let durable = if is_marked { Durable::of_founder(created << 40) } else { Durable::of_new_store(created << 40) };
-        // An earlier release keeps only pins. Any other node begins with the record of no store.
+        // A legacy release stores only its peers' disk IDs. Any other node begins with a record
+        // that belongs to no store.
         let mut record = Record::new(if is_release { store } else { 0 }, Origin::Existing, false, 0);
         record.adopt(store, Opened::of(&durable, joins), created + seat.clock);
         record.cluster = cluster.filter(|_| joins);
@@ -270,7 +277,7 @@ impl World {
         let (addresses, abandoned) = Default::default();
         let at = &mut self.hosts[host];
         at.stop();
-        if let Some(lost) = at.disk.replace(Disk { durable: Arc::new(durable), record, addresses, abandoned, past }) {
+        if let Some(lost) = at.disk.replace(Disk { durable: Arc::new(durable), record, addresses, abandoned, history }) {
             at.image = Some(Arc::new(lost));
         }
         self.start(host);
@@ -286,7 +293,7 @@ impl World {
         let run = scrambled(1000 * host as u64 + self.hosts[host].starts);
         self.note_start(host, run);
         let state = self.replica_from_disk(host);
-        let calling = self.start_calling(host, &state);
+        let calling = self.start_dialing(host, &state);
         let node = self.node(host);
         let at = &mut self.hosts[host];
         let identity = Identity::start(node, at.disk().record.clone(), (!at.is_release).then_some(run));
@@ -297,13 +304,13 @@ impl World {
             barriers: VecMap::new(),
             repairs: Repairs::default(),
         });
-        self.judge_restart(host, true);
+        self.check_restart(host, true);
         let view = self.view(host);
         self.hosts[host].process_mut().identity.observe(&view);
     }
 
-    fn start_calling(&mut self, host: usize, state: &State<Audit>) -> Calling {
-        let seat = &self.seats[host].0;
+    fn start_dialing(&mut self, host: usize, state: &State<Audit>) -> Calling {
+        let seat = &self.seats[host].seat;
         let disk = self.hosts[host].disk_mut();
         let listed = seat.addresses.iter().copied().enumerate().take(seat.file).chain([(seat.node, host)]);
         let file = collect(listed.map(|(node, address)| (node as u64, address.to_string())));
@@ -314,19 +321,19 @@ impl World {
 
     fn replica_from_disk(&self, host: usize) -> State<Audit> {
         let stored = Some(Arc::clone(&self.hosts[host].disk().durable));
-        self.seats[host].1.on_start(self.node(host), &stored, &mut Out::new())
+        self.seats[host].replica.on_start(self.node(host), &stored, &mut Out::new())
     }
 
     fn take_image(&mut self, host: usize) {
         let at = &mut self.hosts[host];
         if let Some(mut image) = at.saved() {
-            image.past.is_old_copy |= at.process.is_some();
+            image.history.is_old_copy |= at.process.is_some();
             at.image = Some(Arc::new(image));
         }
     }
 
     fn restore(&mut self, from: usize, host: usize) {
-        // A node refuses the store of another number.
+        // A node refuses a store that has another node number.
         let Some(image) = self.hosts[from].image.clone().filter(|_| self.node(from) == self.node(host)) else { return };
         self.hosts[host].process = None;
         self.hosts[host].disk = Some(Disk::clone(&image));
@@ -337,10 +344,10 @@ impl World {
         if std::mem::take(&mut self.hosts[host].is_release) {
             self.hosts[host].stop();
             let joins = self.seat(host).file == 0;
-            if let Some(Disk { durable, record, past, .. }) = &mut self.hosts[host].disk {
-                // The directory has pins, and no record.
+            if let Some(Disk { durable, record, history, .. }) = &mut self.hosts[host].disk {
+                // A legacy data directory has the peers' disk IDs, but no identity record.
                 let store = std::mem::take(&mut record.store);
-                record.adopt(store, Opened::of(durable, joins), past.store);
+                record.adopt(store, Opened::of(durable, joins), history.store);
             }
             self.start(host);
         }
@@ -365,7 +372,7 @@ impl World {
         self.hosts[host].stop();
         let state = self.replica_from_disk(host);
         if accepts_lost_writes || self.hosts[host].disk().record.is_whole(state.durable.decided) {
-            let at_once = accepts_lost_writes || is_pair(&self.seats[host].1, &state, self.node(host), lost);
+            let at_once = accepts_lost_writes || is_pair(&self.seats[host].replica, &state, self.node(host), lost);
             self.hosts[host].disk_mut().record.declare_lost(lost, at_once);
             self.note_declared(host, lost, accepts_lost_writes, at_once);
         }
@@ -374,38 +381,37 @@ impl World {
 
     fn raise(&mut self, group: &[usize]) {
         let Some(&host) = group.first().filter(|host| self.is_up(**host) && self.seat(**host).file > 0) else { return };
-        let (seat, replica) = &self.seats[host];
+        let HostSetup { seat, replica } = &self.seats[host];
         let of_file = Settings::of_file(replica.configurations.at(0), &replica.options);
-        let settings = Settings { cluster_id: scrambled(self.hosts[host].disk().past.store), horizon: 1, ..of_file };
-        // A node of an earlier release would not support the level.
+        let settings = Settings { cluster_id: scrambled(self.hosts[host].disk().history.store), horizon: 1, ..of_file };
+        // A node of a legacy release would not support the level.
         let site = seat.site;
         if (0..self.hosts.len()).all(|other| self.seat(other).site != site || !self.hosts[other].is_release) {
-            Meeting::connected(self, group).submit(host, Act::RaiseLevel(settings.into()));
+            Transport::connected(self, group).submit(host, Act::RaiseLevel(settings.into()));
         }
     }
 
     fn add(&mut self, node: Id, group: &[usize]) {
-        if self.change(group, |settings| {
-            change_of_members(settings, node, Some(Role::Learner)).filter(|_| !settings.has_had(node))
-        }) {
+        let is_added = self.change(group, |settings| { change_of_members(settings, node, Some(Role::Learner)).filter(|_| !settings.has_had(node)) }); if is_added {
             let registration = Arc::new(Registration { promotion: Promotion::Votes, ..Registration::default() });
             self.change(group, |settings| Some(Act::Register { based_on: settings.since, node, registration }));
         }
     }
 
-    /// Submits an act that is based on the settings of the group's first host. Returns whether it
-    /// took effect.
+    /// Submits the operation that `act` derives from the settings of the group's first host.
+    /// Returns whether it took effect.
     fn change(&mut self, group: &[usize], act: impl FnOnce(&Settings) -> Option<ActOf>) -> bool {
         let Some(&host) = group.first().filter(|host| self.is_up(**host)) else { return false };
         let Some(act) = self.hosts[host].state().executor.settings.as_deref().and_then(act) else { return false };
-        Meeting::connected(self, group).submit(host, act)
+        Transport::connected(self, group).submit(host, act)
     }
 }
 
-/// An act of the checked state machine.
+/// An operation of the state machine under test.
 pub(super) type ActOf = Act<Tagged>;
 
-/// The act that gives `node` this role, or removes it; `None` if that is so already.
+/// The operation that gives `node` this role, or removes it if `role` is `None`. Returns `None` if
+/// nothing would change.
 pub(super) fn change_of_members(settings: &Settings, node: Id, role: Option<Role>) -> Option<ActOf> {
     let present = &settings.latest().members;
     let others = present.iter().map(|(node, role)| (*node, *role)).filter(|(other, _)| *other != node);

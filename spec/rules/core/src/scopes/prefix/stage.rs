@@ -1,4 +1,5 @@
-//! Plays a script: takes the steps of the participants, delivers their messages, and judges them.
+//! Runs a setup script: takes the participants' steps, delivers their messages, and checks each
+//! step.
 
 use super::{BEGINNING, Beginning, Broken, Play, Played, Seat};
 use crate::engine::{NO_PANIC, panic_text};
@@ -17,12 +18,12 @@ use stateright::actor::Id;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// The number of steps that are reported of a script that never ends.
-const STEPS_TOLD: usize = 100;
+/// The number of steps that are reported if a script never ends.
+const STEPS_REPORTED: usize = 100;
 
-struct Stage<'a, M: Specified> {
+struct ScriptRunner<'a, M: Specified> {
     parties: &'a [ParticipantOf<M>],
-    judge: &'a Judge<M>,
+    checker: &'a Judge<M>,
     /// The only property that the run asks about, if there is one.
     sought: Option<&'a str>,
     now: Beginning<M>,
@@ -44,25 +45,26 @@ struct Stage<'a, M: Specified> {
 #[inline(never)]
 pub fn play<M: Specified>(
     parties: &[ParticipantOf<M>],
-    judge: &Judge<M>,
+    checker: &Judge<M>,
     sought: Option<&str>,
     script: &[Play],
 ) -> Result<Beginning<M>, Box<Broken<M>>> {
-    let mut stage = Stage::new(parties, judge, sought)?;
-    // Steps do not say that a disk was lost, so they cannot be taken again without the script.
+    let mut runner = ScriptRunner::new(parties, checker, sought)?;
+    // A step does not record that a disk was lost, so such a run cannot be replayed from its steps
+    // alone.
     let is_repeatable = !script.iter().any(|play| matches!(play, Play::ReplaceDisk(..)));
     for play in script {
-        let shortened = |broken| if is_repeatable { shortened(parties, judge, broken) } else { broken };
-        stage.play(play).map_err(shortened)?;
+        let shortened = |broken| if is_repeatable { shortened(parties, checker, broken) } else { broken };
+        runner.play(play).map_err(shortened)?;
     }
-    stage.now.network.append(&mut stage.late);
-    Ok(stage.now)
+    runner.now.network.append(&mut runner.late);
+    Ok(runner.now)
 }
 
 /// Shortens the steps that lead to a violation: removes one step at a time, as long as the
 /// remaining steps still violate the same property. If `broken` says that the script could not be
 /// carried out, it is returned unchanged.
-fn shortened<M: Specified>(parties: &[ParticipantOf<M>], judge: &Judge<M>, broken: Box<Broken<M>>) -> Box<Broken<M>> {
+fn shortened<M: Specified>(parties: &[ParticipantOf<M>], checker: &Judge<M>, broken: Box<Broken<M>>) -> Box<Broken<M>> {
     let Some(property) = broken.properties.first().map(|(name, _)| *name).filter(|name| *name != BEGINNING) else {
         return broken;
     };
@@ -73,7 +75,7 @@ fn shortened<M: Specified>(parties: &[ParticipantOf<M>], judge: &Judge<M>, broke
             let inputs = best.steps.iter().enumerate().filter(|(other, _)| *other != place);
             let inputs: Vec<_> = inputs.map(|(_, step)| (step.node, step.input.clone())).collect();
             if place < best.steps.len()
-                && let Some(shorter) = Stage::replay(parties, judge, property, inputs)
+                && let Some(shorter) = ScriptRunner::replay(parties, checker, property, inputs)
             {
                 best = shorter;
             }
@@ -84,20 +86,20 @@ fn shortened<M: Specified>(parties: &[ParticipantOf<M>], judge: &Judge<M>, broke
     }
 }
 
-impl<'a, M: Specified> Stage<'a, M> {
-    /// A stage on which every participant has started.
+impl<'a, M: Specified> ScriptRunner<'a, M> {
+    /// Starts every participant, and returns the runner.
     fn new(
         parties: &'a [ParticipantOf<M>],
-        judge: &'a Judge<M>,
+        checker: &'a Judge<M>,
         sought: Option<&'a str>,
     ) -> Result<Self, Box<Broken<M>>> {
-        let record = RecordOf::new(judge.collapse);
+        let record = RecordOf::new(checker.collapse);
         let now = Beginning { seats: Vec::new(), record, network: Vec::new(), steps: Vec::new() };
-        let mut stage = Stage { parties, judge, sought, now, cut: Vec::new(), unheard: Vec::new(), late: Vec::new() };
+        let mut runner = ScriptRunner { parties, checker, sought, now, cut: Vec::new(), unheard: Vec::new(), late: Vec::new() };
         for index in 0..parties.len() {
-            stage.start(index)?;
+            runner.start(index)?;
         }
-        Ok(stage)
+        Ok(runner)
     }
 
     fn play(&mut self, play: &Play) -> Result<(), Box<Broken<M>>> {
@@ -130,7 +132,7 @@ impl<'a, M: Specified> Stage<'a, M> {
             }
             Play::Restart(node) => self.step(*node, Input::Start)?,
             Play::ReplaceDisk(node, number) => {
-                let first = play.founder().map_or_else(|| Durable::of_new_store(*number), |(_, first)| first);
+                let first = play.initial_member().map_or_else(|| Durable::of_new_store(*number), |(_, first)| first);
                 self.now.seats[*node].stored = Some(Stored::new(first));
                 self.step(*node, Input::Start)?;
             }
@@ -147,27 +149,27 @@ impl<'a, M: Specified> Stage<'a, M> {
     /// that they lead to, if any.
     fn replay(
         parties: &'a [ParticipantOf<M>],
-        judge: &'a Judge<M>,
+        checker: &'a Judge<M>,
         property: &'a str,
         inputs: Vec<(usize, Input<MsgOf<M>, Timer>)>,
     ) -> Option<Box<Broken<M>>> {
-        let mut stage = Stage::new(parties, judge, Some(property)).ok()?;
+        let mut runner = ScriptRunner::new(parties, checker, Some(property)).ok()?;
         for (node, input) in inputs {
             let possible = match &input {
                 Input::Start => true,
-                Input::Timeout(timer) => stage.now.seats[node].timers.contains(timer),
+                Input::Timeout(timer) => runner.now.seats[node].timers.contains(timer),
                 Input::Deliver { src, msg } => {
                     let sent = |(s, d, m): &(Id, Id, MsgOf<M>)| s == src && usize::from(*d) == node && m == msg;
-                    let place = stage.now.network.iter().position(sent);
+                    let place = runner.now.network.iter().position(sent);
                     if let Some(place) = place
                         && arrives_once(msg)
                     {
-                        stage.now.network.remove(place);
+                        runner.now.network.remove(place);
                     }
                     place.is_some()
                 }
             };
-            if possible && let Err(broken) = stage.step(node, input) {
+            if possible && let Err(broken) = runner.step(node, input) {
                 return Some(broken);
             }
         }
@@ -176,8 +178,8 @@ impl<'a, M: Specified> Stage<'a, M> {
 
     fn start(&mut self, index: usize) -> Result<(), Box<Broken<M>>> {
         let run = || step(&self.parties[index], index.into(), None, &None, &Input::Start);
-        let started = catch_unwind(AssertUnwindSafe(run)).map_err(|said| {
-            let why = format!("a handler panicked at the first start of node {index}: {}", panic_text(&*said));
+        let started = catch_unwind(AssertUnwindSafe(run)).map_err(|payload| {
+            let why = format!("a handler panicked at the first start of node {index}: {}", panic_text(&*payload));
             Box::new(Broken { properties: vec![(NO_PANIC, why)], steps: Vec::new() })
         })?;
         let state = started.state.expect("a started party has a state");
@@ -212,7 +214,7 @@ impl<'a, M: Specified> Stage<'a, M> {
             return Ok(());
         }
         // Further steps would only repeat these.
-        self.now.steps.truncate(STEPS_TOLD);
+        self.now.steps.truncate(STEPS_REPORTED);
         Err(self.cannot(play, "it never settles"))
     }
 
@@ -225,11 +227,11 @@ impl<'a, M: Specified> Stage<'a, M> {
     fn step(&mut self, index: usize, input: Input<MsgOf<M>, Timer>) -> Result<(), Box<Broken<M>>> {
         let before = self.now.seats[index].clone();
         let Seat { state, stored, timers } = &mut self.now.seats[index];
-        let run = || cluster::advance((&self.parties[index], index), (state, stored, timers), &input, |_| {});
-        let (sends, saved, _) = match catch_unwind(AssertUnwindSafe(run)) {
+        let run = || cluster::advance(&self.parties[index], index, state, stored, timers, &input, |_| {});
+        let cluster::Advanced { sends, has_saved: saved, .. } = match catch_unwind(AssertUnwindSafe(run)) {
             Ok(done) => done,
-            Err(said) => {
-                let why = format!("a handler panicked: {}", panic_text(&*said));
+            Err(payload) => {
+                let why = format!("a handler panicked: {}", panic_text(&*payload));
                 let after = before.clone();
                 self.now.steps.push(Played { node: index, input, before, after, sends: Vec::new(), saved: false });
                 return Err(self.broken(vec![(NO_PANIC, why)]));
@@ -240,13 +242,13 @@ impl<'a, M: Specified> Stage<'a, M> {
         let mut broken = Vec::new();
         let played = Played { node: index, input, before, after, sends, saved };
         if let Some(seen) = played.seen() {
-            broken = self.judge.broken_anyway(&seen);
-            let (record, by_record) = self.judge.observe(&self.now.record, &Effect::of(&seen));
+            broken = self.checker.broken_anyway(&seen);
+            let (record, by_record) = self.checker.observe(&self.now.record, &Effect::of(&seen));
             broken.extend(by_record);
             self.now.record = record;
         }
         self.now.steps.push(played);
-        let broken = self.now.explain(self.judge, broken);
+        let broken = self.now.explain(self.checker, broken);
         let is_sought = |(name, _): &(&str, String)| self.sought.is_none_or(|sought| sought == *name);
         if broken.iter().any(is_sought) { Err(self.broken(broken)) } else { Ok(()) }
     }
@@ -257,9 +259,10 @@ impl<'a, M: Specified> Stage<'a, M> {
 }
 
 impl<M: Specified> Beginning<M> {
-    /// Names the rules that the last step has broken. Explaining `agreement` takes all steps.
-    pub(crate) fn explain(&self, judge: &Judge<M>, broken: Vec<(Rule, String)>) -> Vec<(&'static str, String)> {
-        let values = || judge.disagreement(self.steps.iter().filter_map(Played::effect));
+    /// Names and explains the rules that the last step violated. The explanation of `agreement`
+    /// needs all steps.
+    pub(crate) fn explain(&self, checker: &Judge<M>, broken: Vec<(Rule, String)>) -> Vec<(&'static str, String)> {
+        let values = || checker.disagreement(self.steps.iter().filter_map(Played::effect));
         let explain =
             |(rule, why): (Rule, _)| (rule.name(), (rule == Rule::Agreement).then(values).flatten().unwrap_or(why));
         broken.into_iter().map(explain).collect()

@@ -1,4 +1,4 @@
-//! The form of a scope without replicas, and its report.
+//! The type of a standalone scope, and its report.
 
 use crate::engine::{now, resident_bytes};
 use crate::scopes::coarse::story;
@@ -8,13 +8,14 @@ use crate::verdict::{Counterexample, PropertyReport, ScopeReport, Verdict, colli
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
-/// What [`Alone::explore`] would take and return, if its type were not a released one.
+/// The arguments and extra results of [`Alone::explore`]. They are passed in a thread-local,
+/// because that function's signature is public API and cannot change.
 #[derive(Default)]
 struct Context {
     property: Option<&'static str>,
     options: RunOptions,
     deadline: Option<Instant>,
-    /// The limit at which the scope has been told to end.
+    /// The limit of time or memory that stopped the scope, if any.
     limit: Option<&'static str>,
     wants_ui: bool,
     ui: Option<(Ui, Option<SpaceModel>)>,
@@ -24,8 +25,8 @@ thread_local! {
     static CONTEXT: RefCell<Context> = RefCell::default();
 }
 
-/// Whether the scope must return what it has found so far. It is then not exhausted. A scope that
-/// never asks runs to its end.
+/// Whether the deadline has passed, so that the scope must return what it has found so far. The
+/// scope then does not count as exhausted. A scope that never calls this runs to its end.
 #[doc(hidden)]
 pub fn time_is_up() -> bool {
     let is_up = CONTEXT.with_borrow(|context| context.deadline).is_some_and(|deadline| now() >= deadline);
@@ -48,7 +49,8 @@ pub(crate) fn property() -> Option<&'static str> {
     CONTEXT.with_borrow(|context| context.property)
 }
 
-/// Hands over the `ui` of the scope. Returns true if the caller wants only that, and no search.
+/// Offers the scope's `ui` to the caller. Returns true if the caller wants only the UI, and no
+/// search.
 #[doc(hidden)]
 pub fn is_only_shown(ui: Ui, model: Option<SpaceModel>) -> bool {
     CONTEXT.with_borrow_mut(|context| {
@@ -57,18 +59,18 @@ pub fn is_only_shown(ui: Ui, model: Option<SpaceModel>) -> bool {
     })
 }
 
-/// A scope with one property.
+/// A standalone scope: one property, and a function that searches for violations.
 #[derive(Clone, Copy, Debug)]
 pub struct Alone {
-    /// Its name.
+    /// The scope's name.
     pub name: &'static str,
     /// What the scope checks, in one sentence.
     pub description: &'static str,
-    /// Its bounds, in words.
+    /// A description of the scope's bounds.
     pub bounds: &'static str,
     /// Whether `check` visits the scope by default. With `--full` it always does.
     pub default: bool,
-    /// The property that it judges.
+    /// The name of the property that the scope checks.
     pub property: &'static str,
     /// Visits every state.
     pub explore: fn() -> Found,
@@ -98,8 +100,8 @@ impl Alone {
         self.run_with(&RunOptions::default(), Some(time))
     }
 
-    /// Stateright's UI, and its model if that is a space. A list of cases or of seeded runs has
-    /// none.
+    /// Stateright's UI for this scope, and its model if that is a `SpaceModel`. A list of cases or
+    /// of seeded runs has no UI.
     #[doc(hidden)]
     pub fn ui(&self) -> Option<(Ui, Option<SpaceModel>)> {
         self.explore_in(Context { wants_ui: true, deadline: Some(now()), ..Context::default() }).1.ui
@@ -119,7 +121,7 @@ impl Alone {
         let mut report = found.report(self.name, self.description, self.bounds.into(), start.elapsed().as_secs_f64());
         let mut verdict = if found.broken.is_some() { Verdict::Violated } else { Verdict::Holds };
         if let (Some(limit), None) = (context.limit, &found.broken) {
-            (report.exhausted, report.why_incomplete, verdict) = (false, Some(limit.into()), Verdict::Incomplete);
+            report.exhausted = false; report.why_incomplete = Some(limit.into()); verdict = Verdict::Incomplete;
         }
         report.properties.push(PropertyReport { name: self.property.into(), verdict });
         (report, found.broken.map(|(path, why)| story(self.name, self.property, &path, &why)))

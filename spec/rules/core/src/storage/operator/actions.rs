@@ -1,13 +1,14 @@
-//! What the operator does, and what goes wrong.
+//! The operator's actions, and the faults that can interrupt them.
 
 use super::host::IN_PLACE;
 use paxos_model::storage::planner::Need;
 use std::fmt;
 
-/// A command that the planner sees.
+/// A command for which the planner makes a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Command {
-    /// On etcd's files, this is the swap or the start on a restored snapshot.
+    /// A start of `paxos-etcd`. On etcd's files, this is the swap or the start on a restored
+    /// snapshot.
     Start {
         forces: bool,
     },
@@ -20,7 +21,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    /// The directory of its new store.
+    /// The index of the directory in which the command builds its new store.
     pub(super) fn attempt(self) -> usize {
         match self {
             Command::Start { .. } => IN_PLACE,
@@ -33,7 +34,7 @@ impl Command {
     }
 }
 
-/// The numbers are positions in the plan.
+/// What goes wrong while a command runs. A number is the index of a step in the plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     None,
@@ -42,23 +43,23 @@ pub(super) enum Fault {
     KilledAfter(usize),
     KilledAmid(usize),
     FullAt(usize),
-    /// The node has created its store, and has no data yet.
+    /// The node is killed after it has created its store, but before the store has data.
     KilledEmpty,
-    /// The node has its data, and has not deleted the seed yet.
+    /// The node is killed after its store has data, but before it has deleted the seed.
     KilledSeeded,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
     Run(Command, Fault),
-    /// The node that runs answers a write, and saves the decision or only the vote.
+    /// The running node answers a write, and saves either the decision or only its vote.
     Write {
         is_decided: bool,
     },
     Grow,
     Drill(usize),
     StartEtcd,
-    /// 0.4.0 leaves the files of an interrupted operation where they are.
+    /// Release 0.4.0 starts. It leaves the files of an interrupted operation where they are.
     StartRelease,
     Restore {
         has_peers: bool,

@@ -1,4 +1,5 @@
-//! The files of one host: what the planner is told of them, and what each step does to them.
+//! The files of one host: the facts that the planner gets about them, and how each step changes
+//! them.
 
 use super::actions::{Command, Fault};
 use paxos_model::kv::Kv;
@@ -8,18 +9,18 @@ use paxos_model::storage::planner::{EtcdFiles, Facts, NewStore, Outcome, Request
 /// A set of writes, one bit for each.
 pub(super) type Writes = u8;
 
-/// A store.
+/// A node's store, reduced to the set of writes that it holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Disk {
     pub(super) id: u8,
-    /// The disks from which it descends, one bit for each.
+    /// The disks from which this one was recovered, directly or not, one bit for each.
     pub(super) ancestors: u8,
     pub(super) data: Writes,
-    /// Those of its writes that are stored only as votes.
+    /// The writes that are stored only as votes.
     pub(super) voted: Writes,
     pub(super) has_peers: bool,
     pub(super) uses_seed: bool,
-    /// The new store that has taken its place.
+    /// The ID of the new store that has replaced this one.
     pub(super) retired_for: Option<u8>,
 }
 
@@ -33,19 +34,19 @@ impl Disk {
     }
 }
 
-/// The directory of a new store.
+/// A directory in which a new store is being built.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Attempt {
-    /// `None` until it is filled.
+    /// The new store, or `None` until it has been filled.
     pub(super) disk: Option<Disk>,
-    /// The survivor as it was.
+    /// The surviving store at the time when this attempt began.
     pub(super) from: Disk,
     pub(super) has_floor: bool,
     pub(super) names_survivor: bool,
     pub(super) has_run: bool,
 }
 
-/// A `db` of etcd.
+/// An etcd `db` file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Db {
     pub(super) data: Writes,
@@ -62,11 +63,11 @@ pub(super) struct Host {
     pub(super) set_aside: [Option<Disk>; 2],
     pub(super) etcd: Option<Db>,
     pub(super) is_blocked: bool,
-    /// Whether etcd's WAL is there. Beside a placeholder it only takes space.
+    /// Whether etcd's WAL exists. Next to a placeholder, it only takes up space.
     pub(super) has_wal: bool,
     pub(super) seed: Option<Db>,
     pub(super) has_marker: bool,
-    /// How many disks were made.
+    /// The number of disks that have been created.
     pub(super) disks: u8,
 }
 
@@ -82,7 +83,7 @@ impl Host {
         let new = match self.attempts[command.attempt()] {
             None => NewStore::Absent,
             Some(Attempt { disk: None, .. }) => NewStore::Unfinished,
-            Some(it) if !it.names_survivor => NewStore::Used { from: Some(it.from.id.into()) },
+            Some(attempt) if !attempt.names_survivor => NewStore::Used { from: Some(attempt.from.id.into()) },
             Some(Attempt { disk: Some(disk), from, has_floor, has_run, .. }) => NewStore::Built {
                 from: from.source(),
                 command: disk.id.into(),
@@ -110,7 +111,7 @@ impl Host {
         Disk { id: self.disks, ..Disk::default() }
     }
 
-    /// Does `step`. `None` if the files do not allow it.
+    /// Applies `step` to the files. Returns `None` if the files do not allow it.
     pub(super) fn change(&mut self, step: Step, command: Command) -> Option<()> {
         let at = command.attempt();
         let attempt = self.attempts[command.attempt()];
@@ -145,7 +146,7 @@ impl Host {
         Some(())
     }
 
-    /// Does the first part of `step`. `None` if it has no state between its beginning and its end.
+    /// Applies only the first half of `step`. Returns `None` if the step is atomic.
     pub(super) fn begin(&mut self, step: Step, command: Command) -> Option<()> {
         let attempt = &mut self.attempts[command.attempt()];
         match step {
@@ -158,11 +159,11 @@ impl Host {
         Some(())
     }
 
-    /// A node opens the directory for which the planner has foreseen `result`.
+    /// Lets a node open the directory, for which the planner has predicted `result`.
     pub(super) fn open(&mut self, result: Outcome) {
         if self.store.is_none() {
             let uses_seed = matches!(result, Outcome::Seeded { .. });
-            let is_alone = result == Outcome::Seeded { is_alone: true } || self.seed.is_some_and(|it| !it.has_peers);
+            let is_alone = result == Outcome::Seeded { is_alone: true } || self.seed.is_some_and(|seed| !seed.has_peers);
             self.store = Some(Disk { has_peers: !is_alone, uses_seed, ..self.new_disk() });
         }
     }

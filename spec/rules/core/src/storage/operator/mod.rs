@@ -1,8 +1,8 @@
-//! Checks [`paxos_model::storage::planner`] under an operator who recovers, forces, swaps and
-//! restores: twice, halfway, with mistakes, and with a flag left over.
+//! Checks [`paxos_model::storage::planner`] against an operator who recovers, forces, swaps and
+//! restores. The operator may do so twice, stop halfway, make mistakes, or leave a flag set.
 //!
-//! The planner is the one that nodes run. The files are abstract: a store is a set of writes.
-//! The scopes visit the same states, and each judges one property.
+//! The planner is the one that nodes run. The files are abstract: a store is a set of writes. All
+//! scopes visit the same states, and each checks one property.
 
 mod actions;
 mod host;
@@ -53,12 +53,12 @@ fn explore() -> Found {
     model.found()
 }
 
-/// The property that is judged; all, if `None`.
+/// The search space. The field names the property to check, or is `None` to check all.
 struct Operator(Option<&'static str>);
 
 impl Operator {
     fn select(&self, findings: &mut Findings) {
-        findings.violated.retain(|name, _| self.0.is_none_or(|judged| judged == *name));
+        findings.violated.retain(|name, _| self.0.is_none_or(|selected| selected == *name));
     }
 }
 

@@ -7,10 +7,10 @@ use paxos_model::storage::planner::{Need, Outcome, Plan, Refusal, Request, Step,
 /// How a command has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// It has failed for a reason that was there before it began.
+    /// The command failed for a reason that existed before it began.
     Refused,
     Interrupted,
-    /// `node recover` has printed the command for this store.
+    /// `node recover` has built this store, and printed the command that starts it.
     Built(Disk),
     /// A node runs on this store.
     Runs(Disk),
@@ -21,7 +21,7 @@ impl Host {
         let request = match command {
             Command::Start { forces } => Request::Start { forces },
             Command::Recover { accepts_loss, .. } => Request::Recover { accepts_loss },
-            Command::StartRecovered(into) if self.attempts[into].is_some_and(|it| it.names_survivor) => {
+            Command::StartRecovered(into) if self.attempts[into].is_some_and(|attempt| attempt.names_survivor) => {
                 Request::Succeed
             }
             Command::StartRecovered(_) => return Ok(Plan { result: Outcome::Unchanged, steps: Vec::new() }),
@@ -33,7 +33,8 @@ impl Host {
         self.plan(command, Fault::None).is_ok_and(|plan| plan.steps.iter().any(|step| matches!(step, Step::Check(_))))
     }
 
-    /// `others_run` says whether the other members of a restore do.
+    /// Plans and runs `command` with `fault`. `others_run` says whether the other members of a
+    /// restore are running.
     pub(super) fn run(&mut self, command: Command, fault: Fault, others_run: bool) -> Ending {
         let Ok(plan) = self.plan(command, fault) else { return Ending::Refused };
         let is_operation = plan.result != Outcome::Unchanged;
@@ -45,7 +46,8 @@ impl Host {
                 }
                 continue;
             }
-            // A need that no check has found shows only after the first change.
+            // A missing prerequisite that no check has found causes a failure only after the first
+            // change.
             let fails = fault == Fault::Lacks(Need::Permission) && is_operation && has_changed;
             if fails || fault == Fault::Lacks(Need::Space) && step == Step::FillNew {
                 return Ending::Refused;
@@ -66,7 +68,7 @@ impl Host {
         }
         let attempt = self.attempts[command.attempt()].as_mut();
         match (command, fault) {
-            (Command::Recover { .. }, _) => Ending::Built(attempt.and_then(|it| it.disk).unwrap_or_default()),
+            (Command::Recover { .. }, _) => Ending::Built(attempt.and_then(|attempt| attempt.disk).unwrap_or_default()),
             (_, Fault::Lacks(Need::Start) | Fault::StillRuns) => Ending::Refused,
             (_, Fault::Lacks(Need::Permission)) if is_operation => Ending::Refused,
             (_, Fault::Lacks(Need::Space)) if plan.steps.contains(&Step::LinkSeed) => Ending::Refused,

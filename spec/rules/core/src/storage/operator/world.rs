@@ -1,5 +1,5 @@
-//! A host, its operator, and what its clients were told. The properties read only this record and
-//! the files, and never the planner's facts.
+//! A host, its operator, and the writes that were acknowledged to its clients. The properties read
+//! only this history and the files, never the planner's facts.
 
 use super::actions::{Action, Command, Fault};
 use super::host::{Db, Disk, Host, IN_PLACE, Writes};
@@ -9,7 +9,7 @@ use crate::scopes::identity::Findings;
 use paxos_model::identity::{Identity, Origin, Participation, Record, View};
 use paxos_model::storage::planner::{Need, Outcome, Step};
 
-/// The commands that replace a store, or try to. Ordinary starts are not counted.
+/// The maximum number of commands that try to replace a store. Ordinary starts are not counted.
 const OPERATIONS_MAX: u8 = 2;
 /// The first data, and two later writes.
 const ALL_WRITES: Writes = 0b111;
@@ -20,9 +20,9 @@ const GIVEN_UP: &str = "sometimes the old cluster takes a write beside a store t
 const SECOND_TIME: &str = "sometimes a second operation leads to a node that serves a later write";
 const FLAG_IGNORED: &str = "sometimes a cluster that has grown restarts with a forgotten flag";
 
-/// What a process runs on.
+/// The data that a process runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Place {
+enum RunsOn {
     Store,
     Etcd,
     Recovered(usize),
@@ -31,17 +31,19 @@ enum Place {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct World {
     host: Host,
-    runs: Option<Place>,
+    runs: Option<RunsOn>,
     others_run: bool,
-    /// The writes that clients were told of.
+    /// The writes that were acknowledged to clients.
     written: Writes,
-    /// Those of them that were answered from `member`, or restored there.
+    /// The acknowledged writes that the directory `member` served, or that were restored there.
     of_member: Writes,
-    /// For each `--into`: the writes that were answered elsewhere since `node recover` made it.
+    /// For each `--into` directory: the writes that were answered elsewhere since `node recover`
+    /// made it.
     missed: [Writes; 2],
-    /// For each `--into`: whether no other store has been put to use since then.
+    /// For each `--into` directory: whether no other store has been put to use since it was made.
     is_latest: [bool; 2],
-    /// Whether the previous start had the flag. `None` if it was interrupted, and may count or not.
+    /// Whether the previous start had `--force-new-cluster`. `None` if that start was interrupted,
+    /// so that it may or may not count.
     had_flag: Option<bool>,
     /// Whether the operator has taken files away, or mixed two directories.
     is_mishandled: bool,
@@ -52,17 +54,17 @@ pub(super) struct World {
 impl World {
     /// The hosts with which the search begins, each with its description.
     pub(super) fn all() -> [(&'static str, World); 3] {
-        let of = |host| World { host, written: 1, of_member: 1, had_flag: Some(false), ..World::default() };
+        let world_with = |host| World { host, written: 1, of_member: 1, had_flag: Some(false), ..World::default() };
         let store = Some(Disk { data: 1, has_peers: true, ..Disk::default() });
         let etcd = |has_peers| Host { etcd: Some(Db { data: 1, has_peers }), has_wal: true, ..Host::default() };
         [
-            ("a member of a cluster is stopped", of(Host { store, is_blocked: true, ..Host::default() })),
-            ("the only member of etcd is stopped", of(etcd(false))),
-            ("a snapshot is restored for three members", of(etcd(true))),
+            ("a member of a cluster is stopped", world_with(Host { store, is_blocked: true, ..Host::default() })),
+            ("the only member of etcd is stopped", world_with(etcd(false))),
+            ("a snapshot is restored for three members", world_with(etcd(true))),
         ]
     }
 
-    /// Whether `command` is no operation, by what its operator knows.
+    /// Whether `command` is an ordinary start, as far as the operator knows.
     fn is_ordinary(&self, command: Command) -> bool {
         match command {
             Command::Start { forces } => self.host.store.is_some() && (!forces || self.had_flag == Some(true)),
@@ -90,8 +92,8 @@ impl World {
         let may_mishandle = may_operate && !self.is_mishandled;
         let others = [
             (Action::Write { is_decided: true }, may_write),
-            (Action::Write { is_decided: false }, may_write && self.runs == Some(Place::Store)),
-            (Action::Grow, self.runs == Some(Place::Store)),
+            (Action::Write { is_decided: false }, may_write && self.runs == Some(RunsOn::Store)),
+            (Action::Grow, self.runs == Some(RunsOn::Store)),
             (Action::Drill(0), host.attempts[0].is_some_and(|it| it.disk.is_some())),
             (Action::StartEtcd, host.etcd.is_some_and(|db| !db.has_peers) && !self.is_mishandled),
             (Action::StartRelease, is_usable && host.attempts[IN_PLACE].is_some()),
@@ -105,11 +107,12 @@ impl World {
         actions
     }
 
-    /// A mistake is no fault, so it can come any number of times.
+    /// The faults with which `command` can run. An operator's mistake does not use up the one
+    /// allowed fault, so it can occur any number of times.
     fn faults(&self, command: Command) -> Vec<Fault> {
         let mut faults = vec![Fault::None];
         faults.extend([Need::Start, Need::Permission, Need::Space].map(Fault::Lacks));
-        if self.runs == Some(Place::Store) && !matches!(command, Command::StartRecovered(_)) {
+        if self.runs == Some(RunsOn::Store) && !matches!(command, Command::StartRecovered(_)) {
             faults.push(Fault::StillRuns);
         }
         if let (false, Ok(plan)) = (self.has_failed, self.host.plan(command, Fault::None)) {
@@ -129,13 +132,14 @@ impl World {
             Action::Write { is_decided } => self.write(is_decided, found),
             Action::Grow => host.store.iter_mut().for_each(|disk| disk.has_peers = true),
             Action::Drill(into) => host.attempts[into].iter_mut().for_each(|it| it.has_run = true),
-            Action::StartEtcd => self.runs = Some(Place::Etcd),
+            Action::StartEtcd => self.runs = Some(RunsOn::Etcd),
             Action::StartRelease => {
-                (self.runs, host.has_marker, self.had_flag) = (Some(Place::Store), false, Some(false))
+                (self.runs, host.has_marker, self.had_flag) = (Some(RunsOn::Store), false, Some(false))
             }
             Action::Restore { has_peers } => {
                 let etcd = Some(Db { data: self.written, has_peers });
-                // Nothing is left by which a recovered store could tell that it is outdated.
+                // A restore leaves nothing by which a recovered store could detect that it is
+                // outdated.
                 *host = Host { etcd, has_wal: true, disks: host.disks, ..Host::default() };
                 (self.runs, self.others_run, self.is_mishandled, self.missed, self.is_latest) = Default::default();
                 (self.of_member, self.had_flag) = (self.written, Some(false));
@@ -157,7 +161,7 @@ impl World {
         let host = &mut self.host;
         self.written |= write;
         let disk = match self.runs {
-            Some(Place::Recovered(into)) => host.attempts[into].as_mut().and_then(|it| it.disk.as_mut()),
+            Some(RunsOn::Recovered(into)) => host.attempts[into].as_mut().and_then(|it| it.disk.as_mut()),
             _ => {
                 self.of_member |= write;
                 found.seen.extend(host.attempts.iter().flatten().find(|it| !it.has_run).map(|_| GIVEN_UP));
@@ -170,7 +174,7 @@ impl World {
             disk.voted = if is_decided { 0 } else { disk.voted | write };
         }
         // A recovered store learns of other writes only from the survivor's directory.
-        let survivor = host.store.filter(|it| self.runs == Some(Place::Store) || it.retired_for.is_some());
+        let survivor = host.store.filter(|it| self.runs == Some(RunsOn::Store) || it.retired_for.is_some());
         for into in 0..2 {
             if let Some(from) = host.attempts[into].filter(|it| it.names_survivor).map(|it| it.from) {
                 let is_warned = from.retired_for.is_some();
@@ -185,7 +189,7 @@ impl World {
         let before = *self;
         let ending = self.host.run(command, fault, self.others_run);
         if matches!(fault, Fault::None) || fault == Fault::Lacks(Need::Space) && before.is_ordinary(command) {
-            self.judge_success(&before, command, ending, found);
+            self.check_success(&before, command, ending, found);
         }
         let mut unchanged = before.host;
         // A start on an empty directory may leave placeholders.
@@ -206,13 +210,13 @@ impl World {
             self.is_latest[into] = false;
         }
         match (command, ending) {
-            (Command::Recover { into, .. }, _) => self.recovered(&before, (command, into), ending, found),
+            (Command::Recover { into, .. }, _) => self.recovered(&before, command, into, ending, found),
             (Command::StartRecovered(into), Ending::Runs(disk)) => {
                 let is_decided = before.host.attempts[into].is_some_and(|it| !it.names_survivor);
                 found.require(NO_WRITE_UNDONE, is_decided || self.missed[into] == 0 && disk.data != 0, || {
                     format!("new{into} begins to serve without the writes since it was made")
                 });
-                self.runs = Some(Place::Recovered(into));
+                self.runs = Some(RunsOn::Recovered(into));
             }
             (Command::Start { forces }, Ending::Runs(disk)) => self.started(&before, forces, disk, found),
             (Command::Start { forces }, _) => self.had_flag = self.had_flag.filter(|had_flag| *had_flag == forces),
@@ -220,7 +224,7 @@ impl World {
         }
     }
 
-    fn recovered(&mut self, before: &World, (command, into): (Command, usize), ending: Ending, found: &mut Findings) {
+    fn recovered(&mut self, before: &World, command: Command, into: usize, ending: Ending, found: &mut Findings) {
         let earlier = before.host.attempts[into];
         let attempt = self.host.attempts[into];
         found.require(NO_WRITE_UNDONE, earlier.is_none_or(|it| !it.has_run), || {
@@ -240,7 +244,7 @@ impl World {
     fn started(&mut self, before: &World, forces: bool, disk: Disk, found: &mut Findings) {
         // An empty member waits for its peers.
         let serves = disk.data != 0 || !disk.has_peers;
-        (self.runs, self.had_flag) = (serves.then_some(Place::Store), Some(forces));
+        (self.runs, self.had_flag) = (serves.then_some(RunsOn::Store), Some(forces));
         let old = before.host.store;
         found.require(NO_WRITE_UNDONE, !serves || disk.data == self.of_member, || {
             format!("the member has answered the writes {:#b}, and now serves {:#b}", self.of_member, disk.data)
@@ -259,7 +263,7 @@ impl World {
         }
         let has_left_others = before.host.etcd.or(before.host.seed).is_some_and(|db| db.has_peers) && !disk.has_peers;
         if has_left_others && disk.uses_seed && old.is_none_or(|it| it.id != disk.id) {
-            found.require(FLAG_SPLITS_NOTHING, forces && !self.others_run && late_founder_waits(), || {
+            found.require(FLAG_SPLITS_NOTHING, forces && !self.others_run && late_initial_member_waits(), || {
                 "the member restores alone, and the other members of the restore serve, too".into()
             });
         }
@@ -267,14 +271,15 @@ impl World {
         found.seen.extend((before.operations == 1 && self.operations == 2 && disk.data > 1).then_some(SECOND_TIME));
     }
 
-    /// What the manual promises of a command that meets no fault.
-    fn judge_success(&self, before: &World, command: Command, ending: Ending, found: &mut Findings) {
+    /// Checks what the manual promises for a command that runs without a fault.
+    fn check_success(&self, before: &World, command: Command, ending: Ending, found: &mut Findings) {
         let old = before.host.store;
         let attempt = before.host.attempts[command.attempt()];
         let host = &self.host;
         let is_right = match (command, ending) {
             (Command::Recover { into, .. }, Ending::Built(disk)) => {
-                // The commands that it has printed before stay valid.
+                // A repeated `node recover` must keep the store, so that the commands it printed
+                // before stay valid.
                 let is_repeated = before.is_latest[into]
                     && attempt
                         .is_some_and(|it| it.has_floor == command.has_floor() && it.from == old.unwrap_or_default());
@@ -304,7 +309,8 @@ impl World {
         found.require(PROCEDURES_SUCCEED, is_right, || format!("the command ends as {ending:?}, and leaves {host:?}"));
     }
 
-    /// Whatever was interrupted, a start without a flag serves all that `member` has answered.
+    /// Checks that a start without a flag would serve every write that `member` has answered,
+    /// whatever was interrupted before.
     pub(super) fn inspect(&self, found: &mut Findings) {
         let serves = |command| match self.host.clone().run(command, Fault::None, self.others_run) {
             Ending::Runs(disk) => disk.data & self.of_member == self.of_member,
@@ -320,9 +326,9 @@ impl World {
     }
 }
 
-/// Whether a restored member stays out once it has reached one that has restored alone, also while
-/// both restart.
-fn late_founder_waits() -> bool {
+/// Whether a restored member stays excluded once it has reached a member that restored alone, even
+/// after restarts.
+fn late_initial_member_waits() -> bool {
     let mut identity = Identity::start(1.into(), Record::new(1, Origin::Implicit, true, 1), None);
     let mut view = View::default();
     (view.file, view.is_restored) = (3, true);

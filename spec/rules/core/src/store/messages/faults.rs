@@ -1,5 +1,6 @@
-//! The witness of each fault. It shows that the fault hit a command of the feature, and that the
-//! feature's read saw the result: a fault elsewhere in the run would not do.
+//! One witness for each fault. A witness shows that the fault hit a command of the feature under
+//! test, and that the feature's read saw the result. A fault elsewhere in the run would not test
+//! the feature.
 
 use super::{CLIENT, FIRST, LAST_OF_SETUP, RaisedStore, SECOND, Scope};
 use crate::engine::{Depends, View};
@@ -17,7 +18,7 @@ use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
 
 type Machine = AuditOf<RaisedStore>;
-type Now<'a> = View<'a, ParticipantOf<RaisedStore>, Referee<RaisedStore>>;
+type StateView<'a> = View<'a, ParticipantOf<RaisedStore>, Referee<RaisedStore>>;
 type Rule = WitnessRule<Referee<RaisedStore>, RaisedStore>;
 
 pub(super) const LOSS: Rule = ("sometimes a read shows a command whose proposal its node lost", Depends::All, lost);
@@ -41,27 +42,31 @@ pub(super) fn witnesses(fault: Rule) -> Vec<Rule> {
     vec![fault, succeeds]
 }
 
-/// The node has applied the command, and had to fetch it: so it never voted for it.
-fn lost(now: &Now<'_>, _: &Scope) -> bool {
+/// Whether the answering node has applied the command after fetching it, which means that it never
+/// voted for it.
+fn lost(now: &StateView<'_>, _: &Scope) -> bool {
     answering(now).is_some_and(|node| node.shown(FIRST).any(|slot| has_fetched(now, node.id, slot)))
 }
 
-/// The client sends the command once, so only a repeated message puts it into two slots.
-fn repeated(now: &Now<'_>, _: &Scope) -> bool {
+/// Whether a command is applied in two slots. The client sends it once, so only a duplicated
+/// message can cause that.
+fn repeated(now: &StateView<'_>, _: &Scope) -> bool {
     answering(now).is_some_and(|node| node.shown(LAST_OF_SETUP).count() > 1)
 }
 
-/// The node has voted for the second command, and the proposal of the first is still on its way.
-fn reordered(now: &Now<'_>, _: &Scope) -> bool {
+/// Whether a node with a pending read has voted for the second command, while the proposal of the
+/// first is still in flight.
+fn reordered(now: &StateView<'_>, _: &Scope) -> bool {
     reading(now).any(|node| {
         let is_late = |message: &_| matches!(message, Message::Accept { entry, .. } if has(entry, FIRST));
         let has_voted = |tag| slots(node.stored, tag).next().is_some();
-        has_voted(SECOND) && !has_voted(FIRST) && now.messages().any(|it| it.dst == node.id && is_late(&it.msg))
+        has_voted(SECOND) && !has_voted(FIRST) && now.messages().any(|envelope| envelope.dst == node.id && is_late(&envelope.msg))
     })
 }
 
-/// Only the old leader was asked for the command, and the new one has decided it in its ballot.
-fn recovered(now: &Now<'_>, scope: &Scope) -> bool {
+/// Whether a new leader has decided, in its own ballot, a command that only the old leader
+/// received.
+fn recovered(now: &StateView<'_>, scope: &Scope) -> bool {
     let Some(node) = answering(now) else { return false };
     let Role::Leading(_) = &node.state.role else { return false };
     let has_proposed = |slot| node.stored.promised_at <= slot && !has_fetched(now, node.id, slot);
@@ -69,28 +74,30 @@ fn recovered(now: &Now<'_>, scope: &Scope) -> bool {
     usize::from(node.id) != 0 && is_asked_once && node.shown(FIRST).any(has_proposed)
 }
 
-/// Without elections, only a restart makes a node forget its leader.
-fn restarted(now: &Now<'_>, _: &Scope) -> bool {
+/// Whether a node with a pending read has restarted. Without elections, only a restart makes a node
+/// forget its leader.
+fn restarted(now: &StateView<'_>, _: &Scope) -> bool {
     reading(now).any(|node| node.state.following.is_none() && node.has_applied(FIRST))
 }
 
-/// The command was truncated from all logs before the search began.
-fn installed(now: &Now<'_>, _: &Scope) -> bool {
+/// Whether the answering node got the command in a snapshot. The command was truncated from all
+/// logs before the search began.
+fn installed(now: &StateView<'_>, _: &Scope) -> bool {
     let is_served = |id| nodes(now).any(|sender| sender.state.serving.contains_key(&id));
     answering(now).is_some_and(|node| node.has_applied(FIRST) && is_served(node.id))
 }
 
-fn batched(now: &Now<'_>, _: &Scope) -> bool {
+fn batched(now: &StateView<'_>, _: &Scope) -> bool {
     answering(now).is_some_and(|node| node.shown(FIRST).any(|slot| has(&node.state.durable.log[&slot], SECOND)))
 }
 
-struct Node<'a> {
+struct ReplicaView<'a> {
     id: Id,
     state: &'a State<Machine>,
     stored: &'a Durable<Machine>,
 }
 
-impl Node<'_> {
+impl ReplicaView<'_> {
     /// The applied slots that hold the command `tag`.
     fn shown(&self, tag: u8) -> impl Iterator<Item = Slot> {
         slots(&self.state.durable, tag).filter(|slot| *slot < self.state.executor.applied)
@@ -102,33 +109,33 @@ impl Node<'_> {
 }
 
 /// The replicas that have stored anything.
-fn nodes<'a>(now: &Now<'a>) -> impl Iterator<Item = Node<'a>> {
+fn nodes<'a>(now: &StateView<'a>) -> impl Iterator<Item = ReplicaView<'a>> {
     now.locals().filter_map(|local| {
-        Some(Node { id: local.node.into(), state: local.state.replica()?, stored: local.stored.as_deref()? })
+        Some(ReplicaView { id: local.node.into(), state: local.state.replica()?, stored: local.stored.as_deref()? })
     })
 }
 
-/// A `Fetch` stays in the network.
-fn has_fetched(now: &Now<'_>, node: Id, slot: Slot) -> bool {
-    now.messages().any(|it| it.src == node && matches!(it.msg, Message::Fetch { from, .. } if from <= slot))
+/// Whether `node` has fetched `slot`. A `Fetch` stays in the network, so this can be seen later.
+fn has_fetched(now: &StateView<'_>, node: Id, slot: Slot) -> bool {
+    now.messages().any(|envelope| envelope.src == node && matches!(envelope.msg, Message::Fetch { from, .. } if from <= slot))
 }
 
 /// The nodes at which a read waits.
-fn reading<'a>(now: &Now<'a>) -> impl Iterator<Item = Node<'a>> {
+fn reading<'a>(now: &StateView<'a>) -> impl Iterator<Item = ReplicaView<'a>> {
     nodes(now).filter(|node| !node.state.gateway.reads.is_empty())
 }
 
-/// The node whose present state is shown by an answer in flight.
-fn answering<'a>(now: &Now<'a>) -> Option<Node<'a>> {
+/// The node that has an answer in flight which reflects its current state.
+fn answering<'a>(now: &StateView<'a>) -> Option<ReplicaView<'a>> {
     now.messages().find_map(|envelope| {
         let Message::Reply { outcome: Outcome::Answer { applied, .. }, .. } = &envelope.msg else { return None };
         nodes(now).find(|node| node.id == envelope.src && node.state.executor.applied == *applied)
     })
 }
 
-fn first_command<'a>(now: &Now<'a>, scope: &Scope) -> Option<&'a ProgressOf<RaisedStore>> {
+fn first_command<'a>(now: &StateView<'a>, scope: &Scope) -> Option<&'a ProgressOf<RaisedStore>> {
     let ClientOf::Script(items) = scope.clients.first()? else { return None };
-    let index = items.iter().position(|item| matches!(&item.want, WantOf::Command(it) if it.tag == FIRST))?;
+    let index = items.iter().position(|item| matches!(&item.want, WantOf::Command(command) if command.tag == FIRST))?;
     now.record().operations.get(&(CLIENT.into(), index))
 }
 
@@ -137,5 +144,5 @@ fn slots(durable: &Durable<Machine>, tag: u8) -> impl Iterator<Item = Slot> {
 }
 
 fn has(entry: &EntryOf<RaisedStore>, tag: u8) -> bool {
-    entry.operations().iter().any(|it| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if it.tag == tag))
+    entry.operations().iter().any(|operation| { matches!(operation, Operation::InSession { act: Act::Apply(command), .. } if command.tag == tag) })
 }

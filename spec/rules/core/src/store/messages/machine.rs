@@ -1,4 +1,5 @@
-//! The store as a machine for the engine, and the reference store as its specification.
+//! Adapts the key-value store to the search engine, with the reference store as its sequential
+//! specification.
 
 use crate::display::{Fields, Words};
 use crate::properties::judged::Judged;
@@ -14,8 +15,8 @@ use paxos_model::mvcc::{
 use serde::{Deserialize, Serialize};
 use stateright::semantics::SequentialSpec;
 
-/// [`Mvcc`], at the newest feature level from the first slot on, whatever the level of the replicas
-/// around it. [`crate::store::replicated`] checks the raise.
+/// An [`Mvcc`] that is at the newest feature level from the first slot on, whatever the level of
+/// the replicas around it. [`crate::store::replicated`] checks the raising of the level.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RaisedStore(Mvcc);
 
@@ -62,7 +63,7 @@ impl StateMachine for RaisedStore {
             Question::Watch(start) => {
                 let polled = self.0.poll(&Caller::Anonymous, &self.0.watch(KeyRange::all(), *start), usize::MAX);
                 polled.map_or_else(Shown::WatchEnded, |batch| {
-                    let events = batch.events.into_iter().map(|it| (it.record, it.previous));
+                    let events = batch.events.into_iter().map(|event| (event.record, event.previous));
                     Shown::Events(events.collect(), batch.cursor.next, batch.progress)
                 })
             }
@@ -154,7 +155,7 @@ impl Specified for RaisedStore {
     }
 }
 
-/// The reference store, which does one operation at a time.
+/// The sequential specification: the reference store, which executes one operation at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Specification(Reference);
 

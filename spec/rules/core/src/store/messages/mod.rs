@@ -1,11 +1,11 @@
 //! Runs the store on three real replicas in the engine, one message at a time.
 //!
-//! Each feature has two commands that conflict, and a read that shows their order. Each feature
-//! meets each fault in a scope of its own, with a witness from `faults.rs`. In all of them messages
-//! may also be lost, repeated and reordered. All properties of consensus apply, and `linearizable`
-//! compares the answers with the reference store. The two commands race only in the scope with
-//! batches, and elsewhere follow each other. These scopes have no time: an expiry is a command like
-//! any other.
+//! Each feature has two commands that conflict, and a read that shows their order. There is one
+//! scope for each pair of a feature and a fault, with a witness from `faults.rs`. In all of them,
+//! messages may also be lost, duplicated and reordered. All properties of consensus apply, and
+//! `linearizable` compares the answers with the reference store. The two commands race only in the
+//! scope with batches; elsewhere one follows the other. Time is not modelled: an expiry is a
+//! command like any other.
 
 mod faults;
 mod machine;
@@ -26,7 +26,7 @@ use paxos_model::replica::{Mode, Options};
 type Scope = ScopeOf<RaisedStore>;
 type Item = ItemOf<RaisedStore>;
 
-/// The first client, which follows the replicas.
+/// The number of the first client. Clients are numbered after the replicas.
 const CLIENT: usize = 3;
 /// The tags of the commands.
 const FIRST: u8 = 1;
@@ -35,11 +35,11 @@ const LAST_OF_SETUP: u8 = 3;
 const FIRST_OF_SETUP: u8 = 4;
 
 struct Feature {
-    /// The names of its scopes.
+    /// The names of this feature's scopes.
     names: [&'static str; 9],
-    /// These are done before the search.
+    /// Commands that are completed before the search begins.
     setup: [Command; 2],
-    /// This is asked between them, at another node than `question`.
+    /// A read between the two setup commands. It goes to a different node than `question`.
     earlier_question: Option<Question>,
     commands: [Command; 2],
     question: Question,
@@ -114,7 +114,7 @@ impl Feature {
         tagged(SECOND, &self.commands[1], &[node])
     }
 
-    /// Opens a session and does the setup, whose last command goes to node `last`.
+    /// The script that opens a session and runs the setup. Its last command goes to node `last`.
     fn setup(&self, reader: usize, last: usize) -> Vec<Item> {
         let mut items = vec![item(WantOf::Session, &[0]), tagged(FIRST_OF_SETUP, &self.setup[0], &[0])];
         let other = usize::from(reader == 0);
@@ -123,7 +123,8 @@ impl Feature {
         items
     }
 
-    /// Node 0 leads. A client has done the setup, goes on with `commands`, and then reads at `reader`.
+    /// A scope in which node 0 leads. A client has completed the setup, sends `commands`, and then
+    /// reads at `reader`.
     fn scope(&self, index: usize, description: &'static str, commands: Vec<Item>, reader: usize) -> Scope {
         let setup = self.setup(reader, 0);
         let read = item(WantOf::Read(self.question.clone()), &[reader]);
@@ -154,7 +155,7 @@ impl Feature {
         }
     }
 
-    /// With the second command it would have tens of millions of states.
+    /// Leaves out the second command, with which this scope would have tens of millions of states.
     fn new_leader_beside_old(&self) -> Scope {
         let description = "The store gets a retry and a read at a new leader, and every message may arrive.";
         let Scope { elections, witnesses, .. } = self.new_leader();
@@ -192,7 +193,8 @@ impl Feature {
         Scope { losses: Losses::HeartbeatsToThird, ..scope }
     }
 
-    /// The first command undoes the last one of the setup, so it shows if that is done again.
+    /// The first command undoes the last command of the setup, so the read shows whether that one
+    /// is applied twice.
     fn duplicate(&self) -> Scope {
         let description = "A follower forwards a command of the store, and a copy arrives after the next command.";
         let mut scope = self.scope(5, description, Vec::new(), 0);
@@ -210,21 +212,21 @@ impl Feature {
     }
 }
 
-/// All scopes of this kind.
+/// All scopes that run the store one message at a time.
 pub fn scopes() -> Vec<ScopeInMode<RaisedStore>> {
     let description = "As the scope without \"-all-links\", where every message may arrive.";
     let larger = |name, scope| Scope { name, description, default: false, losses: Losses::None, ..scope };
-    let of_feature = |it: &Feature| {
+    let of_feature = |feature: &Feature| {
         [
-            (it.loss(), faults::LOSS),
-            (it.duplicate(), faults::DUPLICATE),
-            (it.reordering(), faults::REORDERING),
-            (it.new_leader(), faults::NEW_LEADER),
-            (it.restart(), faults::RESTART),
-            (it.snapshot(), faults::SNAPSHOT),
-            (it.batch(), faults::BATCH),
-            (it.new_leader_beside_old(), faults::NEW_LEADER),
-            (larger(it.names[8], it.restart()), faults::RESTART),
+            (feature.loss(), faults::LOSS),
+            (feature.duplicate(), faults::DUPLICATE),
+            (feature.reordering(), faults::REORDERING),
+            (feature.new_leader(), faults::NEW_LEADER),
+            (feature.restart(), faults::RESTART),
+            (feature.snapshot(), faults::SNAPSHOT),
+            (feature.batch(), faults::BATCH),
+            (feature.new_leader_beside_old(), faults::NEW_LEADER),
+            (larger(feature.names[8], feature.restart()), faults::RESTART),
         ]
     };
     let paired = |(scope, fault): (Scope, _)| ScopeInMode {

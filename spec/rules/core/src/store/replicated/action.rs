@@ -1,9 +1,9 @@
-//! What can happen in a scope of level 2, and how that is told.
+//! The actions in the scopes of the replicated store, and their descriptions.
 
 use super::delegation::ORIGIN;
 use std::fmt;
 
-/// The digits of the hosts that reach each other. The first one leads, or tries to.
+/// The hosts that can reach each other, as a string of digits. The first one leads, or tries to.
 pub type Group = &'static str;
 
 /// The hosts of a group.
@@ -11,7 +11,7 @@ pub(super) fn hosts(group: Group) -> impl Iterator<Item = usize> {
     group.bytes().map(|digit| usize::from(digit - b'0'))
 }
 
-/// One step.
+/// One coarse step in a scope of the replicated store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action {
@@ -26,22 +26,22 @@ pub enum Action {
     Reload(usize),
     /// A host restarts with the release of host 0.
     Upgrade(usize),
-    /// The watchers resume at a host, however far it is behind.
+    /// The watchers reconnect to this host, however far behind it is.
     Resume(usize),
-    /// The watchers' host wakes those that must poll, and each that is awake polls one revision.
+    /// The watchers' host wakes those that have events, and each awake watcher polls one revision.
     Poll,
-    /// Each watcher polls one revision, also one that waits: so it learns its progress.
+    /// Every watcher polls one revision, even a waiting one, which thereby learns its progress.
     PollAll,
-    /// So many half seconds pass, while the group runs.
+    /// This many half seconds pass while the group runs.
     Pass(u8, Group, Others),
-    /// So many half seconds pass, while no host reaches another and all have noticed that.
+    /// This many half seconds pass while no host reaches another, and all hosts have noticed that.
     Outage(u8),
-    /// So many half seconds pass, while all hosts are paused.
+    /// This many half seconds pass while all hosts are paused.
     Freeze(u8),
-    /// So many half seconds pass, while no host reaches another and no election timer fires.
+    /// This many half seconds pass while no host reaches another, and no election timer fires.
     #[doc(hidden)]
     UnnoticedOutage(u8),
-    /// So many half seconds pass, each with a write, while all hosts refuse read barriers.
+    /// This many half seconds pass, each with a write, while all hosts refuse read barriers.
     #[doc(hidden)]
     Busy(u8),
     /// A request arrives at host 2, which delegates it to the leader of the group if it may.
@@ -56,11 +56,11 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Loss {
-    /// None.
+    /// No message is lost.
     Nothing,
-    /// `Accepted`: an entry may be chosen, and nobody knows.
+    /// `Accepted` messages are lost, so an entry may be chosen without anybody knowing.
     Votes,
-    /// Heartbeats: the leader alone knows what is decided.
+    /// Heartbeats are lost, so only the leader knows what is decided.
     Heartbeats,
 }
 
@@ -68,13 +68,14 @@ pub enum Loss {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Others {
-    /// Nothing. Their clocks go on.
+    /// The other hosts do nothing, but their clocks keep running.
     Paused,
-    /// They time their leases, as if their read barriers still passed.
+    /// The other hosts keep running their lease timers, as if their read barriers still passed.
     CutOff,
 }
 
-/// A request. The user asks for what concerns keys and leases, and the administrator for the rest.
+/// A client's request. Requests about keys and leases come from the user, and all others from the
+/// administrator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Ask {
@@ -87,7 +88,7 @@ pub enum Ask {
     Put(&'static str),
     /// Writes `a` and `b` with the lease.
     PutLeased,
-    /// Writes `a` with the command of feature level 1.
+    /// Writes `a` with the legacy command of feature level 1.
     ReleasedWrite,
     /// Sends the user's last command again under its operation id. A host at feature level 2 sends
     /// a write of level 1 in the new form.
@@ -106,7 +107,7 @@ pub enum Ask {
     Renew,
     /// Revokes the lease.
     Revoke,
-    /// Makes the administrator, and enforces permissions.
+    /// Creates the administrator, and starts enforcing permissions.
     Enforce,
     /// Lets the user write all keys.
     Permit,

@@ -1,5 +1,5 @@
-//! The scopes of level 2. Each host takes a snapshot every two slots and keeps no log before it,
-//! so one that misses two slots needs a snapshot.
+//! The scopes of the replicated store. Each host takes a snapshot every two slots and keeps no log
+//! before it, so a host that misses two slots needs a snapshot.
 
 use super::Level2Scope;
 use super::action::Action::{
@@ -12,8 +12,8 @@ use super::action::Ask::{
 };
 use super::action::Others::{CutOff, Paused};
 use super::action::{Group, Loss, hosts};
-use super::judge::{
-    ANSWERED_BEHIND, EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, FOUNDED_AT, INHERITED, OUTCOME_IGNORED, OVERLAPPED,
+use super::checker::{
+    ANSWERED_BEHIND, EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, BOOTSTRAPPED_AT, INHERITED, OUTCOME_IGNORED, OVERLAPPED,
     RAISE_OVERTAKEN, RAISE_REFUSED, RAISED, READ_DENIED, RENEWED_TWICE, REPLY_KEPT, REPLY_WITHHELD, REPORTED,
     SENT_AGAIN, SET_BACK, SNAPSHOT_INSTALLED, WATCH_AHEAD, WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATCH_WOKEN,
     WRITE_DENIED,
@@ -21,7 +21,7 @@ use super::judge::{
 use super::world::Seat;
 use paxos_model::mvcc::NEWEST_LEVEL;
 
-/// All scopes of level 2.
+/// All scopes of the replicated store.
 pub fn scopes() -> Vec<Level2Scope> {
     vec![
         transactions(),
@@ -37,11 +37,11 @@ pub fn scopes() -> Vec<Level2Scope> {
         raise_amid_a_change(),
         raise_to_level_3(),
         raise_to_level_4(),
-        founding("founded-at-level-2", "Three new stores found a cluster at level 2.", [2, 2, 2], &[2]),
-        founding("founded-beside-level-2", "One of three new stores is of a release of level 2.", [3, 3, 2], &[2, 3]),
-        founding("founded-beside-level-3", "One of three new stores is of a release of level 3.", [4, 4, 3], &[3, 4]),
-        founding("founded-with-mixed-marks", "One of three new stores is of a release of level 1.", [3, 3, 1], &[1, 3]),
-        founding("founded-beside-no-mark", "Two new stores meet one without a mark.", [3, 3, 0], &[0, 3]),
+        bootstrap("founded-at-level-2", "Three new stores found a cluster at level 2.", [2, 2, 2], &[2]),
+        bootstrap("founded-beside-level-2", "One of three new stores is of a release of level 2.", [3, 3, 2], &[2, 3]),
+        bootstrap("founded-beside-level-3", "One of three new stores is of a release of level 3.", [4, 4, 3], &[3, 4]),
+        bootstrap("founded-with-mixed-marks", "One of three new stores is of a release of level 1.", [3, 3, 1], &[1, 3]),
+        bootstrap("founded-beside-no-mark", "Two new stores meet one without a mark.", [3, 3, 0], &[0, 3]),
         longer("transactions-longer", "As transactions, with one more step of the first set.", transactions()),
         longer("watches-longer", "As watches, with one more step of the first set.", watches()),
         longer("leases-renewed-longer", "As leases-renewed, with one more step of the first set.", leases_renewed()),
@@ -67,7 +67,8 @@ fn run(group: Group) -> Action {
     Run(group, Loss::Nothing)
 }
 
-/// Three hosts found a cluster at the newest level and open a session. Then `script` follows.
+/// A scope in which three hosts bootstrap a cluster at the newest level and open a session. Then
+/// `script` follows.
 fn scope(name: &'static str, description: &'static str, script: &[Action]) -> Level2Scope {
     let seats = vec![Seat { supports: NEWEST_LEVEL, mark: NEWEST_LEVEL }; 3];
     let script = [&[ask(Session, "012")], script].concat();
@@ -120,7 +121,7 @@ fn watches_compacted() -> Level2Scope {
     }
 }
 
-/// The lease is granted, and has two keys.
+/// A scope that begins with a granted lease that has two keys.
 fn leased(name: &'static str, description: &'static str, script: &[Action]) -> Level2Scope {
     scope(name, description, &[&[ask(Grant, "012"), ask(PutLeased, "012")], script].concat())
 }
@@ -262,14 +263,15 @@ fn raise_to_level_4() -> Level2Scope {
     }
 }
 
-/// Stores with these marks are empty. Some run must found a cluster at each of `levels`.
-fn founding(name: &'static str, description: &'static str, marks: [u32; 3], levels: &[usize]) -> Level2Scope {
+/// A scope that begins with empty stores that have these bootstrap marks. For each of `levels`,
+/// some run must bootstrap a cluster at that level.
+fn bootstrap(name: &'static str, description: &'static str, marks: [u32; 3], levels: &[usize]) -> Level2Scope {
     let runs = vec![run("012"), run("10"), run("21"), Run("01", Loss::Votes), Run("20", Loss::Votes)];
     Level2Scope {
         seats: marks.map(|mark| Seat { supports: if mark == 0 { 3 } else { mark }, mark }).to_vec(),
         script: Vec::new(),
         moves: vec![(3, runs), (1, vec![Restart(0), ask(Range, "12")])],
-        witnesses: levels.iter().map(|level| FOUNDED_AT[*level]).chain([INHERITED]).collect(),
+        witnesses: levels.iter().map(|level| BOOTSTRAPPED_AT[*level]).chain([INHERITED]).collect(),
         ..scope(name, description, &[])
     }
 }

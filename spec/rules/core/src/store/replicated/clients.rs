@@ -1,11 +1,11 @@
-//! The requests of clients, sent as the service sends them, and the judgment of their answers.
+//! Sends clients' requests as the service does, and checks their answers.
 
 use super::action::{Ask, Loss};
-use super::judge::{
+use super::checker::{
     OUTDATED, OVERLAPPED, PERMISSIONS, READ_DENIED, REPLY_KEPT, REPLY_WITHHELD, REVISIONS, SERIALIZABLE, WRITE_DENIED,
 };
 use super::leases::{LEASE, TTL_MS};
-use super::serial::Shown;
+use super::serial::ClientResult;
 use super::world::{CLIENT, World};
 use crate::collections::VecMap;
 use paxos_model::kv;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 /// The name of the user, and the hash of the user's token.
 const USER: &str = "user";
-/// The same of the administrator.
+/// The name of the administrator, and the hash of the administrator's token.
 const ADMIN: &str = "admin";
 
 pub(super) fn user() -> Caller {
@@ -38,11 +38,11 @@ fn is_of_user(command: &Command) -> bool {
 /// What a request waits for.
 #[derive(Clone, Debug, Hash)]
 enum Awaited {
-    /// The result of an act that is no command.
+    /// The result of an operation other than a command.
     Act,
     /// The reply to the command with this sequence number.
     Reply(u64),
-    /// A linearizable read, after which the reply that the session has kept may be shown.
+    /// A linearizable read, after which the reply that the session has cached may be shown.
     Confirmation(u64, Arc<Returned>),
     /// A linearizable read, after which the watchers resume.
     Watch,
@@ -50,14 +50,16 @@ enum Awaited {
     LocalRange,
 }
 
-/// A request without an answer.
+/// A request that has not been answered yet.
 #[derive(Clone, Debug, Hash)]
 struct Pending {
     host: usize,
     awaited: Awaited,
-    /// When it began: the first slot that no host had applied, and the first that its host had not.
-    began: (Slot, Slot),
-    /// The revision that its answer must reach.
+    /// The first slot that no host had applied when the request began.
+    began: Slot,
+/// The first slot that its own host had not applied when the request began.
+began_at_host: Slot,
+    /// The lowest revision that the answer may show.
     floor: Revision,
 }
 
@@ -65,9 +67,9 @@ struct Pending {
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Clients {
     session: Option<SessionId>,
-    /// Each command with the time at which it was first sent. Sequence numbers begin at 1.
-    commands: Vec<(Command, u64)>,
-    /// How many requests were sent.
+    /// The commands that were sent, in order. Sequence numbers begin at 1.
+    commands: Vec<SentCommand>,
+    /// The number of requests that were sent.
     requests: u64,
     /// The highest number of a request that was answered.
     answered: u64,
@@ -78,12 +80,17 @@ pub(super) struct Clients {
     revisions: VecMap<usize, Revision>,
 }
 
+#[derive(Clone, Debug, Hash)]
+pub(super) struct SentCommand { pub(super) command: Command,
+/// The time of the first attempt, on the checker's clock.
+pub(super) sent_at_ms: u64 }
+
 impl Clients {
     pub(super) fn disconnect(&mut self, host: usize) {
         self.pending.retain(|_, pending| pending.host != host);
     }
 
-    pub(super) fn command(&self, sequence: u64) -> &(Command, u64) {
+    pub(super) fn command(&self, sequence: u64) -> &SentCommand {
         &self.commands[sequence as usize - 1]
     }
 
@@ -93,7 +100,7 @@ impl Clients {
 
     /// Whether `host` waits for the reply to an expiry.
     pub(super) fn is_expiring(&self, host: usize) -> bool {
-        let is_expiry = |sequence| matches!(&self.command(sequence).0, Command::Maintain(it) if matches!(**it, Maintenance::Expire(_)));
+        let is_expiry = |sequence| match &self.command(sequence).command { Command::Maintain(maintenance) => matches!(**maintenance, Maintenance::Expire(_)), _ => false, };
         let mut of_host = self.pending.values().filter(|pending| pending.host == host);
         of_host.any(|pending| matches!(pending.awaited, Awaited::Reply(sequence) if is_expiry(sequence)))
     }
@@ -157,7 +164,7 @@ impl World {
                 let put = kv::Put { key: "a".into(), val: value.as_str().into(), ver: None };
                 Command::Write { puts: vec![put], atomic: true }
             }
-            Ask::Compact => call(mvcc::Request::Compact(self.judge.latest().revision)),
+            Ask::Compact => call(mvcc::Request::Compact(self.checker.latest().revision)),
             Ask::Grant => call(mvcc::Request::Grant { id: LEASE, ttl: TTL_MS as i64 / 1000 }),
             Ask::Renew => call(mvcc::Request::Renew(vec![LEASE])),
             Ask::Revoke => call(mvcc::Request::Revoke(LEASE)),
@@ -172,7 +179,7 @@ impl World {
         self.submit(host, command);
     }
 
-    /// Whether `host` would answer a linearizable read while it reaches nobody.
+    /// Whether `host` would answer a linearizable read while it reaches no other host.
     pub(super) fn reads_alone(&self, host: usize) -> bool {
         let mut trial = self.clone();
         trial.ask(host, Ask::Range);
@@ -182,8 +189,8 @@ impl World {
 
     /// See [`Ask::Retry`].
     fn retry(&mut self, host: usize) {
-        let Some(last) = self.clients.commands.iter().rposition(|(command, _)| is_of_user(command)) else { return };
-        let command = match &self.clients.commands[last].0 {
+        let Some(last) = self.clients.commands.iter().rposition(|sent| is_of_user(&sent.command)) else { return };
+        let command = match &self.clients.commands[last].command {
             Command::Write { puts, .. } if self.store(host).released().is_none() => {
                 txn(puts.iter().map(|old| put(&old.key, &old.val, 0)).collect())
             }
@@ -195,11 +202,12 @@ impl World {
 
     /// Sends a command under a new operation id.
     pub(super) fn submit(&mut self, host: usize, command: Command) {
-        self.clients.commands.push((command.clone(), self.judge.now));
+        self.clients.commands.push(SentCommand { command: command.clone(), sent_at_ms: self.checker.now });
         self.send_command(host, self.clients.commands.len() as u64, command, self.clients.revision);
     }
 
-    /// The attempt of a call is the number of its request.
+    /// Sends one attempt at the command with this sequence number. A call uses its request number
+    /// as its attempt number.
     fn send_command(&mut self, host: usize, sequence: u64, mut command: Command, floor: Revision) {
         if let Command::Call(call) = &mut command {
             Arc::make_mut(call).attempt = self.clients.requests + 1;
@@ -232,11 +240,11 @@ impl World {
     }
 
     fn send(&mut self, host: usize, awaited: Awaited, floor: Revision, request: Request<Command, Query>) {
-        let began = (self.judge.decided(), self.applied(host));
-        self.send_pending(Pending { host, awaited, began, floor }, request);
+        let began = self.checker.decided(); let began_at_host = self.applied(host); self.send_pending(Pending { host, awaited, began, began_at_host, floor }, request);
     }
 
-    /// No deadline ever passes: a request ends with its answer, or with a crash of its host.
+    /// Sends a request. Deadlines never expire: a request ends with its answer, or with a crash of
+    /// its host.
     fn send_pending(&mut self, pending: Pending, request: Request<Command, Query>) {
         self.clients.requests += 1;
         let number = self.clients.requests;
@@ -250,27 +258,27 @@ impl World {
         self.clients.answered = self.clients.answered.max(number);
         match (pending.awaited.clone(), outcome) {
             (Awaited::Act, Outcome::Done(Done::Opened(session))) => self.clients.session = Some(session),
-            (Awaited::Reply(sequence), Outcome::Done(Done::Applied(Reply::Returned(kept))))
-                if matches!(self.clients.command(sequence).0, Command::Call(_) | Command::Write { .. })
-                    && kept.is_from_other_attempt(number) =>
+            (Awaited::Reply(sequence), Outcome::Done(Done::Applied(Reply::Returned(cached))))
+                if matches!(self.clients.command(sequence).command, Command::Call(_) | Command::Write { .. })
+                    && cached.is_from_other_attempt(number) =>
             {
-                let awaited = Awaited::Confirmation(sequence, kept);
+                let awaited = Awaited::Confirmation(sequence, cached);
                 self.send_pending(Pending { awaited, ..pending }, Request::Read(range()));
             }
             (Awaited::Reply(sequence), Outcome::Done(Done::Applied(reply))) => {
-                self.judge_reply(&pending, sequence, &Shown::of_reply(&reply));
+                self.check_reply(&pending, sequence, &ClientResult::of_reply(&reply));
             }
-            (Awaited::Confirmation(sequence, kept), Outcome::Answer { .. }) => {
-                let may_show = self.store(pending.host).may_show(&user(), &kept).is_ok();
-                self.witness(if may_show { REPLY_KEPT } else { REPLY_WITHHELD }, kept.result.is_ok());
-                self.judge_reply(&pending, sequence, &if may_show { Shown::of(&kept) } else { Shown::Denied });
+            (Awaited::Confirmation(sequence, cached), Outcome::Answer { .. }) => {
+                let may_show = self.store(pending.host).may_show(&user(), &cached).is_ok();
+                self.witness(if may_show { REPLY_KEPT } else { REPLY_WITHHELD }, cached.result.is_ok());
+                self.check_reply(&pending, sequence, &if may_show { ClientResult::of(&cached) } else { ClientResult::Denied });
             }
             (Awaited::Watch, Outcome::Answer { .. }) => {
                 self.resume(pending.host);
-                self.watchers.iter_mut().for_each(|watcher| watcher.began = pending.began.0);
+                self.watchers.iter_mut().for_each(|watcher| watcher.began = pending.began);
             }
             (Awaited::Range | Awaited::LocalRange, Outcome::Answer { answer: Answer::Returned(returned), .. }) => {
-                self.judge_range(&pending, &Shown::of(&returned));
+                self.check_range(&pending, &ClientResult::of(&returned));
             }
             // A retry at the same host supersedes the first attempt.
             (Awaited::Act, _) | (Awaited::Reply(_), Outcome::Unknown(_)) => {}
@@ -278,57 +286,57 @@ impl World {
         }
     }
 
-    fn judge_reply(&mut self, pending: &Pending, sequence: u64, shown: &Shown) {
+    fn check_reply(&mut self, pending: &Pending, sequence: u64, shown: &ClientResult) {
         let host = pending.host;
-        let done = self.judge.done.get(&sequence).cloned();
-        if is_of_user(&self.clients.command(sequence).0) {
-            self.judge_permission(pending.began.0, *shown == Shown::Denied);
+        let done = self.checker.done.get(&sequence).cloned();
+        if is_of_user(&self.clients.command(sequence).command) {
+            self.check_permission(pending.began, *shown == ClientResult::Denied);
         }
-        self.witness(WRITE_DENIED, done == Some(Shown::Denied));
-        if *shown == Shown::Outdated {
-            let is_news = self.judge.outdated.get(&sequence).is_some_and(|slot| *slot >= pending.began.1);
+        self.witness(WRITE_DENIED, done == Some(ClientResult::Denied));
+        if *shown == ClientResult::Outdated {
+            let is_news = self.checker.outdated.get(&sequence).is_some_and(|slot| *slot >= pending.began_at_host);
             let why =
                 || format!("host {host} calls command {sequence} outdated, and has applied no such attempt since");
             self.findings.require(OUTDATED, is_news, why);
         } else {
-            let is_withheld = *shown == Shown::Denied && self.judge.since(pending.began.0).any(|then| !then.is_allowed);
-            let result = || done.as_ref().map_or("none so far".into(), Shown::to_string);
+            let is_withheld = *shown == ClientResult::Denied && self.checker.since(pending.began).any(|then| !then.is_allowed);
+            let result = || done.as_ref().map_or("none so far".into(), ClientResult::to_string);
             let why = || format!("host {host} answers {shown} to command {sequence}, whose result is {}", result());
             self.findings.require(SERIALIZABLE, is_withheld || done.as_ref() == Some(shown), why);
         }
-        self.judge_revision(pending, shown);
+        self.check_revision(pending, shown);
         self.delegated.note_answer(sequence, shown);
         self.findings.answers.push(format!("host {host} answers command {sequence}: {shown}"));
     }
 
-    fn judge_range(&mut self, pending: &Pending, shown: &Shown) {
+    fn check_range(&mut self, pending: &Pending, shown: &ClientResult) {
         let host = pending.host;
-        let began = if matches!(pending.awaited, Awaited::Range) { pending.began.0 } else { 0 };
-        self.judge_permission(began, *shown == Shown::Denied);
-        self.witness(READ_DENIED, *shown == Shown::Denied);
+        let began = if matches!(pending.awaited, Awaited::Range) { pending.began } else { 0 };
+        self.check_permission(began, *shown == ClientResult::Denied);
+        self.witness(READ_DENIED, *shown == ClientResult::Denied);
         let why = || format!("host {host} shows {shown}, which the store has not had since slot {began}");
-        let has_been = self.judge.since(began).any(|then| then.range() == *shown);
-        if !has_been || self.judge.latest().revision > 1 {
+        let has_been = self.checker.since(began).any(|then| then.range() == *shown);
+        if !has_been || self.checker.latest().revision > 1 {
             self.findings.require(SERIALIZABLE, has_been, why);
         }
-        self.judge_revision(pending, shown);
-        if let Shown::Result { revision, .. } = shown {
+        self.check_revision(pending, shown);
+        if let ClientResult::Result { revision, .. } = shown {
             let highest = self.clients.revisions.get_or_insert_with(host, Default::default);
             *highest = (*highest).max(*revision);
         }
         self.findings.answers.push(format!("host {host} answers a range: {shown}"));
     }
 
-    /// A request of the user must be denied if no state since slot `began` allows it.
-    pub(super) fn judge_permission(&mut self, began: Slot, is_denied: bool) {
-        if self.judge.since(began).all(|then| !then.is_allowed) {
+    /// Checks that the user's request is denied if no state since slot `began` allows it.
+    pub(super) fn check_permission(&mut self, began: Slot, is_denied: bool) {
+        if self.checker.since(began).all(|then| !then.is_allowed) {
             let why = || format!("the user is answered, and has had no permission since slot {began}");
             self.findings.require(PERMISSIONS, is_denied, why);
         }
     }
 
-    fn judge_revision(&mut self, Pending { host, floor, .. }: &Pending, shown: &Shown) {
-        if let Shown::Result { revision, .. } = shown {
+    fn check_revision(&mut self, Pending { host, floor, .. }: &Pending, shown: &ClientResult) {
+        if let ClientResult::Result { revision, .. } = shown {
             let why = || format!("host {host} answers with revision {revision}, after revision {floor} was shown");
             self.findings.require(REVISIONS, revision >= floor, why);
             self.clients.revision = self.clients.revision.max(*revision);

@@ -1,8 +1,9 @@
-//! Renewals that a lagging host delegates to its leader, judged as their holder sees them.
+//! Lease renewals that a lagging host delegates to its leader. They are checked as the lease's
+//! holder sees them.
 
 use super::action::{Ask, Group, Loss, hosts};
-use super::judge::{ANSWERED_BEHIND, OUTCOME_IGNORED, RENEWED_TWICE, SERIALIZABLE};
-use super::serial::Shown;
+use super::checker::{ANSWERED_BEHIND, OUTCOME_IGNORED, RENEWED_TWICE, SERIALIZABLE};
+use super::serial::ClientResult;
 use super::world::World;
 use crate::collections::VecMap;
 use paxos_model::mvcc::delegation::{Delegations, Ticket, is_delegable};
@@ -10,15 +11,17 @@ use paxos_model::mvcc::delegation::{Delegations, Ticket, is_delegable};
 /// The host that delegates.
 pub(super) const ORIGIN: usize = 2;
 
-/// Commands are named by their sequence numbers. A delegated one is a *copy* of the one before it.
+/// The state of all delegations. Commands are identified by their sequence numbers. A delegated
+/// command is a *copy* of the command before it.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Delegated {
     restarts: u64,
-    /// Each waiter is the copy that was sent for it.
+    /// The delegations that wait for an outcome, each with the sequence number of its copy.
     waiting: Delegations<u64>,
     copies: VecMap<u64, Ticket>,
-    /// They stay in the network, so each may arrive late, and more than once.
-    outcomes: Vec<(Ticket, Shown)>,
+    /// The outcomes in flight. They stay in the network, so each may arrive late, and more than
+    /// once.
+    outcomes: Vec<(Ticket, ClientResult)>,
 }
 
 impl Delegated {
@@ -33,8 +36,9 @@ impl Delegated {
         }
     }
 
-    /// A host has answered `command`. If that is a copy, its outcome leaves for the origin.
-    pub(super) fn note_answer(&mut self, command: u64, shown: &Shown) {
+    /// Records that a host has answered `command`. If the command is a copy, its outcome is sent to
+    /// the origin.
+    pub(super) fn note_answer(&mut self, command: u64, shown: &ClientResult) {
         self.outcomes.extend(self.copies.get(&command).map(|ticket| (*ticket, shown.clone())));
     }
 }
@@ -44,7 +48,7 @@ impl World {
     pub(super) fn delegate(&mut self, ask: Ask, group: Group) {
         self.ask(ORIGIN, ask);
         let own = self.clients.last_sequence();
-        let command = self.clients.command(own).0.clone();
+        let command = self.clients.command(own).command.clone();
         if is_delegable(&command) {
             self.submit(hosts(group).next().expect("a group has a host"), command);
             let ticket = self.delegated.waiting.begin(own + 1);
@@ -60,18 +64,19 @@ impl World {
                 self.witness(OUTCOME_IGNORED, true);
                 continue;
             };
-            self.witness(ANSWERED_BEHIND, self.applied(ORIGIN) < self.judge.decided());
+            self.witness(ANSWERED_BEHIND, self.applied(ORIGIN) < self.checker.decided());
             let why = || format!("host {ORIGIN} answers {shown} to command {copy}, which has had no such result");
-            self.findings.require(SERIALIZABLE, self.judge.done.get(&copy) == Some(&shown), why);
+            self.findings.require(SERIALIZABLE, self.checker.done.get(&copy) == Some(&shown), why);
             self.findings.answers.push(format!("host {ORIGIN} passes on the outcome of command {copy}: {shown}"));
         }
     }
 
-    /// `command` is applied. The second attempt of a delegated request must not write.
-    pub(super) fn judge_second_attempt(&mut self, command: u64, has_written: bool) {
+    /// Checks that the second attempt of a delegated request does not write. Called when `command`
+    /// is applied.
+    pub(super) fn check_second_attempt(&mut self, command: u64, has_written: bool) {
         let is_copy = |command| self.delegated.copies.contains_key(&command);
         let other = if is_copy(command) { Some(command - 1) } else { is_copy(command + 1).then_some(command + 1) };
-        if other.is_some_and(|other| self.judge.done.contains_key(&other)) {
+        if other.is_some_and(|other| self.checker.done.contains_key(&other)) {
             self.witness(RENEWED_TWICE, true);
             self.findings.require(SERIALIZABLE, !has_written, || format!("command {command} repeats a write"));
         }

@@ -1,32 +1,33 @@
-//! Time, the timers of the hosts, and the judgment of when the lease ends.
+//! Simulates time and the hosts' lease timers, and checks when the lease ends.
 
 use super::action::{Ask, Group, Loss, Others, hosts};
-use super::judge::{EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, LEASE_ENDS, LEASE_LASTS, REPORTED};
-use super::serial::Serial;
+use super::checker::{EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, LEASE_ENDS, LEASE_LASTS, REPORTED};
+use super::serial::SerialStore;
 use super::world::{VOTERS, World};
 use paxos_model::mvcc::{Contact, LeaseId, LeaseTimers, Maintenance};
 
 /// The ID of the lease.
 pub(super) const LEASE: LeaseId = 7;
-/// Its time to live, which is the shortest that the store grants.
+/// The lease's time to live, which is the shortest that the store grants.
 pub(super) const TTL_MS: u64 = 2000;
 /// The unit in which time passes.
 pub(super) const TICK_MS: u64 = 500;
 /// How late a lease may end.
 const LATE_MS_MAX: u64 = 1000;
 
-/// What a host knows of time, and what the judge has measured there. A crash loses it.
+/// A host's lease timers, and the time that the checker has measured there. A crash loses both.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Clock {
     timers: LeaseTimers,
     /// The time since the host last read its clock.
     unread_ms: u64,
-    /// How long it has run within a quorum since it applied the last renewal.
+    /// How long the host has run within a quorum since it applied the last renewal.
     served_ms: u64,
 }
 
 impl World {
-    /// One tick of the timers of `host`. Its barrier passes at once, unless the hosts are busy.
+    /// Runs one tick of the lease timers of `host`. Its read barrier passes at once, unless the
+    /// hosts are busy.
     pub(super) fn read_clock(&mut self, host: usize) {
         self.read_clock_with_barrier(host, !self.is_busy);
     }
@@ -41,13 +42,13 @@ impl World {
         }
     }
 
-    /// See [`super::Action::UnnoticedOutage`]. A host cannot tell one of up to 2 seconds from a
-    /// slow quorum, so one tick of that may count.
-    pub(super) fn unnoticed_outage(&mut self, halves: u8) {
-        self.judge.now += if halves <= 4 { TICK_MS } else { 0 };
+    /// See [`super::Action::UnnoticedOutage`]. A host cannot tell an outage of up to 2 seconds from
+    /// a slow quorum, so one tick of it may count against the lease.
+    pub(super) fn unnoticed_outage(&mut self, half_seconds: u8) {
+        self.checker.now += if half_seconds <= 4 { TICK_MS } else { 0 };
         for host in 0..self.hosts.len() {
             let passes = self.reads_alone(host);
-            for _ in 0..halves {
+            for _ in 0..half_seconds {
                 self.hosts[host].clock.unread_ms += TICK_MS;
                 self.read_clock_with_barrier(host, passes);
             }
@@ -55,10 +56,10 @@ impl World {
     }
 
     /// See [`super::Action::Busy`].
-    pub(super) fn busy(&mut self, halves: u8) {
+    pub(super) fn busy(&mut self, half_seconds: u8) {
         self.run("012", Loss::Nothing);
         self.is_busy = true;
-        for _ in 0..halves {
+        for _ in 0..half_seconds {
             self.pass(1, "012", Others::Paused);
             self.ask(0, Ask::Put("b"));
             self.run("012", Loss::Nothing);
@@ -87,53 +88,54 @@ impl World {
     }
 
     /// See [`super::Action::Pass`]. The group must be a quorum.
-    pub(super) fn pass(&mut self, halves: u8, group: Group, others: Others) {
+    pub(super) fn pass(&mut self, half_seconds: u8, group: Group, others: Others) {
         assert!(2 * group.len() > VOTERS, "time passes within a quorum");
         self.run(group, Loss::Nothing);
-        for _ in 0..halves {
-            self.judge.now += TICK_MS;
-            let had_lease = self.judge.latest().has_lease;
+        for _ in 0..half_seconds {
+            self.checker.now += TICK_MS;
+            let had_lease = self.checker.latest().has_lease;
             for host in hosts(group) {
-                let knows_renewal = had_lease && self.applied(host) > self.judge.renewed.0;
+                let knows_renewal = had_lease && self.applied(host) > self.checker.renewed_in;
                 self.hosts[host].clock.served_ms += if knows_renewal { TICK_MS } else { 0 };
             }
             self.tick(|host| others == Others::CutOff || hosts(group).any(|member| member == host));
             self.run(group, Loss::Nothing);
             let served = hosts(group).map(|host| self.hosts[host].clock.served_ms).max().unwrap_or(0);
             if had_lease {
-                let is_in_time = !self.judge.latest().has_lease || served < TTL_MS + LATE_MS_MAX;
+                let is_in_time = !self.checker.latest().has_lease || served < TTL_MS + LATE_MS_MAX;
                 let why = || format!("the lease lasts, {served} ms with a quorum after a host has applied its renewal");
                 self.findings.require(LEASE_ENDS, is_in_time, why);
             }
         }
     }
 
-    /// See [`super::Action::Outage`]. The judge's clock stands still.
-    pub(super) fn outage(&mut self, halves: u8) {
+    /// See [`super::Action::Outage`]. The checker's clock stands still.
+    pub(super) fn outage(&mut self, half_seconds: u8) {
         (0..self.hosts.len()).for_each(|host| self.time_out(host));
-        for _ in 0..halves {
+        for _ in 0..half_seconds {
             self.tick(|_| true);
         }
         self.deliver("", Loss::Nothing);
     }
 
     /// See [`super::Action::Freeze`]. A host cannot tell a pause from a slow tick, so one tick of
-    /// it may count.
-    pub(super) fn freeze(&mut self, halves: u8) {
-        self.judge.now += TICK_MS;
-        self.hosts.iter_mut().for_each(|host| host.clock.unread_ms += u64::from(halves) * TICK_MS);
+    /// it may count against the lease.
+    pub(super) fn freeze(&mut self, half_seconds: u8) {
+        self.checker.now += TICK_MS;
+        self.hosts.iter_mut().for_each(|host| host.clock.unread_ms += u64::from(half_seconds) * TICK_MS);
     }
 
-    /// The command with this sequence number grants or renews the lease.
+    /// Records that the command with this sequence number has granted or renewed the lease.
     pub(super) fn note_renewal(&mut self, sequence: u64) {
-        self.judge.renewed = (self.judge.decided(), self.judge.renewed.1.max(self.clients.command(sequence).1));
+        self.checker.renewed_in = self.checker.decided(); self.checker.renewal_sent_at = self.checker.renewal_sent_at.max(self.clients.command(sequence).sent_at_ms);
         self.hosts.iter_mut().for_each(|host| host.clock.served_ms = 0);
     }
 
-    /// `host` is the first to apply an expiry while the lease exists.
-    pub(super) fn judge_expiry(&mut self, host: usize, serial: &mut Serial) {
+    /// Checks that the lease does not end early. `host` is the first to apply an expiry while the
+    /// lease exists.
+    pub(super) fn check_expiry(&mut self, host: usize, serial: &mut SerialStore) {
         let has_ended = self.store(host).lease(LEASE).is_none();
-        let age = self.judge.now - self.judge.renewed.1;
+        let age = self.checker.now - self.checker.renewal_sent_at;
         let why = || format!("the lease ends {age} ms with a quorum after its renewal was sent");
         self.findings.require(LEASE_LASTS, !has_ended || age >= TTL_MS, why);
         self.witness(if has_ended { EXPIRED } else { EXPIRY_VOID }, true);

@@ -1,23 +1,23 @@
-//! Checks the store of feature level 2 on real replicas: transactions, watches, leases, permissions
-//! and the raise of the level.
+//! Checks the store of feature level 2 on real replicas: transactions, watches, leases,
+//! permissions, and raising the level.
 //!
-//! The steps are coarse. In one [`Action`] a group of hosts exchanges messages in order, until
+//! The steps are coarse. In one [`Action`], a group of hosts exchanges messages in order until
 //! nothing is left to do. Messages to other hosts are lost. A request that finds no quorum stays at
 //! its host, so it overlaps with later ones and can be applied much later. The scopes of
 //! `scopes::catalogue` check the orders of single messages, with the store of level 1.
 //!
-//! The judge takes the order of the decided proposals as the serial order, and applies them to a
-//! naive store. Every answer, event and applied state must agree with that store.
+//! The checker takes the order of the decided proposals as the serial order, and applies them to a
+//! simple reference store. Every answer, event and applied state must agree with that store.
 //!
 //! | file | job |
 //! |---|---|
-//! | `action.rs` | what can happen, in words |
+//! | `action.rs` | the actions, and their descriptions |
 //! | `world.rs` | hosts, and the exchange of messages within a group |
-//! | `clients.rs` | requests and retries, and the judgment of their answers |
-//! | `serial.rs` | the naive store |
-//! | `judge.rs` | the properties, and the judgment of proposals and applied states |
-//! | `watches.rs` | watchers, and the judgment of what they get |
-//! | `leases.rs` | time, and the judgment of when a lease ends |
+//! | `clients.rs` | requests and retries, and the checks of their answers |
+//! | `serial.rs` | the reference store |
+//! | `checker.rs` | the properties, and the checks of proposals and applied states |
+//! | `watches.rs` | watchers, and the checks of their events |
+//! | `leases.rs` | time, and the checks of when a lease ends |
 //! | `delegation.rs` | renewals that a lagging host delegates |
 //! | `catalogue.rs` | the scopes |
 
@@ -25,7 +25,7 @@ mod action;
 mod catalogue;
 mod clients;
 mod delegation;
-mod judge;
+mod checker;
 mod leases;
 mod serial;
 mod watches;

@@ -1,5 +1,5 @@
-//! A naive store on one machine, for the commands that the scopes send. It shares no code with
-//! [`paxos_model::mvcc`].
+//! A simple reference store on one machine, for the commands that the scopes send. It shares no
+//! code with [`paxos_model::mvcc`].
 
 use crate::collections::VecMap;
 use crate::display::listed;
@@ -10,24 +10,25 @@ use paxos_model::mvcc::{
 use std::fmt;
 
 /// A key, its value, and the revision that wrote it. A deletion has the empty value.
-pub(super) type Row = (Bytes, Bytes, Revision);
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Row { pub(super) key: Bytes, value: Bytes, pub(super) revision: Revision }
 
 pub(super) fn row(record: &Record) -> Row {
-    (record.key.clone(), record.value.clone(), record.mod_revision)
+    Row { key: record.key.clone(), value: record.value.clone(), revision: record.mod_revision }
 }
 
-pub(super) fn told(rows: &[Row]) -> String {
-    listed(rows, |(key, value, revision)| format!("{key:?} = {value:?} @{revision}"))
+pub(super) fn describe_rows(rows: &[Row]) -> String {
+    listed(rows, |Row { key, value, revision }| format!("{key:?} = {value:?} @{revision}"))
 }
 
 /// What a client learns from an answer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Shown {
-    /// The request was done, or has `failed` in its compare or for lack of its lease.
+pub(super) enum ClientResult {
+    /// The request was executed. `failed` is set if its comparison failed or its lease was missing.
     Result { revision: Revision, failed: bool, read: Vec<Row> },
     /// A write of feature level 1 was done.
     Written,
-    /// A write of feature level 1 came after the raise.
+    /// A write of feature level 1 came after the level was raised.
     Outdated,
     /// The caller lacks the permission.
     Denied,
@@ -35,34 +36,34 @@ pub(super) enum Shown {
     LevelTooLow,
 }
 
-impl fmt::Display for Shown {
+impl fmt::Display for ClientResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Shown::Result { revision, failed, read } => {
+            ClientResult::Result { revision, failed, read } => {
                 write!(f, "{} at revision {revision}", if *failed { "failure" } else { "success" })?;
-                if read.is_empty() { Ok(()) } else { write!(f, " with {}", told(read)) }
+                if read.is_empty() { Ok(()) } else { write!(f, " with {}", describe_rows(read)) }
             }
-            Shown::Written => f.write_str("success at level 1"),
-            Shown::Outdated => f.write_str("\"outdated\""),
-            Shown::Denied => f.write_str("\"denied\""),
-            Shown::LevelTooLow => f.write_str("\"level too low\""),
+            ClientResult::Written => f.write_str("success at level 1"),
+            ClientResult::Outdated => f.write_str("\"outdated\""),
+            ClientResult::Denied => f.write_str("\"denied\""),
+            ClientResult::LevelTooLow => f.write_str("\"level too low\""),
         }
     }
 }
 
-impl Shown {
-    pub(super) fn of_reply(reply: &Reply) -> Shown {
+impl ClientResult {
+    pub(super) fn of_reply(reply: &Reply) -> ClientResult {
         match reply {
-            Reply::Returned(returned) => Shown::of(returned),
-            Reply::Outdated => Shown::Outdated,
-            _ => Shown::Written,
+            Reply::Returned(returned) => ClientResult::of(returned),
+            Reply::Outdated => ClientResult::Outdated,
+            _ => ClientResult::Written,
         }
     }
 
-    pub(super) fn of(returned: &Returned) -> Shown {
+    pub(super) fn of(returned: &Returned) -> ClientResult {
         let (failed, read) = match &returned.result {
-            Err(Error::Denied(..) | Error::UnknownCaller) => return Shown::Denied,
-            Err(Error::LevelTooLow) => return Shown::LevelTooLow,
+            Err(Error::Denied(..) | Error::UnknownCaller) => return ClientResult::Denied,
+            Err(Error::LevelTooLow) => return ClientResult::LevelTooLow,
             Ok(Response::Range(range)) => (false, range.records.iter().map(row).collect()),
             Ok(Response::Txn(txn)) => {
                 let read = txn.responses.iter().flat_map(|response| match response {
@@ -74,13 +75,14 @@ impl Shown {
             Ok(Response::Renewed(ttls)) => (ttls.contains(&None), Vec::new()),
             other => (other.is_err(), Vec::new()),
         };
-        Shown::Result { revision: returned.revision, failed, read }
+        ClientResult::Result { revision: returned.revision, failed, read }
     }
 }
 
-/// The store after some slots. It has one user beside the administrator, and one lease at most.
+/// The reference store after some slots. It has one user besides the administrator, and at most one
+/// lease.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Serial {
+pub(super) struct SerialStore {
     pub(super) level: u32,
     pub(super) revision: Revision,
     pub(super) compacted: Revision,
@@ -92,10 +94,10 @@ pub(super) struct Serial {
     pub(super) events: Vec<Row>,
 }
 
-impl Serial {
-    pub(super) fn new() -> Serial {
+impl SerialStore {
+    pub(super) fn new() -> SerialStore {
         let (keys, events) = Default::default();
-        Serial { level: 0, revision: 1, compacted: -1, has_lease: false, is_allowed: true, keys, events }
+        SerialStore { level: 0, revision: 1, compacted: -1, has_lease: false, is_allowed: true, keys, events }
     }
 
     pub(super) fn rows(&self) -> Vec<Row> {
@@ -103,26 +105,27 @@ impl Serial {
     }
 
     /// The answer to the user's range of all keys.
-    pub(super) fn range(&self) -> Shown {
+    pub(super) fn range(&self) -> ClientResult {
         match self {
-            Serial { level: 0 | 1, .. } => Shown::LevelTooLow,
-            Serial { is_allowed: false, .. } => Shown::Denied,
-            _ => Shown::Result { revision: self.revision, failed: false, read: self.rows() },
+            SerialStore { level: 0 | 1, .. } => ClientResult::LevelTooLow,
+            SerialStore { is_allowed: false, .. } => ClientResult::Denied,
+            _ => ClientResult::Result { revision: self.revision, failed: false, read: self.rows() },
         }
     }
 
-    /// An expiry changes nothing here: the judge calls [`Serial::end_lease`] if it sees the end.
-    pub(super) fn apply(&mut self, command: &Command) -> Shown {
+    /// Applies `command`. An expiry changes nothing here: the checker calls [`SerialStore::end_lease`]
+    /// when it sees that the lease has ended.
+    pub(super) fn apply(&mut self, command: &Command) -> ClientResult {
         let mut read = Vec::new();
         let succeeded = match command {
-            Command::Write { .. } if self.level > 1 => return Shown::Outdated,
+            Command::Write { .. } if self.level > 1 => return ClientResult::Outdated,
             Command::Write { puts, .. } => {
                 for put in puts {
-                    self.keys.insert(put.key.clone().into(), ((put.key.clone().into(), put.val.clone().into(), 1), 0));
+                    let row = Row { key: put.key.clone().into(), value: put.val.clone().into(), revision: 1 }; self.keys.insert(put.key.clone().into(), (row, 0));
                 }
-                return Shown::Written;
+                return ClientResult::Written;
             }
-            _ if self.level < 2 => return Shown::LevelTooLow,
+            _ if self.level < 2 => return ClientResult::LevelTooLow,
             Command::Maintain(maintenance) => {
                 self.is_allowed &= !matches!(**maintenance, Maintenance::FirstToken(_));
                 true
@@ -133,12 +136,12 @@ impl Serial {
                         matches!(change, UserChange::Set { permissions: Some(all), .. } if !all.is_empty());
                     true
                 }
-                _ if !self.is_allowed => return Shown::Denied,
+                _ if !self.is_allowed => return ClientResult::Denied,
                 request => self.perform(request, &mut read),
             },
             other => unreachable!("no scope sends {other:?}"),
         };
-        Shown::Result { revision: self.revision, failed: !succeeded, read }
+        ClientResult::Result { revision: self.revision, failed: !succeeded, read }
     }
 
     fn perform(&mut self, request: &Request, read: &mut Vec<Row>) -> bool {
@@ -156,7 +159,8 @@ impl Serial {
         }
     }
 
-    /// Each compare of the scopes asks whether a key exists, and each range is of all keys.
+    /// Applies a transaction. In these scopes, every comparison tests whether a key exists, and
+    /// every range covers all keys.
     fn txn(&mut self, txn: &Txn, read: &mut Vec<Row>) -> bool {
         let succeeded = txn.compares.iter().all(|compare| self.keys.contains_key(&compare.keys.key));
         let revision = self.revision + 1;
@@ -164,8 +168,8 @@ impl Serial {
             match operation {
                 Operation::Range(_) => read.extend(self.rows()),
                 Operation::Put(put) if put.lease != 0 && !self.has_lease => return false,
-                Operation::Put(put) => self.change((put.key.clone(), put.value.clone(), revision), put.lease),
-                Operation::Delete(delete) => self.change((delete.keys.key.clone(), Bytes::default(), revision), 0),
+                Operation::Put(put) => self.change(Row { key: put.key.clone(), value: put.value.clone(), revision }, put.lease),
+                Operation::Delete(delete) => self.change(Row { key: delete.keys.key.clone(), value: Bytes::default(), revision }, 0),
                 other => unreachable!("no scope sends {other:?}"),
             }
         }
@@ -176,18 +180,18 @@ impl Serial {
     pub(super) fn end_lease(&mut self) -> bool {
         let revision = self.revision + 1;
         for (key, _) in self.keys.clone().into_iter().filter(|(_, (_, lease))| *lease != 0) {
-            self.change((key, Bytes::default(), revision), 0);
+            self.change(Row { key, value: Bytes::default(), revision }, 0);
         }
         std::mem::take(&mut self.has_lease)
     }
 
     fn change(&mut self, row: Row, lease: LeaseId) {
-        self.revision = row.2;
+        self.revision = row.revision;
         self.events.push(row.clone());
-        if row.1.is_empty() {
-            self.keys.remove(&row.0);
+        if row.value.is_empty() {
+            self.keys.remove(&row.key);
         } else {
-            self.keys.insert(row.0.clone(), (row, lease));
+            self.keys.insert(row.key.clone(), (row, lease));
         }
     }
 }

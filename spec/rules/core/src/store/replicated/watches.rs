@@ -1,8 +1,8 @@
-//! Two watchers, served by the model's dispatcher, and the judgment of what they get.
+//! Two watchers that the model's dispatcher serves, and the checks of their events.
 
 use super::clients::user;
-use super::judge::{WATCH_AHEAD, WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATCH_PROGRESS, WATCH_WOKEN, WATCHES};
-use super::serial::{Row, row, told};
+use super::checker::{WATCH_AHEAD, WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATCH_PROGRESS, WATCH_WOKEN, WATCHES};
+use super::serial::{Row, row, describe_rows};
 use super::world::World;
 use paxos_model::mvcc::dispatcher::Poll;
 use paxos_model::mvcc::{Batch, Cursor, Error, KeyRange, Revision};
@@ -16,14 +16,15 @@ pub(super) struct Watcher {
     /// The revision at which the client would resume.
     next: Revision,
     host: Option<usize>,
-    /// Its cursor at the host, and whether it waits there.
+    /// The watcher's cursor at the host, and whether it is waiting for events.
     cursor: Option<(Cursor, bool)>,
-    /// The first slot that no host had applied when its request began; 0 if that was not confirmed.
+    /// The first slot that no host had applied when the watch request began. 0 if no linearizable
+    /// read confirmed the request.
     pub(super) began: Slot,
 }
 
 impl Watcher {
-    /// One watches the key `a`, and one all keys.
+    /// The two watchers: one watches the key `a`, and the other all keys.
     pub(super) fn both() -> [Watcher; 2] {
         let watcher = |keys| Watcher { keys, next: 2, host: None, cursor: None, began: 0 };
         [KeyRange::one("a".into()), KeyRange::all()].map(watcher)
@@ -61,7 +62,7 @@ impl World {
             };
             if waits && !all && !woken.contains(&(number as u64)) {
                 let missed = self.events(number, next..state.machine.revision() + 1);
-                let why = || format!("watcher {number} waits at host {host}, which has {} for it", told(&missed));
+                let why = || format!("watcher {number} waits at host {host}, which has {} for it", describe_rows(&missed));
                 self.findings.require(WATCHES, missed.is_empty(), why);
                 continue;
             }
@@ -70,7 +71,7 @@ impl World {
             // With the smallest budget, a batch has one revision.
             let polled = poll.run(1);
             let is_denied = matches!(polled, Err(Error::Denied(..) | Error::UnknownCaller));
-            self.judge_permission(began, is_denied);
+            self.check_permission(began, is_denied);
             match polled {
                 Ok(batch) => self.take_batch(number, host, &poll, batch),
                 Err(error) => self.end_watch(number, host, &poll, &error),
@@ -78,27 +79,27 @@ impl World {
         }
     }
 
-    /// The changes of a watcher's keys in the naive store.
+    /// The changes to a watcher's keys in the reference store.
     fn events(&self, number: usize, revisions: Range<Revision>) -> Vec<Row> {
         let keys = &self.watchers[number].keys;
         let is_wanted =
-            |(key, _, revision): &&Row| revisions.contains(revision) && (!keys.is_one() || *key == keys.key);
-        self.judge.latest().events.iter().filter(is_wanted).cloned().collect()
+            |Row { key, revision, .. }: &&Row| revisions.contains(revision) && (!keys.is_one() || *key == keys.key);
+        self.checker.latest().events.iter().filter(is_wanted).cloned().collect()
     }
 
     fn take_batch(&mut self, number: usize, host: usize, poll: &Poll, Batch { events, cursor, progress, .. }: Batch) {
         let from = self.watchers[number].next;
         let next = cursor.next;
-        let newest = self.judge.latest().revision;
+        let newest = self.checker.latest().revision;
         let shown: Vec<Row> = events.iter().map(|event| row(&event.record)).collect();
         let expected = self.events(number, from..next);
         self.findings.require(WATCHES, (from..=newest + 1).contains(&next) && shown == expected, || {
-            let shown = told(&shown);
-            let expected = told(&expected);
+            let shown = describe_rows(&shown);
+            let expected = describe_rows(&expected);
             format!("watcher {number} moves from revision {from} to {next} with {shown}; the store has {expected}")
         });
         if !shown.is_empty() {
-            self.judge_permission(poll.state.applied, false);
+            self.check_permission(poll.state.applied, false);
         }
         if let Some(progress) = progress {
             let is_true = (next - 1..=newest).contains(&progress) && self.events(number, next..progress + 1).is_empty();
@@ -106,7 +107,7 @@ impl World {
                 || format!("watcher {number} has the events below revision {next}, and is told progress {progress}");
             self.findings.require(WATCH_PROGRESS, is_true, why);
         }
-        self.findings.answers.push(format!("watcher {number} gets {}, and goes on at revision {next}", told(&shown)));
+        self.findings.answers.push(format!("watcher {number} gets {}, and goes on at revision {next}", describe_rows(&shown)));
         self.witness(WATCH_CUT, next <= poll.state.machine.revision());
         let waits = self.hosts[host].dispatcher.wait(number as u64, poll, &cursor);
         (self.watchers[number].next, self.watchers[number].cursor) = (next, Some((cursor, waits)));
@@ -114,7 +115,7 @@ impl World {
 
     fn end_watch(&mut self, number: usize, host: usize, poll: &Poll, error: &Error) {
         let next = self.watchers[number].next;
-        let serial = self.judge.at(poll.state.applied);
+        let serial = self.checker.at(poll.state.applied);
         let (witness, has_cause) = match error {
             Error::Compacted(_) => (WATCH_COMPACTED, next < serial.compacted),
             _ => (WATCH_DENIED, !serial.is_allowed),

@@ -3,7 +3,7 @@
 use super::action::{Action, Group, Loss, hosts};
 use super::clients::Clients;
 use super::delegation::Delegated;
-use super::judge::{Judge, PROPERTIES, SET_BACK, SNAPSHOT_INSTALLED};
+use super::checker::{Checker, PROPERTIES, SET_BACK, SNAPSHOT_INSTALLED};
 use super::leases::Clock;
 use super::watches::Watcher;
 use crate::scopes::cluster::current_replica;
@@ -27,18 +27,19 @@ use std::sync::Arc;
 pub(super) const CLIENT: usize = 1 << 10;
 /// The voters of the configuration file. Further hosts join.
 pub(super) const VOTERS: usize = 3;
-/// How many ballots a candidate begins in one action.
+/// The maximum number of ballots that a candidate begins in one action.
 const BALLOTS_MAX: usize = 16;
-/// A group has come to rest after this many resend ticks without a decision. A raise takes two.
+/// A group counts as idle after this many resend ticks without a decision. Raising the level takes
+/// two ticks.
 const IDLE_TICKS: usize = 2;
 
-/// How a host begins.
+/// The initial configuration of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Seat {
-    /// The highest feature level that its release supports.
+    /// The highest feature level that the host's release supports.
     pub supports: u32,
-    /// The level of the founder's mark in its store; 0 if it has none.
+    /// The feature level in the bootstrap mark of the host's store, or 0 if it has no mark.
     pub mark: u32,
 }
 
@@ -52,7 +53,7 @@ pub(super) struct Host {
     pub(super) clock: Clock,
 }
 
-/// A few hosts, their clients, and what the judge remembers.
+/// A few hosts, their clients, and the checker's ghost state.
 #[derive(Clone, Debug)]
 pub struct World {
     pub(super) seats: Arc<[Seat]>,
@@ -61,12 +62,12 @@ pub struct World {
     pub(super) clients: Clients,
     pub(super) delegated: Delegated,
     pub(super) watchers: [Watcher; 2],
-    pub(super) judge: Judge,
-    /// No message outlasts an action.
+    pub(super) checker: Checker,
+    /// The messages in flight. It is empty between actions.
     pub(super) network: Network<MessageOf<Mvcc>>,
-    /// Whether the hosts refuse read barriers. That outlasts no action.
+    /// Whether the hosts refuse read barriers. It is false between actions.
     pub(super) is_busy: bool,
-    /// What the judge has found in the present action.
+    /// The results of checking the current action so far.
     pub(super) findings: Findings,
 }
 
@@ -107,7 +108,7 @@ impl Coarse for World {
             clients: Clients::default(),
             delegated: Delegated::new(),
             watchers: Watcher::both(),
-            judge: Judge::new(),
+            checker: Checker::new(),
             network: Network::default(),
             is_busy: false,
             findings: Findings::default(),
@@ -155,7 +156,7 @@ impl Coarse for World {
     }
 
     fn salted(&self, salt: u64) -> u64 {
-        salted(salt, &(&self.hosts, &self.clients, &self.delegated, &self.watchers, &self.judge))
+        salted(salt, &(&self.hosts, &self.clients, &self.delegated, &self.watchers, &self.checker))
     }
 
     fn show(&self) -> String {
@@ -200,7 +201,7 @@ impl World {
         self.start(host);
         self.clients.disconnect(host);
         self.witness(SET_BACK, self.applied(host) < before);
-        self.judge_applied(host);
+        self.check_applied(host);
     }
 
     fn handle(&mut self, host: usize, input: InputOf<Mvcc>) {
@@ -211,18 +212,18 @@ impl World {
         let before = self.applied(host);
         let is_snapshot = matches!(input, Input::Deliver { msg: Message::Part { .. }, .. });
         let state = Arc::unwrap_or_clone(self.hosts[host].state.take().expect("no handler runs"));
-        let mut stepped = cluster::step_among(&self.replicas[host], (host.into(), reaches), Cow::Owned(state), input);
+        let mut stepped = cluster::step_among(&self.replicas[host], host.into(), reaches, Cow::Owned(state), input);
         let sends = stepped.sends.clone();
         let answers = self.network.send(host, &mut stepped, |message| message);
         self.hosts[host].state = Some(Arc::new(stepped.state.into_owned()));
         if self.applied(host) != before {
             self.witness(SNAPSHOT_INSTALLED, is_snapshot);
-            self.judge_applied(host);
+            self.check_applied(host);
         }
         answers.into_iter().for_each(|(number, outcome)| self.take_answer(number, outcome));
         for (_, message) in &sends {
             let Message::Accept { ballot, slot, entry } = message else { continue };
-            self.judge_proposal(*ballot, *slot, entry);
+            self.check_proposal(*ballot, *slot, entry);
         }
         stepped.saved.into_iter().for_each(|durable| self.hosts[host].saved = durable);
     }
@@ -243,14 +244,14 @@ impl World {
                 world.findings.events.push(Event::Message([from, to]));
             }
             if let Message::Promise { ballot, .. } = msg {
-                world.judge.note_promise(*ballot, from);
+                world.checker.note_promise(*ballot, from);
             }
             world.handle(to, input);
         };
         cluster::settle(self, |world| &mut world.network, handle);
     }
 
-    /// The election timer of `host` fires until it has given up its leader, or its own leadership.
+    /// Fires the election timer of `host` until it has given up its leader, or its own leadership.
     pub(super) fn time_out(&mut self, host: usize) {
         // A leader steps down if it hears nobody between two timeouts.
         for _ in 0..if self.leads(host) { 3 } else { 1 } {
@@ -259,11 +260,11 @@ impl World {
     }
 
     fn resend(&mut self, host: usize, group: Group, loss: Loss) {
-        self.handle_among(host, &|peer| hosts(group).any(|it| peer == it.into()), Input::Timeout(Timer::Resend));
+        self.handle_among(host, &|peer| hosts(group).any(|member| peer == member.into()), Input::Timeout(Timer::Resend));
         self.deliver(group, loss);
     }
 
-    /// The first host tries to lead, and the group runs until it has come to rest.
+    /// Lets the group's first host try to lead, and runs the group until it is idle.
     pub(super) fn run(&mut self, group: Group, loss: Loss) {
         self.deliver(group, loss);
         let Some(candidate) = hosts(group).next() else { return };

@@ -1,8 +1,8 @@
-//! Three calls follow the recipe of locks, one transaction at a time in every order. They may give
-//! up at any point, and their leases may end.
+//! Checks the lock recipe. Three calls run it one transaction at a time, in every order. They may
+//! give up at any point, and their leases may end.
 //!
-//! The checker goes by what clients are told: a client holds the lock from its answer until it
-//! resigns or its lease ends. Calls with the same lease are of one client.
+//! The checker relies on what clients are answered: a client holds the lock from its answer until
+//! it resigns or its lease ends. Calls with the same lease belong to one client.
 
 use super::requests::{call, put, txn};
 use super::{Check, Commands, Found, Step, raised};
@@ -17,7 +17,7 @@ use paxos_model::mvcc::{
 const NAME: &[u8] = b"l";
 
 #[derive(Clone, Copy)]
-enum Action {
+enum LockAction {
     Enter,
     Look,
     GiveUp,
@@ -26,41 +26,41 @@ enum Action {
     Expire,
 }
 
-impl Step for (usize, Action) {
+impl Step for (usize, LockAction) {
     fn tell(&self) -> String {
         let what = match self.1 {
-            Action::Enter => "puts its key",
-            Action::Look => "looks whether it is first",
-            Action::GiveUp => "gives up, and withdraws",
-            Action::Proclaim => "has won, and proclaims a value",
-            Action::Resign => "has won, and resigns",
-            Action::Expire => "loses its lease",
+            LockAction::Enter => "puts its key",
+            LockAction::Look => "looks whether it is first",
+            LockAction::GiveUp => "gives up, and withdraws",
+            LockAction::Proclaim => "has won, and proclaims a value",
+            LockAction::Resign => "has won, and resigns",
+            LockAction::Expire => "loses its lease",
         };
         format!("call {} {what}", self.0)
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Stage {
+enum CallStage {
     New,
-    /// It may look at any time, whether or not it was woken.
+    /// The call may check its turn at any time, whether or not it was woken.
     Contending(Record),
-    /// It may resign any number of times: a request can be repeated much later.
+    /// The call may resign any number of times, because a request can be repeated much later.
     Won(Record),
     Failed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct World {
+struct LockWorld {
     store: Mvcc,
-    calls: [(LeaseId, Stage); 3],
+    calls: [(LeaseId, CallStage); 3],
     /// The lease and the token of each client that holds the lock.
     holders: VecSet<(LeaseId, Revision)>,
     /// The token of each grant of the lock, in order.
     tokens: Vec<Revision>,
 }
 
-impl World {
+impl LockWorld {
     fn transact(&mut self, txn: Txn) -> Option<TxnResponse> {
         let Reply::Returned(returned) = self.store.apply(&call(Request::Txn(txn))) else { return None };
         if let Ok(Response::Txn(response)) = &returned.result { Some(response.clone()) } else { None }
@@ -68,61 +68,61 @@ impl World {
 
     /// The keys of the contenders, the oldest first.
     fn queue(&self) -> Vec<Record> {
-        let mut all = Vec::from_iter(self.store.records(&KeyRange::all()).filter(|it| it.key.starts_with(b"l/")));
+        let mut all = Vec::from_iter(self.store.records(&KeyRange::all()).filter(|action| action.key.starts_with(b"l/")));
         all.sort_by_key(|record| record.create_revision);
         all
     }
 
-    fn look(&mut self, lease: LeaseId, own: Record) -> Result<Stage, String> {
+    fn look(&mut self, lease: LeaseId, own: Record) -> Result<CallStage, String> {
         let queue = self.queue();
-        let position = queue.iter().position(|it| it.create_revision == own.create_revision);
+        let position = queue.iter().position(|record| record.create_revision == own.create_revision);
         Ok(match lock::turn(&own, self.transact(lock::look(NAME, &own)).ok_or("the store refuses a look")?) {
             Turn::Won => {
                 self.tokens.extend(self.holders.insert((lease, own.create_revision)).then_some(own.create_revision));
-                Stage::Won(own)
+                CallStage::Won(own)
             }
             Turn::Lost => {
                 ensure!(position.is_none(), "the call fails, although its key exists");
-                Stage::Failed
+                CallStage::Failed
             }
             Turn::Wait(keys) => {
-                let before = position.and_then(|at| queue.get(at.checked_sub(1)?)).map(|it| it.key.clone());
+                let before = position.and_then(|at| queue.get(at.checked_sub(1)?)).map(|record| record.key.clone());
                 same!(keys.map(Some), [before, Some(own.key.clone())], "the keys on which the call waits");
-                Stage::Contending(own)
+                CallStage::Contending(own)
             }
         })
     }
 
-    fn apply(&mut self, &(number, action): &(usize, Action)) -> Check {
+    fn apply(&mut self, &(number, action): &(usize, LockAction)) -> Check {
         let (lease, stage) = self.calls[number].clone();
         match (action, stage) {
-            (Action::Enter, Stage::New) => {
+            (LockAction::Enter, CallStage::New) => {
                 let own = self.transact(lock::enter(NAME, lease, "v".into())).and_then(lock::found);
                 // etcd's clients name their keys in this way.
                 let key = Bytes::from(format!("l/{lease}").replace("26", "1a").as_str());
                 let wanted = self.store.lease(lease).map(|_| (key, Bytes::from("v"), lease));
-                same!(own.clone().map(|it| (it.key, it.value, it.lease)), wanted, "the key, its value and its lease");
-                self.calls[number].1 = own.map_or(Stage::Failed, Stage::Contending);
+                same!(own.clone().map(|record| (record.key, record.value, record.lease)), wanted, "the key, its value and its lease");
+                self.calls[number].1 = own.map_or(CallStage::Failed, CallStage::Contending);
             }
-            (Action::Look, Stage::Contending(own)) => self.calls[number].1 = self.look(lease, own)?,
-            (Action::GiveUp, Stage::Contending(own)) => {
+            (LockAction::Look, CallStage::Contending(own)) => self.calls[number].1 = self.look(lease, own)?,
+            (LockAction::GiveUp, CallStage::Contending(own)) => {
                 self.transact(lock::withdraw(NAME, &own));
-                self.calls[number].1 = Stage::Failed;
+                self.calls[number].1 = CallStage::Failed;
                 let may_be_held = own.version > 1 && self.queue().first() == Some(&own);
                 ensure!(may_be_held || self.store.get(&own.key) != own, "the key of a failed call blocks the queue");
             }
-            (Action::Proclaim, Stage::Won(own)) => {
+            (LockAction::Proclaim, CallStage::Won(own)) => {
                 let done = self.transact(lock::proclaim(&own.key, own.create_revision, lease, "new".into()));
-                let found = [done.is_some_and(|it| it.succeeded), *self.store.get(&own.key).value == *b"new"];
+                let found = [done.is_some_and(|response| response.succeeded), *self.store.get(&own.key).value == *b"new"];
                 let holds = self.holders.contains(&(lease, own.create_revision));
                 same!(found, [holds; 2], "whether a write with its token succeeds, and takes effect");
             }
-            (Action::Resign, Stage::Won(own)) => {
+            (LockAction::Resign, CallStage::Won(own)) => {
                 self.transact(lock::resign(&own.key, own.create_revision));
                 self.holders.remove(&(lease, own.create_revision));
                 ensure!(self.store.get(&own.key).create_revision != own.create_revision, "the lock is not released");
             }
-            (Action::Expire, Stage::Contending(..) | Stage::Won(_)) => {
+            (LockAction::Expire, CallStage::Contending(..) | CallStage::Won(_)) => {
                 self.store.apply(&call(Request::Revoke(lease)));
                 self.holders.retain(|(holder, _)| *holder != lease);
             }
@@ -137,7 +137,7 @@ impl World {
         ensure!(self.holders.len() <= 1, "these leases hold the lock, with their tokens: {:?}", self.holders);
         let Some(holder) = self.holders.first() else { return Ok(()) };
         let shown = match self.store.read(&Caller::Anonymous, &Read::Range(lock::holder(NAME))).result {
-            Ok(Response::Range(found)) => Vec::from_iter(found.records.iter().map(|it| (it.lease, it.create_revision))),
+            Ok(Response::Range(found)) => Vec::from_iter(found.records.iter().map(|record| (record.lease, record.create_revision))),
             _ => Vec::new(),
         };
         same!(shown, [*holder], "the lease and the token of the holder");
@@ -150,27 +150,27 @@ impl World {
     }
 }
 
-fn explore(property: fn(&World) -> Check) -> Found {
+fn explore(property: fn(&LockWorld) -> Check) -> Found {
     let start = |leases: [LeaseId; 3]| {
         let mut store = raised();
-        // These are older, and no contenders.
+        // These keys are older than the contenders' keys, and must not count as contenders.
         store.apply(&txn([put("l", ""), put("l0", ""), put("ll/1", "")]));
         leases.into_iter().for_each(|id| drop(store.apply(&call(Request::Grant { id, ttl: 5 }))));
-        let calls = leases.map(|lease| (lease, Stage::New));
-        let world = World { store, calls, holders: VecSet::new(), tokens: Vec::new() };
+        let calls = leases.map(|lease| (lease, CallStage::New));
+        let world = LockWorld { store, calls, holders: VecSet::new(), tokens: Vec::new() };
         (vec![format!("three calls have the leases {leases:?}")], Ok(world))
     };
-    let by_each = |actions: &[Action]| actions.iter().flat_map(|it| [0, 1, 2].map(|number| (number, *it))).collect();
-    let steps = by_each(&[Action::Enter, Action::Look, Action::GiveUp, Action::Resign, Action::Expire]);
-    let commands = Commands { steps, depth: usize::MAX, last: by_each(&[Action::Proclaim]) };
+    let by_each = |actions: &[LockAction]| actions.iter().flat_map(|action| [0, 1, 2].map(|number| (number, *action))).collect();
+    let steps = by_each(&[LockAction::Enter, LockAction::Look, LockAction::GiveUp, LockAction::Resign, LockAction::Expire]);
+    let commands = Commands { steps, depth: usize::MAX, last: by_each(&[LockAction::Proclaim]) };
     commands
-        .search([[1, 1, 1], [1, 1, 26], [1, -1, 26]].map(start).into(), World::apply, move |_, world| property(world))
+        .search([[1, 1, 1], [1, 1, 26], [1, -1, 26]].map(start).into(), LockWorld::apply, move |_, world| property(world))
 }
 
 pub fn one_holder() -> Found {
-    explore(World::has_one_holder)
+    explore(LockWorld::has_one_holder)
 }
 
 pub fn tokens_rise() -> Found {
-    explore(World::tokens_rise)
+    explore(LockWorld::tokens_rise)
 }

@@ -1,11 +1,11 @@
 //! Checks the store by itself, without replicas.
 //!
-//! Each scope applies generated commands to [`Mvcc`] and to a naive reference store (`search.rs`).
-//! It compares every reply, and in every state all that can be read, watched or saved: see
-//! [`Pair`]. Further scopes have long seeded runs, locks and streams. One compares [`Mvcc`] below
-//! feature level 2 with the released store. `paxos-rules` lists them all, and adds the short ones.
+//! Each scope applies generated commands to [`Mvcc`] and to a simple reference store (`search.rs`).
+//! It compares every reply, and in every state everything that can be read, watched or saved: see
+//! [`Pair`]. Further scopes cover long seeded runs, locks and streams. One compares [`Mvcc`] below
+//! feature level 2 with the legacy store. `paxos-rules` lists them all, and adds the short ones.
 
-/// Returns the explanation unless the condition holds.
+/// Returns early with the formatted explanation as an error, unless the condition holds.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! ensure {
@@ -17,7 +17,7 @@ macro_rules! ensure {
     };
 }
 
-/// Returns an explanation unless what the machine has equals what it should have.
+/// Returns early with an explanation, unless the machine's value equals the expected one.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! same {
@@ -56,12 +56,12 @@ use serde::Serialize;
 use serde_json::Value;
 use std::fmt::Arguments;
 
-/// A value as JSON without quotes, and without the fields that have their defaults.
+/// Formats a value as JSON without quotes, and without the fields that have default values.
 pub fn brief(value: &impl Serialize) -> String {
     brief_json(&parse(serde_json::to_string(value)))
 }
 
-/// Values take the way through text, since `to_value` would compile a second serializer for each.
+/// Converts through text, because `to_value` would compile a second serializer for each type.
 fn parse(json: serde_json::Result<String>) -> Value {
     json.and_then(|json| serde_json::from_str(&json)).unwrap_or_default()
 }
@@ -83,12 +83,10 @@ fn brief_json(value: &Value) -> String {
 
 #[cold]
 pub fn differs(what: Arguments<'_>, found: &impl Serialize, wanted: &impl Serialize) -> String {
-    json_differs(what, [serde_json::to_string(found), serde_json::to_string(wanted)])
+    json_differs(what, serde_json::to_string(found), serde_json::to_string(wanted))
 }
 
-fn json_differs(what: Arguments<'_>, values: [serde_json::Result<String>; 2]) -> String {
-    let [found, wanted] = values.map(parse);
-    let [found, wanted] = crate::display::contrast([&found, &wanted], brief_json);
+fn json_differs(what: Arguments<'_>, found: serde_json::Result<String>, wanted: serde_json::Result<String>) -> String { let [found, wanted] = crate::display::contrast([&parse(found), &parse(wanted)], brief_json);
     format!("{what}: the machine has `{found}` instead of `{wanted}`")
 }
 
@@ -106,14 +104,14 @@ pub fn at_level_2() -> Mvcc {
     machine
 }
 
-/// What happens in a case, and its check.
+/// A test case: its description, and the function that checks it.
 pub type Case = (&'static str, fn() -> Check);
 
 pub fn run_cases(cases: &[Case]) -> Found {
     let mut found = Found { depth: 1, ..Found::default() };
     for (story, check) in cases.iter().take_while(|_| !time_is_up()) {
-        (found.unique, found.generated) = (found.unique + 1, found.generated + 1);
-        let panicked = |said: Box<_>| Err(format!("it panics: {}", crate::engine::panic_text(&*said)));
+        found.unique += 1; found.generated += 1;
+        let panicked = |payload: Box<_>| Err(format!("it panics: {}", crate::engine::panic_text(&*payload)));
         if let Err(why) = std::panic::catch_unwind(check).unwrap_or_else(panicked) {
             return Found { broken: Some((vec![(*story).into()], why)), ..found };
         }

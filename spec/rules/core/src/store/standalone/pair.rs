@@ -12,13 +12,14 @@ use paxos_model::mvcc::{
 };
 use serde_json::json;
 
-/// No budget, one that ends after the second small record, and one that never ends.
+/// The byte budgets for a watch's batch: none, one that ends after the second small record, and an
+/// unlimited one.
 const BUDGETS: [usize; 3] = [0, 150, usize::MAX];
 
 /// The machine from feature level 2 on, and the reference store after the same commands.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Pair {
-    /// The machine.
+    /// The store under test.
     pub machine: Mvcc,
     reference: Reference,
     at_level_3: Shadow,
@@ -32,12 +33,12 @@ impl std::hash::Hash for Shadow {
     fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
 }
 
-/// What is asked in a state.
+/// The reads and watches that are compared in each state.
 #[derive(Clone, Debug)]
 pub struct Questions {
-    /// Each of them asks everything.
+    /// The callers. Each of them sends every read and watch.
     pub callers: Vec<Caller>,
-    /// These are read at every revision, and watched from every revision.
+    /// The key ranges that are read at every revision, and watched from every revision.
     pub ranges: Vec<KeyRange>,
     /// Further reads.
     pub reads: Vec<Read>,
@@ -49,8 +50,9 @@ impl Default for Questions {
     }
 }
 
-/// Who asks for the reply to another caller: nobody, and a user who has some roles in most scopes.
-fn onlookers() -> [Caller; 2] {
+/// The callers who try to see another caller's reply: an anonymous one, and a user who has some
+/// roles in most scopes.
+fn other_callers() -> [Caller; 2] {
     [Caller::Anonymous, Caller::Certificate("v".into())]
 }
 
@@ -76,13 +78,13 @@ fn without_records(mut txn: TxnResponse) -> TxnResponse {
     txn
 }
 
-/// All records of the next of `listings`, in pages of `visits`.
+/// All records of the next listing in `listings`, read in pages of `visits` keys.
 fn all_of(listings: &mut impl Iterator<Item = Listing>, visits: usize) -> Vec<Record> {
     let mut listing = listings.next().unwrap_or_default();
     std::iter::from_fn(|| listing.next_page(visits)).flatten().collect()
 }
 
-/// `txn` with the records of its `listings`.
+/// Fills the records of `listings` into `txn`.
 pub fn filled(mut txn: TxnResponse, listings: &mut impl Iterator<Item = Listing>, visits: usize) -> TxnResponse {
     for response in &mut txn.responses {
         match response {
@@ -96,7 +98,8 @@ pub fn filled(mut txn: TxnResponse, listings: &mut impl Iterator<Item = Listing>
 }
 
 impl Pair {
-    /// Raises `base` to the newest level. [`Pair::apply`] shows that level 3 answers alike.
+    /// Raises `base` to the newest level. [`Pair::apply`] also checks that level 3 gives the same
+    /// replies.
     pub fn raised(base: &Kv) -> Result<Pair, String> {
         Pair::raised_to(mvcc::NEWEST_LEVEL, base)
     }
@@ -118,11 +121,11 @@ impl Pair {
         ensure!(machine.permissions().0 > before.permissions().0, "the raise keeps the version of the users");
         same!([machine.level(), Mvcc::highest_level()], [level, 4], "the level, and the highest one");
         same!(Mvcc::draft(), mvcc::DRAFT, "the draft of the highest level");
-        let mut again = machine.clone();
-        again.raise_level(mvcc::LEVEL);
-        ensure!(again == machine, "a second raise changes the machine");
-        again.seed(u64::MAX);
-        same!(again.last_serial(), if level < 4 { 0 } else { (1 << 46) - 1 }, "the serial number after the seed");
+        let mut raised_twice = machine.clone();
+        raised_twice.raise_level(mvcc::LEVEL);
+        ensure!(raised_twice == machine, "a second raise changes the machine");
+        raised_twice.seed(u64::MAX);
+        same!(raised_twice.last_serial(), if level < 4 { 0 } else { (1 << 46) - 1 }, "the serial number after the seed");
         let mut at_level_3 = (level > mvcc::LEVEL_3).then_some(before);
         at_level_3.iter_mut().for_each(|older| older.raise_level(mvcc::LEVEL_3));
         Ok(Pair { machine, reference, at_level_3: Shadow(at_level_3) })
@@ -135,7 +138,7 @@ impl Pair {
         let reply = self.machine.apply(command);
         if let Some(older) = &mut self.at_level_3.0 {
             ensure!(older.apply(command) == reply, "level 3 gives another reply than the newest level");
-            // To compare a large store after each command would take long.
+            // Comparing a large store after each command would take too long.
             if older.data_bytes() + older.history_bytes() < 1 << 14 {
                 let mut raised = older.clone();
                 raised.raise_level(mvcc::NEWEST_LEVEL);
@@ -147,21 +150,21 @@ impl Pair {
         let wanted = self.reference.apply(command);
         fields::note("Command", || command);
         let needs = match command {
-            Command::Maintain(it) if matches!(**it, Maintenance::Ages(_) | Maintenance::Declare(..)) => 3,
-            Command::Maintain(it) if matches!(**it, Maintenance::Label(_)) => 3,
-            Command::Call(it) if matches!(it.caller, Caller::Login(..) | Caller::Founder) => 3,
-            Command::Call(it) => level_of(&it.request),
+            Command::Maintain(work) if matches!(**work, Maintenance::Ages(_) | Maintenance::Declare(..)) => 3,
+            Command::Maintain(work) if matches!(**work, Maintenance::Label(_)) => 3,
+            Command::Call(record) if matches!(record.caller, Caller::Login(..) | Caller::Founder) => 3,
+            Command::Call(record) => level_of(&record.request),
             _ => 2 * u32::from(command.released().is_none()),
         };
         same!(Mvcc::command_level(command), needs, "the feature level that the command needs");
         let mut is_done = reply != Reply::Outdated;
         if let (Command::Call(call), Reply::Returned(found), Reply::Returned(wanted)) = (command, &reply, &wanted) {
             if found != wanted {
-                same!(self.normal(&call.caller, found), self.normal(&call.caller, wanted), "the reply");
+                same!(self.normalised(&call.caller, found), self.normalised(&call.caller, wanted), "the reply");
             }
             is_done = !found.repeated
                 && !matches!(found.result, Err(_) | Ok(Response::Conflict(_) | Response::ConditionFailed(_)));
-            for caller in onlookers().iter().chain([&call.caller]).filter(|_| call.attempt != 0) {
+            for caller in other_callers().iter().chain([&call.caller]).filter(|_| call.attempt != 0) {
                 let allowed = self.reference.authorize(caller, &wanted.required).is_ok();
                 same!(self.machine.may_show(caller, found).is_ok(), allowed, "whether {caller:?} sees the kept reply");
             }
@@ -185,14 +188,14 @@ impl Pair {
         } else {
             same!(reply, wanted, "the reply");
         }
-        // The releases only estimate the size of their replies.
-        snapshot::travels(&reply, if reply.released().is_some() { usize::MAX } else { Mvcc::reply_size(&reply) })?;
+        // Legacy replies have only an estimated size.
+        snapshot::check_round_trip(&reply, if reply.released().is_some() { usize::MAX } else { Mvcc::reply_size(&reply) })?;
         same!(Mvcc::is_final(&reply), reply != Reply::Outdated, "whether a session keeps the reply");
         ensure!(is_done || self.machine == before, "a request that was not done has changed the machine");
         self.reference.adopt(&self.machine, users != self.reference.users || before.users() != self.machine.users())?;
         if is_done {
             let sweeps = match command {
-                Command::Maintain(it) => matches!(**it, Maintenance::Sweep | Maintenance::Trim(_)),
+                Command::Maintain(work) => matches!(**work, Maintenance::Sweep | Maintenance::Trim(_)),
                 Command::Call(call) => matches!(call.request, Request::Compact(_)),
                 _ => false,
             };
@@ -202,10 +205,11 @@ impl Pair {
         Ok(reply)
     }
 
-    /// Had the `response` been too large, the history would give back what it lacks.
+    /// Checks that the records of `response` can be rebuilt from the history, as they are when a
+    /// response is too large to keep.
     fn compare_expansion(&self, caller: &Caller, done: (&Txn, Revision), response: &TxnResponse) -> Check {
         let mut found = without_records(response.clone());
-        for other in onlookers().iter().filter(|_| self.machine.users().are_enforced()) {
+        for other in other_callers().iter().filter(|_| self.machine.users().are_enforced()) {
             let is_shown =
                 matches!(self.machine.expand(other, done, &mut found.clone()), Ok(_) | Err(Error::Compacted(_)));
             same!(is_shown, self.reference.may_expand(other, done.0), "whether {other:?} is shown the reply's records");
@@ -214,19 +218,20 @@ impl Pair {
             Ok(listings) => same!(filled(found, &mut listings.into_iter(), 1), *response, "the reply from the history"),
             // The write itself may have compacted a revision that it has read.
             Err(error) => {
-                let is_gone = |it: &_| matches!(it, Operation::Range(range) if (1..self.machine.compacted()).contains(&range.revision));
+                let is_gone = |operation: &_| matches!(operation, Operation::Range(range) if (1..self.machine.compacted()).contains(&range.revision));
                 ensure!(done.0.all_operations().any(is_gone), "the reply cannot be had from the history: {error}");
             }
         }
         Ok(())
     }
 
-    /// Like [`Pair::apply`]. The machine that has `restarted` from a snapshot must do the same, and
-    /// another restart must keep the result.
+    /// Like [`Pair::apply`]. Also checks that `restarted`, which was loaded from a snapshot, does
+    /// the same, and that another restart keeps the result.
     pub(super) fn apply_between_restarts(&mut self, mut restarted: Mvcc, command: &Command) -> Check {
-        // A command that a node may propose must reach the others. Released sizes are estimates.
+        // Any command that a node may propose must survive serialization. Legacy commands have only
+        // an estimated size.
         if !matches!(command, Command::Call(call) if call.request.validate().is_err()) {
-            snapshot::travels(command, command.released().map_or(Mvcc::size(command), |_| usize::MAX))?;
+            snapshot::check_round_trip(command, command.released().map_or(Mvcc::size(command), |_| usize::MAX))?;
         }
         let before = self.machine.clone();
         same!(restarted.apply(command), self.apply(command)?, "after a restart, the reply");
@@ -240,8 +245,9 @@ impl Pair {
         Ok(())
     }
 
-    /// The order of the required permissions is free, and so is which lacking one a refusal names.
-    fn normal(&self, caller: &Caller, returned: &Returned) -> Returned {
+    /// Normalises what the specification leaves open: the order of the required permissions, and
+    /// which missing one a refusal names.
+    fn normalised(&self, caller: &Caller, returned: &Returned) -> Returned {
         let mut returned = returned.clone();
         returned.required.sort();
         if let Err(Error::Denied(_, named)) = &mut returned.result
@@ -341,14 +347,15 @@ impl Pair {
         let few = self.machine.read_bounded(caller, read, 2);
         same!(*few.as_ref().unwrap_or(&found), found, "as one of few keys, the read {}", brief(read));
         if found != wanted {
-            let found = self.normal(caller, &found);
-            let wanted = self.normal(caller, &wanted);
+            let found = self.normalised(caller, &found);
+            let wanted = self.normalised(caller, &wanted);
             same!(found, wanted, "the read {} by {}", brief(read), brief(caller));
         }
         Ok(())
     }
 
-    /// Checks one batch. The next one is that of another `start`, so this covers whole watches.
+    /// Checks one batch of a watch. The next batch is the first one for a later `start`, so this
+    /// covers whole watches.
     fn compare_watch(&self, caller: &Caller, keys: &KeyRange, start: Revision, budget: usize) -> Check {
         let mut cursor = self.machine.watch(keys.clone(), start);
         ensure!(cursor.keys == *keys && cursor.wants_previous, "a new watch of {keys} has {cursor:?}");
@@ -360,7 +367,7 @@ impl Pair {
         self.compare_batch(caller, &cursor, start, budget)
     }
 
-    /// A batch that ends after one event, and its rest, have what whole revisions have.
+    /// Checks that a batch which is read in pages of one event has the events of whole revisions.
     fn compare_pages(&self, caller: &Caller, cursor: &Cursor) -> Check {
         let Ok(mut batch) = self.machine.poll_page(caller, cursor, (usize::MAX, 1)) else { return Ok(()) };
         let mut events = batch.events.clone();
@@ -411,22 +418,24 @@ impl Pair {
         Ok(())
     }
 
-    /// A watch that waits since `before` is woken if it has an event or may have missed one.
+    /// Checks that a watch which has waited since `before` is woken exactly if it has an event or
+    /// may have missed one.
     fn check_waiting(&self, before: &Mvcc, keys: &KeyRange) -> Check {
         let mut waiting = Waiting::default();
         let first = before.revision() + 1;
         waiting.advance(before);
         ensure!(waiting.insert(1, before.watch(keys.clone(), 0)).is_ok(), "a watch that is up to date cannot wait");
         let woken = waiting.advance(&self.machine).pop().map(|(_, cursor)| cursor.next);
-        let is_due = first < self.reference.compacted || self.reference.events(first).any(|(it, _)| has(keys, &it.key));
+        let is_due = first < self.reference.compacted || self.reference.events(first).any(|(record, _)| has(keys, &record.key));
         let found = (woken, waiting.remove(1).map(|cursor| cursor.next));
         let wanted = if is_due { (Some(first), None) } else { (None, Some(self.reference.revision + 1)) };
         same!(found, wanted, "where a watch of {keys} is woken, or waits");
         Ok(())
     }
 
-    /// The machine counts exactly the old records that it stores. Once the sweep has ended, these
-    /// are the ones that a readable revision needs, and they fit unless they are of the newest.
+    /// Checks that the machine counts exactly the old records that it stores. Once the sweep has
+    /// ended, only those that a readable revision needs may remain. They must fit the limit, unless
+    /// they belong to the newest revision.
     fn check_history_size(&self) -> Check {
         let Pair { machine, reference, .. } = self;
         let stored = machine.items(None).map(|item| match item {
@@ -440,11 +449,11 @@ impl Pair {
         let present = reference.keys.values().map(weight).sum::<u64>();
         same!(bytes + present, stored.sum::<u64>(), "the size of all records");
         let present = Vec::from_iter(machine.items(None).filter_map(|item| match item {
-            (_, Item::Table(TableItem::Record(it))) if reference.keys.get(&it.key) == Some(&it) => Some(it),
+            (_, Item::Table(TableItem::Record(record))) if reference.keys.get(&record.key) == Some(&record) => Some(record),
             _ => None,
         }));
-        let of_keys: usize = present.iter().map(|it| 6 * (it.key.len().max(32) - 32)).sum();
-        let memory = present.iter().map(|it| weight(it)).sum::<u64>() * 5 / 4 + 448 * reference.leases.len() as u64;
+        let of_keys: usize = present.iter().map(|record| 6 * (record.key.len().max(32) - 32)).sum();
+        let memory = present.iter().map(|record| weight(record)).sum::<u64>() * 5 / 4 + 448 * reference.leases.len() as u64;
         same!(machine.data_bytes(), memory, "the memory of the data");
         same!(machine.footprint().deletion, (of_keys + 448 * present.len()) as u64, "the memory of its deletion");
         if !machine.needs_sweep() {

@@ -11,12 +11,12 @@ use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Call, Command, KeyRange, Maintenance, Reply, Request, Restore};
 
 const STEPS: usize = 300;
-/// In a wide run, the machine is loaded from its snapshot after so many commands.
+/// In a wide run, the machine is reloaded from its snapshot after this many commands.
 const RESTART_EVERY: usize = 16;
 const CALLERS: &[&str] = &["root", "root", "root", "root", "u", "v", "alice", "bob"];
 
-/// One run. Adds its commands to `commands`, and the kinds of their results to `seen`.
-fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, seen: &mut VecSet<String>) -> Check {
+/// Performs one run. Appends its commands to `commands`, and the kinds of their results to `result_kinds`.
+fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, result_kinds: &mut VecSet<String>) -> Check {
     // With many keys, the machine's trees have several nodes.
     let keys = if seed.is_multiple_of(8) { 200 } else { 4 };
     let mut choose = Choices::seeded(seed);
@@ -29,7 +29,8 @@ fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, seen: &mut VecSet<
     let mut pair = Pair::raised(&base)?;
     pair.apply(&txn(Vec::from_iter((0..keys / 2).map(|n| put(&format!("a{}", 2 * n), "x")))))?;
     if is_wide {
-        // Revisions and serial numbers pass this bit during the run.
+        // Choose the clock so that revisions and serial numbers cross this power of two during the
+        // run.
         let clock = (1 << choose.any(&[31, 32, 33, 51])) - 20;
         commands.push(call(Request::Restore(Restore::Begin { revision: 0, clock })));
     }
@@ -60,9 +61,9 @@ fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, seen: &mut VecSet<
         };
         commands.push(command.clone());
         if let Reply::Returned(returned) = pair.apply(&command)? {
-            let text = returned.result.as_ref().map_or_else(|error| format!("{error:?}"), |it| format!("{it:?}"));
-            seen.extend(text.split(['(', ' ']).next().map(String::from));
-            seen.extend(returned.repeated.then(|| "repeated".into()));
+            let text = returned.result.as_ref().map_or_else(|error| format!("{error:?}"), |response| format!("{response:?}"));
+            result_kinds.extend(text.split(['(', ' ']).next().map(String::from));
+            result_kinds.extend(returned.repeated.then(|| "repeated".into()));
         }
         if inspects {
             let callers = vec![generator.caller()];
@@ -87,14 +88,14 @@ pub fn wide_runs(seeds: std::ops::Range<u64>) -> Found {
 
 fn runs(seeds: std::ops::Range<u64>, is_wide: bool) -> Found {
     let mut found = Found { depth: STEPS, ..Found::default() };
-    let mut seen = VecSet::new();
+    let mut result_kinds = VecSet::new();
     for seed in seeds {
         if time_is_up() {
             return found;
         }
         let mut commands = Vec::new();
-        let result = run(seed, is_wide, &mut commands, &mut seen);
-        (found.unique, found.generated) = (found.unique + commands.len() + 1, found.generated + commands.len());
+        let result = run(seed, is_wide, &mut commands, &mut result_kinds);
+        found.unique += commands.len() + 1; found.generated += commands.len();
         if let Err(why) = result {
             let restarts =
                 if is_wide { format!("; a restart follows every {RESTART_EVERY} commands") } else { "".into() };
@@ -107,6 +108,6 @@ fn runs(seeds: std::ops::Range<u64>, is_wide: bool) -> Found {
     }
     let wanted = "Written Conflict ConditionFailed Txn Granted Renewed User Restored repeated Denied Compacted \
                   FutureRevision DuplicateKey KeyNotFound LeaseNotFound IdempotencyKeyReused InvalidBackup";
-    let missing = wanted.split(' ').find(|kind| !seen.iter().any(|it| it == kind));
+    let missing = wanted.split(' ').find(|kind| !result_kinds.iter().any(|result| result == kind));
     Found { broken: missing.map(|kind| (vec!["all runs end".into()], format!("no run has seen `{kind}`"))), ..found }
 }

@@ -1,17 +1,17 @@
-//! Checks that below feature level 2 the store is the released one to the byte. Nodes of both kinds
-//! compare digests of their states, and one that differs stops for good.
+//! Checks that below feature level 2 the store is byte for byte the legacy store. Old and new nodes
+//! compare digests of their states, and a node whose state differs stops for good.
 
-use super::requests::{call, put, released_write, txn};
+use super::requests::{call, put, legacy_write, txn};
 use super::{Check, Commands, Found, snapshot};
 use paxos_model::kv::{self, FLOOR_MAX, Kv, VERSION_MAX};
 use paxos_model::machine::{StateMachine, Value};
 use paxos_model::mvcc::{Answer, Caller, Command, Error, KeyRange, Maintenance, Mvcc, Query, Read, Reply, Request};
 
-/// Checks that both have the same bytes and the same JSON, and that ours can be read from them.
+/// Checks that both values have the same bytes and the same JSON, and that ours can be read back.
 fn alike<T: Value>(ours: &T, released: &impl Value) -> Check {
     same!(serde_json::to_string(ours).ok(), serde_json::to_string(released).ok(), "the JSON");
     same!(postcard::to_stdvec(ours).ok(), postcard::to_stdvec(released).ok(), "the bytes");
-    snapshot::travels(ours, usize::MAX)
+    snapshot::check_round_trip(ours, usize::MAX)
 }
 
 fn apply((machine, kv): &mut (Mvcc, Kv), command: &Command) -> Check {
@@ -62,12 +62,12 @@ fn inspect((before, kv_before): &(Mvcc, Kv), (machine, kv): &(Mvcc, Kv)) -> Chec
 pub fn explore() -> Found {
     let mut steps = vec![Command::Collect { keep: 0 }, Command::Collect { keep: 1 }, Command::RaiseFloor { to: 2 }];
     for key in ["", "a", "é\"\0"] {
-        steps.extend(["", "x"].map(|val| released_write(&[(key, val, None)], false)));
+        steps.extend(["", "x"].map(|val| legacy_write(&[(key, val, None)], false)));
     }
-    steps.extend([FLOOR_MAX + 1, VERSION_MAX].map(|ver| released_write(&[("a", "", Some(ver))], false)));
-    steps.extend([false, true].map(|atomic| released_write(&[("b", "y", None), ("a", "y", Some(1))], atomic)));
+    steps.extend([FLOOR_MAX + 1, VERSION_MAX].map(|ver| legacy_write(&[("a", "", Some(ver))], false)));
+    steps.extend([false, true].map(|atomic| legacy_write(&[("b", "y", None), ("a", "y", Some(1))], atomic)));
     steps.extend([txn([put("a", "x")]), call(Request::SetHistory(0)), Maintenance::Trim(1).into()]);
-    steps.push(released_write(&[("a", "x", Some(u64::MAX))], false));
+    steps.push(legacy_write(&[("a", "x", Some(u64::MAX))], false));
     let start = (vec!["the machine is empty".into()], Ok(Default::default()));
     Commands { steps, depth: 3, last: Vec::new() }.search(vec![start], apply, inspect)
 }

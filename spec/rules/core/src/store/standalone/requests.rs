@@ -1,4 +1,4 @@
-//! Short ways to write down requests.
+//! Shorthands for building requests.
 
 use paxos_model::kv;
 use paxos_model::mvcc::{
@@ -81,13 +81,14 @@ pub fn first_token(number: &str, enforce: bool) -> Command {
     Maintenance::FirstToken(FirstToken { node: 1, number: number.into(), name, hash, secret, enforce }).into()
 }
 
-/// A write of the releases: keys, values and versions.
-pub fn released_write(puts: &[(&str, &str, Option<u64>)], atomic: bool) -> Command {
+/// A legacy write, given as keys, values and versions.
+pub fn legacy_write(puts: &[(&str, &str, Option<u64>)], atomic: bool) -> Command {
     let puts = puts.iter().map(|(key, val, ver)| kv::Put { key: (*key).into(), val: (*val).into(), ver: *ver });
     Command::Write { puts: puts.collect(), atomic }
 }
 
-/// The last part of a restore. Until then, a store that was empty at the first serves no client.
+/// The last part of a restore. A store that was empty when the restore began serves no client until
+/// this part.
 pub fn end_of_restore() -> Command {
     call(Request::Restore(paxos_model::mvcc::Restore::Users {
         accounts: Vec::new(),
@@ -96,18 +97,19 @@ pub fn end_of_restore() -> Command {
     }))
 }
 
-/// Each hash of a password begins with this, which no trace may show.
+/// Every password hash begins with this text, so that a check can tell whether a trace shows one.
 pub(super) const HASH: &str = "$2a$";
 
 pub(super) fn password(text: &str) -> Option<PasswordHash> {
     PasswordHash::new(format!("{HASH}{text}").as_bytes())
 }
 
-/// How the user `name` calls: with a token, or else after a login, or else with a certificate.
+/// The credentials of the user `name`: a token if it has one, or else a login, or else a
+/// certificate.
 pub(super) fn credentials(store: &Mvcc, name: &str) -> Caller {
     let users = store.users();
     let certificate = Caller::Certificate(name.into());
     let token = users.user_of(&certificate).and_then(|user| user.tokens.last().cloned());
     let holder = users.roles().holder(name).filter(|holder| holder.password.is_some());
-    token.map(Caller::Token).or(holder.map(|it| Caller::Login(it.name.clone(), it.serial))).unwrap_or(certificate)
+    token.map(Caller::Token).or(holder.map(|login| Caller::Login(login.name.clone(), login.serial))).unwrap_or(certificate)
 }

@@ -1,8 +1,9 @@
-//! Searches the machine beside the reference store, with generated commands.
+//! Searches the states of the machine and the reference store side by side, with generated
+//! commands.
 //!
-//! A search is wide in a store that has two of everything: there it applies every generated
-//! command, and every pair of them, up to a distance. It is deep along a few listed steps, and
-//! applies generated commands on the way.
+//! A search is wide in the *populated* store, which has two of everything. There it applies every
+//! generated command, and every pair of them, up to a distance. It is deep along a few listed
+//! steps, and applies generated commands on the way.
 
 use super::generator::{Choices, Generator, kinds};
 use super::requests::{call, call_by, credentials, delete, first_token, put, put_leased, set_user, txn, write};
@@ -24,37 +25,42 @@ pub const USERS: &[&str] = &["root", "u", "v", "alice", "bob"];
 pub struct Search {
     /// The feature level, if it is not 3.
     pub level: Option<u32>,
-    /// The kinds of command that the scope is about. Any other adds 2 to the distance.
+    /// The kinds of command that the scope is about. Any other kind adds 2 to the distance.
     pub kinds: Vec<&'static str>,
-    /// The users who call. Without any, the populated store has no users.
+    /// The users who send requests. If this is empty, the populated store has no users.
     pub callers: &'static [&'static str],
     pub is_keyed: bool,
-    /// The distances in the populated store: of one command, and of two, where the second adds 1.
+    /// The distances in the populated store: for one command, and for a pair of commands. The
+    /// second command of a pair costs 1.
     pub distances: [usize; 2],
-    /// Scripts, whose released commands come before the raise of the level.
+    /// The scripts that lead to the initial states. Their legacy commands are applied before the
+    /// level is raised.
     pub starts: Vec<Vec<Command>>,
-    /// Every sequence of up to `depth` of these follows each start.
+    /// Every sequence of up to `depth` of these commands follows each initial state.
     pub steps: Vec<Command>,
     pub depth: usize,
-    /// Generated commands follow up to this many steps. Each step fewer allows 1 more of distance.
+    /// Generated commands are applied after up to this many steps. Each step fewer allows 1 more of
+    /// distance.
     pub reach: usize,
-    /// These are applied and asked in every state that the steps reach.
+    /// Commands that are applied in every state that the steps reach. `questions` are asked there
+    /// too.
     pub last: Vec<Command>,
     pub questions: Questions,
-    /// Applies `last` in the populated store instead of after `depth` steps, where most states are.
+    /// Whether `last` is applied in the populated store instead of after `depth` steps, where most
+    /// states are.
     pub is_short: bool,
 }
 
 #[derive(Clone, Copy)]
 pub enum Stage {
-    /// So many of the listed steps were taken.
+    /// This many of the listed steps have been taken.
     Steps(usize),
     Populated,
     /// One command has changed the populated store, and left this distance.
     Changed(usize),
 }
 
-/// Commands that the store must recognize when they come again.
+/// Commands with idempotency keys, which the store must recognise when they are repeated.
 fn remembered() -> [Command; 4] {
     let keyed = |user: &str, name, request| {
         let idempotency_key = Some(IdempotencyKey { name: (name, 0), checksum: 0 });
@@ -68,8 +74,9 @@ fn remembered() -> [Command; 4] {
     ]
 }
 
-/// Makes a store with old and deleted keys, kept replies, and leases with none, one and two keys.
-/// `alice` and `bob` have permissions and own the leases, `v` has roles, and `u` has both.
+/// Commands that build a store with old and deleted keys, remembered replies, and leases with zero,
+/// one and two keys. `alice` and `bob` have permissions and own the leases, `v` has roles, and `u`
+/// has both.
 pub(super) fn populate(has_users: bool) -> Vec<Command> {
     let mut script = vec![txn(["a", "d", "e"].map(|key| put(key, "old"))), txn([delete("d", "f")])];
     if has_users {
@@ -97,10 +104,10 @@ impl Search {
     }
 
     pub fn run_after(self, cases: &[Case]) -> Found {
-        Some(run_cases(cases)).filter(|found| found.broken.is_some()).unwrap_or_else(|| self.run())
+        let found = run_cases(cases); if found.broken.is_some() { found } else { self.run() }
     }
 
-    fn start(&self, script: &[Command], stage: Stage) -> Start<State> {
+    fn start(&self, script: &[Command], stage: Stage) -> Start<SearchState> {
         let (early, late): (Vec<_>, Vec<_>) = script.iter().partition(|command| command.released().is_some());
         let mut base = Kv::default();
         let level = self.level.unwrap_or(NEWEST_LEVEL);
@@ -109,7 +116,7 @@ impl Search {
             late.iter().try_for_each(|command| pair.apply(command).map(drop))?;
             let is_whole = pair.machine.leases().len() == 3 && pair.machine.keys_of(1).len() == 2;
             ensure!(is_whole || !matches!(stage, Stage::Populated), "the populated store lacks leases or their keys");
-            Ok((pair, stage, OnceLock::new()))
+            Ok(SearchState { pair, stage, restarted: OnceLock::new() })
         });
         let raise = format!("the level is raised to {level}");
         (early.into_iter().map(Step::tell).chain([raise]).chain(late.into_iter().map(Step::tell)).collect(), state)
@@ -133,17 +140,20 @@ impl Search {
     }
 }
 
-/// The last part is the machine after a restart, which all commands in this state share.
-type State = (Pair, Stage, OnceLock<Mvcc>);
+/// A state of the search.
+pub struct SearchState { pair: Pair, stage: Stage,
+/// The machine after a restart. All commands in this state share it.
+restarted: OnceLock<Mvcc> }
 
 impl Space for Search {
-    type State = State;
-    /// Without a stage, the search ends after the command.
+    type State = SearchState;
+    /// A command and the stage that it leads to. Without a stage, the search ends after the
+    /// command.
     type Action = (Command, Option<Stage>);
 
-    fn actions(&self, (Pair { machine, .. }, stage, _): &State) -> Vec<Self::Action> {
+    fn actions(&self, SearchState { pair: Pair { machine, .. }, stage, .. }: &SearchState) -> Vec<Self::Action> {
         let [single, both] = self.distances;
-        let generated = |distance| self.generate(machine, self.callers(), distance).into_iter().map(|it| (it.0, None));
+        let generated = |distance| self.generate(machine, self.callers(), distance).into_iter().map(|(command, _)| (command, None));
         match *stage {
             Stage::Steps(taken) => {
                 let steps = self.steps.iter().filter(|_| taken < self.depth);
@@ -159,18 +169,18 @@ impl Space for Search {
                 let last = self.last.iter().filter(|_| self.is_short).map(|last| (last.clone(), None));
                 all.map(|(command, left)| (command, next(left))).chain(last).collect()
             }
-            Stage::Changed(left) => generated(left).chain(remembered().map(|again| (again, None))).collect(),
+            Stage::Changed(left) => generated(left).chain(remembered().map(|repeated| (repeated, None))).collect(),
         }
     }
 
-    fn take(&self, state: &State, (command, stage): &Self::Action, _: &mut Findings) -> Check<Next<State>> {
-        let mut pair = state.0.clone();
-        let restarted = state.2.get_or_init(|| snapshot::reloaded(&state.0.machine));
+    fn take(&self, state: &SearchState, (command, stage): &Self::Action, _: &mut Findings) -> Check<Next<SearchState>> {
+        let mut pair = state.pair.clone();
+        let restarted = state.restarted.get_or_init(|| snapshot::reloaded(&state.pair.machine));
         pair.apply_between_restarts(restarted.clone(), command)?;
-        Ok(stage.map_or(Next::End, |stage| Next::To((pair, stage, OnceLock::new()))))
+        Ok(stage.map_or(Next::End, |stage| Next::To(SearchState { pair, stage, restarted: OnceLock::new() })))
     }
 
-    fn inspect(&self, (before, ..): &State, (pair, stage, _): &State, _: &mut Findings) -> Check {
+    fn inspect(&self, SearchState { pair: before, .. }: &SearchState, SearchState { pair, stage, .. }: &SearchState, _: &mut Findings) -> Check {
         let distance = match stage {
             Stage::Steps(_) => return pair.inspect(before, &self.questions),
             Stage::Populated => self.distances[0].min(2),
@@ -182,11 +192,11 @@ impl Space for Search {
         pair.inspect(before, &Questions { callers, reads, ..Questions::default() })
     }
 
-    fn fingerprint(&self, (pair, ..): &State, salt: u64) -> u64 {
+    fn fingerprint(&self, SearchState { pair, .. }: &SearchState, salt: u64) -> u64 {
         salted(salt, pair)
     }
 
-    fn budget(&self, (_, stage, _): &State) -> Vec<u8> {
+    fn budget(&self, SearchState { stage, .. }: &SearchState) -> Vec<u8> {
         match *stage {
             Stage::Steps(taken) => vec![u8::MAX - taken as u8, 0],
             Stage::Populated => vec![0, u8::MAX],
@@ -198,7 +208,7 @@ impl Space for Search {
         command.tell()
     }
 
-    fn show(&self, (pair, ..): &State) -> String {
+    fn show(&self, SearchState { pair, .. }: &SearchState) -> String {
         format!("{pair:#?}")
     }
 }

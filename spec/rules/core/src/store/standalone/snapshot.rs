@@ -10,14 +10,16 @@ use rustc_hash::FxHashSet;
 use std::cell::RefCell;
 
 thread_local! {
-    /// The hashes of the values that have come back. Most of them occur in many states.
-    static TRAVELLED: RefCell<FxHashSet<u64>> = RefCell::default();
+    /// The hashes of the values that have already passed the check. Most values occur in many
+    /// states.
+    static ROUND_TRIPPED: RefCell<FxHashSet<u64>> = RefCell::default();
 }
 
-/// Checks that `value` comes back from postcard and from JSON, and takes `size` bytes at most.
-pub fn travels<T: Value>(value: &T, size: usize) -> Check {
+/// Checks that `value` survives a round trip through postcard and through JSON, and takes at most
+/// `size` bytes.
+pub fn check_round_trip<T: Value>(value: &T, size: usize) -> Check {
     let hash = salted(0, &(std::any::type_name::<T>(), value, size));
-    if TRAVELLED.with_borrow(|known| known.contains(&hash)) {
+    if ROUND_TRIPPED.with_borrow(|known| known.contains(&hash)) {
         return Ok(());
     }
     let bytes = postcard::to_stdvec(value).map_err(|error| error.to_string())?;
@@ -27,7 +29,7 @@ pub fn travels<T: Value>(value: &T, size: usize) -> Check {
     let json = serde_json::to_string(value).map_err(|error| error.to_string())?;
     let back = serde_json::from_str::<T>(&json);
     ensure!(back.is_ok_and(|back| back == *value), "`{}` does not come back from JSON", brief(value));
-    TRAVELLED.with_borrow_mut(|known| known.insert(hash));
+    ROUND_TRIPPED.with_borrow_mut(|known| known.insert(hash));
     Ok(())
 }
 
@@ -85,7 +87,7 @@ pub fn check(before: &Mvcc, machine: &Mvcc) -> Check {
     for (place, item) in changes {
         if let Some(item) = item {
             let size = Mvcc::item_size(&place, &item);
-            travels(&(place, item), size)?;
+            check_round_trip(&(place, item), size)?;
         }
     }
     Ok(())

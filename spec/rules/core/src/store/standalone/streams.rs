@@ -1,5 +1,6 @@
-//! One stream with three watches, served by the dispatcher while the node's state moves in any
-//! order. The checker knows the log, and sees only what the client gets and who waits.
+//! Checks one stream with three watches, which the dispatcher serves while the node's state changes
+//! in any order. The checker knows the log, and sees only what the client receives and which
+//! watches wait.
 
 use super::reference::has;
 use super::requests::{call_by, first_token, keys, put, set_user};
@@ -33,21 +34,21 @@ fn states() -> Vec<State> {
     (0..).zip([permit("read:"), one, two, permit("health"), three, Request::Compact(4)]).map(after).collect()
 }
 
-enum Action {
+enum StreamAction {
     Advance(Slot),
     Resume(usize),
     Run,
-    /// The stream polls so many watches before its budget ends.
+    /// The client asks for progress, and the stream polls this many watches before its budget ends.
     Report(usize),
 }
 
-impl Step for Action {
+impl Step for StreamAction {
     fn tell(&self) -> String {
         match self {
-            Action::Advance(slot) => format!("the node has slot {slot}, at revision {}", REVISIONS[*slot as usize]),
-            Action::Resume(number) => format!("watch {number} resumes"),
-            Action::Run => "the resumed watch polls one revision, and offers it to the others".into(),
-            Action::Report(count) => format!("the client asks for progress, and up to {count} watches poll"),
+            StreamAction::Advance(slot) => format!("the node has slot {slot}, at revision {}", REVISIONS[*slot as usize]),
+            StreamAction::Resume(number) => format!("watch {number} resumes"),
+            StreamAction::Run => "the resumed watch polls one revision, and offers it to the others".into(),
+            StreamAction::Report(count) => format!("the client asks for progress, and up to {count} watches poll"),
         }
     }
 }
@@ -78,7 +79,8 @@ struct Stream {
     dispatcher: Dispatcher,
     /// `None` for a watch that has ended.
     watches: [Option<Watch>; 3],
-    /// The watch that has resumed and not polled yet. A stream has one task.
+    /// The watch that has resumed but not polled yet. There is at most one, because a stream has
+    /// one task.
     resumed: Option<(usize, Poll)>,
     /// The highest slot that the node has had.
     newest: Slot,
@@ -151,7 +153,7 @@ impl Stream {
             result.iter().try_for_each(|result| self.deliver(number, &poll, result))?;
             of_each.push(result.and_then(|result| result.ok()?.progress));
         }
-        let reached = Vec::from_iter(self.watches.iter().flatten().map(|it| it.next - 1));
+        let reached = Vec::from_iter(self.watches.iter().flatten().map(|watch| watch.next - 1));
         let polled = of_each.len();
         let newest = REVISIONS[self.newest as usize];
         let is_due = (1..=count).contains(&polled) && reached == vec![newest; polled];
@@ -159,9 +161,9 @@ impl Stream {
         Ok(())
     }
 
-    fn apply(&mut self, action: &Action, states: &[State]) -> Check {
-        match (action, self.resumed.take_if(|_| matches!(action, Action::Run))) {
-            (Action::Advance(slot), _) => {
+    fn apply(&mut self, action: &StreamAction, states: &[State]) -> Check {
+        match (action, self.resumed.take_if(|_| matches!(action, StreamAction::Run))) {
+            (StreamAction::Advance(slot), _) => {
                 self.newest = self.newest.max(*slot);
                 let woken = self.dispatcher.advance(&states[*slot as usize]);
                 for (number, watch) in self.watches.iter_mut().enumerate() {
@@ -174,9 +176,9 @@ impl Stream {
             }
             (_, Some((number, poll))) => self.run(number, &poll)?,
             _ if self.resumed.is_some() => {}
-            (Action::Resume(number), _) => self.resumed = self.resume(*number)?.map(|poll| (*number, poll)),
-            (Action::Report(count), _) => self.report(*count)?,
-            (Action::Run, None) => {}
+            (StreamAction::Resume(number), _) => self.resumed = self.resume(*number)?.map(|poll| (*number, poll)),
+            (StreamAction::Report(count), _) => self.report(*count)?,
+            (StreamAction::Run, None) => {}
         }
         Ok(())
     }
@@ -207,7 +209,7 @@ pub fn explore() -> Found {
         });
         let mut stream =
             Stream { dispatcher: Dispatcher::default(), watches, resumed: None, newest: 0, waited: [0; 3] };
-        (story, stream.apply(&Action::Advance(0), &states).map(|()| stream))
+        (story, stream.apply(&StreamAction::Advance(0), &states).map(|()| stream))
     };
     let all = |token, wants_previous| (token, KeyRange::all(), 2, wants_previous);
     let starts = [
@@ -215,8 +217,8 @@ pub fn explore() -> Found {
         [all(USER, false), ("r", keys("a", ""), 2, false), all(USER, false)],
         [(USER, keys("a", ""), 2, false), ("r", keys("b", ""), 4, false), ("r", keys("b", ""), 2, false)],
     ];
-    let mut steps = Vec::from_iter((1..=COMPACTED).map(Action::Advance).chain((0..3).map(Action::Resume)));
-    steps.extend([Action::Run, Action::Report(1), Action::Report(3)]);
+    let mut steps = Vec::from_iter((1..=COMPACTED).map(StreamAction::Advance).chain((0..3).map(StreamAction::Resume)));
+    steps.extend([StreamAction::Run, StreamAction::Report(1), StreamAction::Report(3)]);
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
-    commands.search(starts.map(start).into(), move |stream, action| stream.apply(action, &states), |_, it| it.inspect())
+    commands.search(starts.map(start).into(), move |stream, action| stream.apply(action, &states), |_, stream| stream.inspect())
 }

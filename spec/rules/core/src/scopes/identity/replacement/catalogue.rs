@@ -1,16 +1,17 @@
-//! The scopes of replacement. Node 1 is replaced: host 1 has the lost store, and the last host its
-//! successor. A group is written as its hosts, the candidate first.
+//! The scopes that check a disk replacement with single messages. Node 1 is replaced: host 1 has
+//! the lost store, and the last host has its successor. A group of hosts is written as a string of
+//! digits, and its first host tries to lead.
 
 use super::ReplacementScope;
 use super::refinement::{
     BELOW_FLOOR, LOST_PROMISE_DROPPED, LOST_PROMISE_TAKEN, LOST_STORE_COUNTS, READ_CONFIRMED, SNAPSHOT_AT_CANDIDATE,
-    SUCCESSOR_COUNTS, SUCCESSOR_LEADS, SUCCESSOR_MEETS_OLD_BALLOT,
+    SUCCESSOR_COUNTS, SUCCESSOR_LEADS, SUCCESSOR_HEARS_OLD_BALLOT,
 };
 use super::step::Step::{self, Coarse, Deliver, Fire, Raise, Read, Write};
 use crate::scopes::identity::Action::{self, Chore, Chores, Empty, Listen, Replace, Restart, Run};
 use crate::scopes::identity::Founding::{Implicit, RequireInit};
 use crate::scopes::identity::Seat;
-use crate::scopes::identity::catalogue::{g, with_twin};
+use crate::scopes::identity::catalogue::{hosts_in, with_second_host_1};
 use paxos_model::replica::Timer::{Election, Flush};
 
 /// All scopes of replacement.
@@ -31,7 +32,7 @@ pub fn scopes() -> Vec<ReplacementScope> {
 }
 
 fn scope(name: &'static str, description: &'static str, nodes: usize, script: &[&[Step]]) -> ReplacementScope {
-    let seats = with_twin(Seat::cluster(nodes, nodes, false));
+    let seats = with_second_host_1(Seat::cluster(nodes, nodes, false));
     let script = script.concat();
     let (moves, recovering, witnesses) = Default::default();
     ReplacementScope { name, description, default: true, seats, script, moves, recovering, witnesses }
@@ -42,17 +43,18 @@ fn coarse<const N: usize>(actions: [Action; N]) -> [Step; N] {
 }
 
 fn write(group: &str) -> Action {
-    Action::Write(g(group)[0], g(group))
+    Action::Write(hosts_in(group)[0], hosts_in(group))
 }
 
 fn open(hosts: &str, slots: u64) -> [Step; 1] {
-    [Step::Open { hosts: g(hosts), slots }]
+    [Step::Open { hosts: hosts_in(hosts), slots }]
 }
 
-/// The hosts start, raise the level, and register their stores. Host 0 leads.
+/// The steps by which the hosts start, raise the feature level, and register their disk IDs. Host 0
+/// leads.
 fn raised(group: &str, horizon: u64, snapshot_every: u64) -> Vec<Step> {
-    let founded = g(group).into_iter().map(|host| Empty(host, Implicit)).chain([Listen, Run(g(group))]).map(Coarse);
-    founded.chain([Raise { horizon, snapshot_every }, Coarse(Chores(g(group)))]).collect()
+    let bootstrapped = hosts_in(group).into_iter().map(|host| Empty(host, Implicit)).chain([Listen, Run(hosts_in(group))]).map(Coarse);
+    bootstrapped.chain([Raise { horizon, snapshot_every }, Coarse(Chores(hosts_in(group)))]).collect()
 }
 
 /// The successor starts at `host`, and the operator declares the loss at host 0.
@@ -62,13 +64,13 @@ fn declared(host: usize) -> [Step; 2] {
 
 fn during_demotion() -> ReplacementScope {
     let description = "A lost store is demoted, and its successor, which keeps calling, is registered.";
-    let script: [&[Step]; 4] = [&raised("012", 2, 0), &declared(3), &coarse([Chore(g("023"))]), &open("023", 6)];
+    let script: [&[Step]; 4] = [&raised("012", 2, 0), &declared(3), &coarse([Chore(hosts_in("023"))]), &open("023", 6)];
     ReplacementScope { witnesses: vec![BELOW_FLOOR], ..scope("replacement-demotion", description, 3, &script) }
 }
 
 fn catching_up() -> ReplacementScope {
     let description = "The successor has been registered. It is admitted, and catches up.";
-    let registered = coarse([Chore(g("023")), Chore(g("023")), Chore(g("023"))]);
+    let registered = coarse([Chore(hosts_in("023")), Chore(hosts_in("023")), Chore(hosts_in("023"))]);
     let script: [&[Step]; 4] = [&raised("012", 1, 0), &declared(3), &registered, &open("023", 1)];
     let scope = scope("replacement-catching-up", description, 3, &script);
     ReplacementScope { default: false, witnesses: vec![BELOW_FLOOR], ..scope }
@@ -76,7 +78,7 @@ fn catching_up() -> ReplacementScope {
 
 fn during_promotion() -> ReplacementScope {
     let description = "The successor has caught up, and is promoted.";
-    let admitted = coarse([Chore(g("023")), Chore(g("023")), Chore(g("023")), Chore(g("023")), Run(g("023"))]);
+    let admitted = coarse([Chore(hosts_in("023")), Chore(hosts_in("023")), Chore(hosts_in("023")), Chore(hosts_in("023")), Run(hosts_in("023"))]);
     let script: [&[Step]; 4] = [&raised("012", 1, 0), &declared(3), &admitted, &open("023", 2)];
     ReplacementScope { witnesses: vec![SUCCESSOR_COUNTS], ..scope("replacement-promotion", description, 3, &script) }
 }
@@ -92,15 +94,15 @@ fn promoted_with_faults() -> ReplacementScope {
     }
 }
 
-/// Host 4 begins a ballot above all that follow, and the lost store promises it.
+/// A scope in which host 4 begins a ballot above all later ones, and the lost store promises it.
 fn late_promise(name: &'static str, description: &'static str, snapshot_every: u64) -> ReplacementScope {
     let promised = [vec![Fire(4, Election); 7], vec![Deliver(4, 1, "Prepare")]].concat();
-    let replaced = coarse([Chores(g("0235"))]);
+    let replaced = coarse([Chores(hosts_in("0235"))]);
     let script: [&[Step]; 5] =
         [&raised("01234", 1, snapshot_every), &promised, &declared(5), &replaced, &open("345", 1)];
     let snapshot = (snapshot_every > 0).then_some(SNAPSHOT_AT_CANDIDATE);
     ReplacementScope {
-        witnesses: [LOST_PROMISE_TAKEN, LOST_PROMISE_DROPPED, SUCCESSOR_MEETS_OLD_BALLOT, SUCCESSOR_COUNTS]
+        witnesses: [LOST_PROMISE_TAKEN, LOST_PROMISE_DROPPED, SUCCESSOR_HEARS_OLD_BALLOT, SUCCESSOR_COUNTS]
             .into_iter()
             .chain(snapshot)
             .collect(),
@@ -108,10 +110,10 @@ fn late_promise(name: &'static str, description: &'static str, snapshot_every: u
     }
 }
 
-/// Host 4 leads, and is cut off. The third chore registers the successor, and the fourth lets it
-/// catch up.
-fn old_leader(name: &'static str, description: &'static str, chores: usize) -> ReplacementScope {
-    let admitted = [vec![Coarse(Chore(g("0235"))); chores], vec![Coarse(Run(g("0235")))]].concat();
+/// A scope in which host 4 leads and is then cut off. The third background task registers the
+/// successor, and the fourth lets it catch up.
+fn old_leader(name: &'static str, description: &'static str, tasks: usize) -> ReplacementScope {
+    let admitted = [vec![Coarse(Chore(hosts_in("0235"))); tasks], vec![Coarse(Run(hosts_in("0235")))]].concat();
     let script: [&[Step]; 5] =
         [&raised("01234", 1, 0), &coarse([write("40123")]), &declared(5), &admitted, &open("45", 1)];
     ReplacementScope {
@@ -123,7 +125,7 @@ fn old_leader(name: &'static str, description: &'static str, chores: usize) -> R
 
 fn lost_store_runs() -> ReplacementScope {
     let description = "The lost store still runs after its replacement, and it or another node tries to lead.";
-    let script: [&[Step]; 4] = [&raised("012", 1, 0), &declared(3), &coarse([Chores(g("023"))]), &open("123", 1)];
+    let script: [&[Step]; 4] = [&raised("012", 1, 0), &declared(3), &coarse([Chores(hosts_in("023"))]), &open("123", 1)];
     ReplacementScope {
         moves: vec![(1, vec![Fire(1, Election), Fire(2, Election)]), (1, vec![Read(2)])],
         witnesses: vec![SUCCESSOR_COUNTS, READ_CONFIRMED],
@@ -133,7 +135,7 @@ fn lost_store_runs() -> ReplacementScope {
 
 fn lost_store_votes() -> ReplacementScope {
     let description = "A store that was declared lost in error votes for its own demotion.";
-    let asked = [Coarse(Chore(g("203"))), Step::Chore(0), Fire(0, Flush), Deliver(0, 2, "Forward")];
+    let asked = [Coarse(Chore(hosts_in("203"))), Step::Chore(0), Fire(0, Flush), Deliver(0, 2, "Forward")];
     let script: [&[Step]; 4] = [&raised("012", 1, 0), &declared(3), &asked, &open("12", 1)];
     ReplacementScope { witnesses: vec![LOST_STORE_COUNTS], ..scope("replacement-in-error", description, 3, &script) }
 }
@@ -141,7 +143,7 @@ fn lost_store_votes() -> ReplacementScope {
 fn successor_leads() -> ReplacementScope {
     let description = "The lost store has led, and its successor tries to lead.";
     let led = coarse([write("102")]);
-    let script: [&[Step]; 5] = [&raised("012", 1, 0), &led, &declared(3), &coarse([Chores(g("023"))]), &open("23", 1)];
+    let script: [&[Step]; 5] = [&raised("012", 1, 0), &led, &declared(3), &coarse([Chores(hosts_in("023"))]), &open("23", 1)];
     ReplacementScope {
         moves: vec![(2, vec![Fire(3, Election), Coarse(Restart(3))])],
         witnesses: vec![SUCCESSOR_LEADS],

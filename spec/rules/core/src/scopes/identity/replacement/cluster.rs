@@ -1,16 +1,16 @@
 //! The hosts of a [`World`] with a network of single messages between them.
 
-use super::network::{Key, Network, Sent, is_answer, is_counted, is_outdated};
-use super::refinement::{Account, BELOW_FLOOR, PROPERTIES};
+use super::network::{Key, Network, HashedMessage, is_answer, is_counted, is_outdated};
+use super::refinement::{PromiseLedger, BELOW_FLOOR, PROPERTIES};
 use super::step::Step;
 use crate::display::listed;
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
 use crate::scopes::cluster::{self, Stepped};
 use crate::scopes::coarse::{Coarse, CoarseScope};
-use crate::scopes::identity::chores::SAVE;
-use crate::scopes::identity::meeting::{CLIENT, Meeting};
-use crate::scopes::identity::world::{ActOf, change_of_members};
+use crate::scopes::identity::background_tasks::SAVE;
+use crate::scopes::identity::transport::{CLIENT, Transport};
+use crate::scopes::identity::world::{ActOf, HostSetup, change_of_members};
 use crate::scopes::identity::{Action, Event, Findings, Seat, World};
 use crate::scopes::space::{SpaceModel, salted};
 use paxos_model::identity::{self, Contact, Identity, Refusal};
@@ -28,20 +28,21 @@ use std::sync::Arc;
 
 /// What a possible step would do.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Effect {
-    /// Nothing, or it would exceed a bound: on slots, or of one round of reads in a ballot.
+enum StepEffect {
+    /// The step changes nothing, or would exceed a bound: the number of slots, or one read round
+    /// per ballot.
     Idle,
-    /// It only adds messages to the network, or lets the replica send a `Fetch` again.
+    /// The step only adds messages to the network, or lets the replica send a `Fetch` again.
     Sends,
     Changes,
 }
 
-/// A few hosts, their messages, and what the judge remembers of them.
+/// A few hosts, their messages in flight, and the checker's ghost state.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     world: World,
     network: Network,
-    account: Account,
+    ledger: PromiseLedger,
     /// The hosts that take steps; none during the script.
     active: Arc<[usize]>,
     /// No leader proposes in this slot or above.
@@ -49,6 +50,9 @@ pub struct Cluster {
     /// A hash of each host.
     digests: Vec<u64>,
 }
+
+/// The result of a handshake. Each array has the caller's value first, then the callee's.
+struct HandshakeResult { identities: [Identity; 2], verdicts: [Result<(), Refusal>; 2] }
 
 impl Coarse for Cluster {
     type Seat = Seat;
@@ -62,25 +66,25 @@ impl Coarse for Cluster {
     fn new(seats: &[Seat]) -> Cluster {
         let mut world = World::new(seats);
         world.handled = Some(Vec::new());
-        for (_, replica) in Arc::make_mut(&mut world.seats) {
+        for HostSetup { replica, .. } in Arc::make_mut(&mut world.seats) {
             // A snapshot truncates the whole log, and transfers count few ticks.
-            (replica.options.tail, replica.options.patience, replica.options.source_patience) = (0, 1, 1);
+            replica.options.tail = 0; replica.options.patience = 1; replica.options.source_patience = 1;
         }
-        let (network, account, active) = Default::default();
-        Cluster { world, network, account, active, end: 0, digests: vec![0; seats.len()] }
+        let (network, ledger, active) = Default::default();
+        Cluster { world, network, ledger, active, end: 0, digests: vec![0; seats.len()] }
     }
 
     /// A step that is impossible changes nothing.
     fn apply(&mut self, step: &Step) -> Findings {
         let mut findings = Findings::default();
         self.take(step, &mut findings);
-        // The judge of the coarse steps knows nothing of this network.
+        // Discard the coarse checker's verdicts, because it does not know about this network.
         findings.events.append(&mut std::mem::take(&mut self.world.findings).events);
         for handled in self.world.handled.replace(Vec::new()).unwrap_or_default() {
-            self.account.judge(&self.world, &handled, &mut findings);
+            self.ledger.check_step(&self.world, &handled, &mut findings);
             for (dst, message) in &handled.sends {
-                for key in self.keys((handled.host, handled.sender), *dst, message) {
-                    self.network.insert(key, Sent::new(message));
+                for key in self.keys(handled.host, handled.sender, *dst, message) {
+                    self.network.insert(key, HashedMessage::new(message));
                 }
             }
         }
@@ -112,17 +116,19 @@ impl Coarse for Cluster {
     }
 
     fn salted(&self, salt: u64) -> u64 {
-        salted(salt, &(&self.digests, &self.network, &self.account))
+        salted(salt, &(&self.digests, &self.network, &self.ledger))
     }
 
     fn show(&self) -> String {
         self.world().show()
     }
 
-    /// The deliveries, resend and flush timers, handshakes and chores that would have an effect.
+    /// The deliveries, resend and flush timers, handshakes and background tasks that would have an
+    /// effect.
     ///
-    /// A step that only adds messages is taken first and alone: all other steps stay possible.
-    /// So is the delivery of a host's message to itself, which is a bound of these scopes.
+    /// If a step only adds messages, it alone is returned, because all other steps stay possible
+    /// after it. A host's message to itself is also delivered first, which is a bound of these
+    /// scopes.
     fn free_steps(&self) -> Vec<Step> {
         let deliveries = self.network.keys().map(|(from, to, kind)| Step::Deliver(*from, *to, kind));
         let timers =
@@ -130,22 +136,22 @@ impl Coarse for Cluster {
         let mut steps = Vec::new();
         for step in deliveries.chain(timers) {
             match self.effect(&step) {
-                Effect::Idle => {}
+                StepEffect::Idle => {}
                 _ if matches!(step, Step::Deliver(from, to, _) if !self.is_open(from, to)) => {}
-                Effect::Sends => return vec![step],
-                Effect::Changes if matches!(step, Step::Deliver(from, to, _) if from == to) => return vec![step],
-                Effect::Changes => steps.push(step),
+                StepEffect::Sends => return vec![step],
+                StepEffect::Changes if matches!(step, Step::Deliver(from, to, _) if from == to) => return vec![step],
+                StepEffect::Changes => steps.push(step),
             }
         }
         let hosts = || self.active.iter().copied().filter(|host| self.shakes_hands(*host));
         for (caller, callee) in hosts().flat_map(|caller| hosts().map(move |callee| (caller, callee))) {
             let is_same =
                 |[first, second]: [Identity; 2]| first == *self.identity(caller) && second == *self.identity(callee);
-            if caller != callee && !is_same(self.handshake(caller, callee).0) {
+            if caller != callee && !is_same(self.handshake(caller, callee).identities) {
                 steps.push(Step::Call(caller, callee));
             }
         }
-        steps.extend(hosts().filter(|host| self.chore(*host).is_some()).map(Step::Chore));
+        steps.extend(hosts().filter(|host| self.next_task_operation(*host).is_some()).map(Step::Chore));
         steps
     }
 
@@ -183,16 +189,16 @@ impl Cluster {
         match *step {
             Step::Coarse(ref action) => {
                 if let Action::Restart(host) | Action::Replace(host, _) = action {
-                    self.account.forget(*host);
+                    self.ledger.forget(*host);
                 }
                 findings.events = self.world.apply(action).events;
             }
             Step::Raise { horizon, snapshot_every } => {
-                let (seat, replica) = &self.world.seats[0];
+                let HostSetup { seat, replica } = &self.world.seats[0];
                 let of_file = Settings::of_file(replica.configurations.at(0), &replica.options);
                 let settings = Settings { cluster_id: 1, horizon, snapshot_every, ..of_file };
                 let group = Vec::from_iter(0..seat.file);
-                Meeting::connected(&mut self.world, &group).submit(0, Act::RaiseLevel(settings.into()));
+                Transport::connected(&mut self.world, &group).submit(0, Act::RaiseLevel(settings.into()));
             }
             Step::Open { ref hosts, slots } => {
                 let up = (0..self.world.hosts.len()).filter(|host| self.world.is_up(*host));
@@ -203,12 +209,12 @@ impl Cluster {
                 if let Some(message) = self.message(step).filter(|_| self.is_open(from, to)).cloned() {
                     findings.events.push(Event::Message([from, to]));
                     let src = self.world.node(from);
-                    Meeting::of(&mut self.world, &[]).receive(to, (Some(from), src), message);
+                    Transport::new(&mut self.world, &[]).receive(to, Some(from), src, message);
                 }
             }
-            Step::Fire(host, ref timer) => Meeting::of(&mut self.world, &[]).fire(host, timer),
+            Step::Fire(host, ref timer) => Transport::new(&mut self.world, &[]).fire(host, timer),
             Step::Call(caller, callee) => {
-                let (identities, verdicts) = self.handshake(caller, callee);
+                let HandshakeResult { identities, verdicts } = self.handshake(caller, callee);
                 findings.events.push(Event::Handshake([caller, callee], verdicts));
                 findings.seen.extend(verdicts.contains(&Err(Refusal::BelowFloor)).then_some(BELOW_FLOOR));
                 for (host, identity) in [caller, callee].into_iter().zip(identities) {
@@ -216,7 +222,7 @@ impl Cluster {
                 }
             }
             Step::Chore(host) => {
-                if let Some(act) = self.chore(host) {
+                if let Some(act) = self.next_task_operation(host) {
                     self.request(host, Request::Write { session: None, act });
                 }
             }
@@ -233,12 +239,13 @@ impl Cluster {
 
     fn request(&mut self, host: usize, request: Request<Tagged, Query>) {
         let message = Message::Request { number: 0, timeout_ms: 1, request };
-        Meeting::of(&mut self.world, &[]).receive(host, (None, CLIENT.into()), message);
+        Transport::new(&mut self.world, &[]).receive(host, None, CLIENT.into(), message);
     }
 
-    /// The links on which `host` sends `message` to the number `dst`, in a step that `cause` has
-    /// begun. An answer goes to the store that has asked, all else to each store of the number.
-    fn keys(&self, (host, cause): (usize, Option<usize>), dst: Id, message: &Msg) -> Vec<Key> {
+    /// The network keys under which `host` sends `message` to node `dst`. `cause` is the host whose
+    /// message began this step. An answer goes only to the store that asked; any other message goes
+    /// to every store with that node number.
+    fn keys(&self, host: usize, cause: Option<usize>, dst: Id, message: &Msg) -> Vec<Key> {
         let is_meant = |to: &usize| match cause {
             _ if dst == self.world.node(host) => *to == host,
             Some(asker) if is_answer(message) => *to == asker,
@@ -254,15 +261,14 @@ impl Cluster {
         self.active.contains(&to) && (is_of_lost || is_current())
     }
 
-    /// The identities of the caller and the callee after a handshake, and their verdicts.
-    fn handshake(&self, caller: usize, callee: usize) -> ([Identity; 2], [Result<(), Refusal>; 2]) {
-        let [mut first, mut second] = [caller, callee].map(|host| self.identity(host).clone());
-        let [of_first, of_second] = [caller, callee].map(|host| self.world.view(host));
+    /// Computes the result of a handshake, without changing the cluster.
+    fn handshake(&self, caller: usize, callee: usize) -> HandshakeResult {
+        let mut at_caller = self.identity(caller).clone(); let mut at_callee = self.identity(callee).clone(); let caller_view = self.world.view(caller); let callee_view = self.world.view(callee);
         let contact = Contact::new(true, false);
-        let verdict = second.meet(&first.greet(self.world.node(callee), contact, &of_first), contact, &of_second);
-        let answer = second.greet(self.world.node(caller), contact, &of_second);
-        let own = first.answered((&answer, verdict), contact, &of_first);
-        ([first, second], [own, verdict])
+        let callee_verdict = at_callee.meet(&at_caller.greet(self.world.node(callee), contact, &caller_view), contact, &callee_view);
+        let answer = at_callee.greet(self.world.node(caller), contact, &callee_view);
+        let caller_verdict = at_caller.answered((&answer, callee_verdict), contact, &caller_view);
+        HandshakeResult { identities: [at_caller, at_callee], verdicts: [caller_verdict, callee_verdict] }
     }
 
     /// Whether `host` takes part in handshakes. A lost store does not, so that nobody fences it.
@@ -270,8 +276,8 @@ impl Cluster {
         (self.active.is_empty() || self.active.contains(&host)) && !self.world.is_lost(host)
     }
 
-    /// Whether messages pass between two hosts: both admit each other as they are now. A host that
-    /// shakes no hands keeps its connection until the other one refuses it.
+    /// Whether messages pass between two hosts: each must admit the other in its current state. A
+    /// host that takes part in no handshakes keeps its connection until the other host refuses it.
     fn is_open(&self, one: usize, other: usize) -> bool {
         let admits = |host: usize, peer: usize| {
             let mut identity = self.identity(host).clone();
@@ -279,18 +285,19 @@ impl Cluster {
             let greeting = self.identity(peer).greet(self.world.node(host), contact, &self.world.view(peer));
             identity.admit(&greeting, contact, &self.world.view(host)).is_ok()
         };
-        let is_content =
+        let keeps_connection =
             |host: usize, peer: usize| self.shakes_hands(peer) && !self.shakes_hands(host) || admits(host, peer);
-        one == other || is_content(one, other) && is_content(other, one)
+        one == other || keeps_connection(one, other) && keeps_connection(other, one)
     }
 
-    /// The next act of a replacement, if `host` has one and waits for no other.
-    fn chore(&self, host: usize) -> Option<ActOf> {
+    /// The next operation that `host` would submit for the replacement. `None` if there is none, or
+    /// if an earlier write is still pending.
+    fn next_task_operation(&self, host: usize) -> Option<ActOf> {
         let view = self.world.view(host);
         let state = self.state(host);
         let world = &self.world;
         let settings = view.settings.as_ref().filter(|_| state.gateway.writes.is_empty())?;
-        let successor = (0..world.hosts.len()).rfind(|host| world.is_up(*host) && world.past(*host).is_successor)?;
+        let successor = (0..world.hosts.len()).rfind(|host| world.is_up(*host) && world.history(*host).is_successor)?;
         let node = world.node(successor);
         let store = self.identity(successor).record().store;
         if let identity::Step::Submit(act) = self.identity(host).clone().replace(node, store, 0, &view) {
@@ -308,11 +315,11 @@ impl Cluster {
         change_of_members(settings, node, Some(MemberRole::Voter)).filter(|_| is_due)
     }
 
-    /// Asks the replica what a delivery or a timer would do.
-    fn effect(&self, step: &Step) -> Effect {
+    /// Runs the replica on a copy of its state, to find out what a delivery or a timer would do.
+    fn effect(&self, step: &Step) -> StepEffect {
         let host = step.host();
         let before = self.state(step.host());
-        let replica = &self.world.seats[host].1;
+        let replica = &self.world.seats[host].replica;
         let node = self.world.node(host);
         let takes = self.world.participation(host);
         let (cause, input) = match (step, self.message(step)) {
@@ -322,33 +329,33 @@ impl Cluster {
             (Step::Fire(_, timer), _) if takes.takes_timer(timer, before.executor.applied) => {
                 (None, Input::Timeout(timer.clone()))
             }
-            _ => return Effect::Idle,
+            _ => return StepEffect::Idle,
         };
         let Stepped { state, saved, sends, .. } = cluster::step(replica, node, Cow::Borrowed(before), input);
-        let mut effect = Effect::Idle;
+        let mut effect = StepEffect::Idle;
         if let Cow::Owned(after) = &state
             && after != before
         {
             let rounds = if let Role::Leading(leader) = &before.role { leader.round.max(1) } else { 1 };
             if matches!(&after.role, Role::Leading(leader) if leader.next > self.end || leader.round > rounds) {
-                return Effect::Idle;
+                return StepEffect::Idle;
             }
             if !before.fetching || *after != (State { fetching: false, ..before.clone() }) {
-                return Effect::Changes;
+                return StepEffect::Changes;
             }
-            effect = Effect::Sends;
+            effect = StepEffect::Sends;
         }
         for (dst, message) in sends {
-            for key in self.keys((host, cause), dst, &message).into_iter().filter(|key| self.stays(*key, &message)) {
+            for key in self.keys(host, cause, dst, &message).into_iter().filter(|key| self.stays(*key, &message)) {
                 match self.network.get(&key) {
-                    None => effect = Effect::Sends,
-                    Some(earlier) if *earlier.0 != message => return Effect::Changes,
+                    None => effect = StepEffect::Sends,
+                    Some(earlier) if *earlier.0 != message => return StepEffect::Changes,
                     Some(_) => {}
                 }
             }
         }
         if saved.is_some_and(|durable| durable != self.world.hosts[host].disk().durable) {
-            Effect::Changes
+            StepEffect::Changes
         } else {
             effect
         }

@@ -1,9 +1,9 @@
-//! Checks with single messages that the replacement of a store through the log refines the abstract
-//! protocol, whose nodes are stores.
+//! Checks, one message at a time, that replacing a store through the log refines the abstract
+//! protocol, in which each store is a separate node.
 //!
 //! Each host has one store, so the successor of a lost store has a host of its own. A script of
-//! coarse actions leads into a replacement. Then some hosts take single steps in every order, until
-//! no new state is left. Every step of a replica is judged, those of the script too.
+//! coarse actions begins a replacement. Then some hosts take single steps in every order, until no
+//! new state is left. Every step of a replica is checked, including those of the script.
 //!
 //! | file | job |
 //! |---|---|
@@ -25,5 +25,5 @@ pub use step::Step;
 
 use crate::scopes::coarse::CoarseScope;
 
-/// A scope of replacement.
+/// A scope that checks a disk replacement one message at a time.
 pub type ReplacementScope = CoarseScope<Cluster>;

@@ -18,21 +18,21 @@ pub(super) type Key = (usize, usize, &'static str);
 
 /// A message with its hash.
 #[derive(Clone, Debug)]
-pub(super) struct Sent(pub(super) Arc<Msg>, u64);
+pub(super) struct HashedMessage(pub(super) Arc<Msg>, u64);
 
-impl Sent {
-    pub(super) fn new(message: &Msg) -> Sent {
-        Sent(Arc::new(message.clone()), salted(0, message))
+impl HashedMessage {
+    pub(super) fn new(message: &Msg) -> HashedMessage {
+        HashedMessage(Arc::new(message.clone()), salted(0, message))
     }
 }
 
-impl Hash for Sent {
+impl Hash for HashedMessage {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.1.hash(state);
     }
 }
 
-pub(super) type Network = VecMap<Key, Sent>;
+pub(super) type Network = VecMap<Key, HashedMessage>;
 
 /// Whether `message` is one that a candidate or a leader counts: a promise, a vote, or the
 /// confirmation of a read.
@@ -40,12 +40,13 @@ pub(super) fn is_counted(message: &Msg) -> bool {
     matches!(message, Message::Promise { .. } | Message::Accepted { .. } | Message::HeartbeatAck { round: 1.., .. })
 }
 
-/// Whether `message` answers the owner of a ballot.
+/// Whether `message` is an answer to the owner of a ballot.
 pub(super) fn is_answer(message: &Msg) -> bool {
     matches!(row(message).stance, Stance::ToPoller(_) | Stance::ToCandidate(_) | Stance::ToLeader(_))
 }
 
-/// Whether the ballot or the slots of `message` are over, or it has no part in a replacement.
+/// Whether `message` concerns a superseded ballot or decided slots, or plays no part in a
+/// replacement.
 pub(super) fn is_outdated(message: &Msg, sender: &State<Audit>, receiver: &State<Audit>) -> bool {
     let promised = receiver.durable.promised;
     let decided = receiver.durable.decided;

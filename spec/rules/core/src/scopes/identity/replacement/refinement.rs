@@ -1,21 +1,22 @@
-//! The refinement of the abstract protocol whose nodes are stores.
+//! Checks that the replicas refine the abstract protocol when each store, rather than each node
+//! number, counts as a node.
 //!
-//! `refines-spec` shows that a step is one of the abstract protocol, if node numbers are taken for
-//! its nodes. `counted-by-store` closes the gap between numbers and stores:
+//! `refines-spec` shows that each step is a step of the abstract protocol over node numbers.
+//! `counted-by-store` closes the gap between node numbers and stores:
 //!
-//! - Each promise, vote and confirmation of a read that a leader counts in a slot, under the number
-//!   of a voter, comes from the store that is this voter. So its quorums are quorums of stores.
+//! - When a leader counts a voter's promise, vote or confirmation of a read in a slot, the message
+//!   comes from the store that is this voter in that slot. So its quorums are quorums of stores.
 //! - Only one store leads in a ballot. So a leader remembers all proposals of its ballot.
 //!
-//! The judge sees which host has sent each message, and reads the members from the decided log. It
-//! asks no identity.
+//! The checker sees which host sent each message, and reads the members from the decided log. It
+//! does not rely on the identity code.
 
 use crate::collections::VecMap;
 use crate::properties::audit::Audit;
 use crate::properties::seen::{Extent, Seen};
 use crate::properties::{ballots, refines};
-use crate::scopes::identity::meeting::Handled;
-use crate::scopes::identity::past::registered_store;
+use crate::scopes::identity::transport::RecordedStep;
+use crate::scopes::identity::ghost::registered_store;
 use crate::scopes::identity::{Findings, World};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::Message;
@@ -33,7 +34,7 @@ pub(super) const LOST_PROMISE_DROPPED: &str = "sometimes a change of members voi
 pub(super) const LOST_STORE_COUNTS: &str = "sometimes the lost store counts in a slot that is still its own";
 pub(super) const SUCCESSOR_COUNTS: &str = "sometimes the successor counts in a slot";
 pub(super) const SUCCESSOR_LEADS: &str = "sometimes the successor leads";
-pub(super) const SUCCESSOR_MEETS_OLD_BALLOT: &str =
+pub(super) const SUCCESSOR_HEARS_OLD_BALLOT: &str =
     "sometimes the successor hears a ballot whose owner takes the lost store for a voter";
 pub(super) const BELOW_FLOOR: &str = "sometimes the successor refuses a peer that lacks the slots below its floor";
 pub(super) const READ_CONFIRMED: &str = "sometimes the successor confirms a read";
@@ -42,27 +43,28 @@ pub(super) const SNAPSHOT_AT_CANDIDATE: &str = "sometimes a candidate installs a
 /// The host of each voter.
 type Voters = VecMap<Id, usize>;
 
-/// What the judge remembers. It notes promises and ballots only of a number with several hosts.
+/// Ghost state for `counted-by-store`. Promises and ballots are recorded only for node numbers that
+/// several hosts share.
 #[derive(Clone, Debug, Default, Hash)]
-pub(super) struct Account {
-    /// The voters after each change, by their first slot.
+pub(super) struct PromiseLedger {
+    /// The voters after each membership change, by the first slot in which they are in effect.
     voters: Arc<VecMap<Slot, Voters>>,
-    /// For each candidate or leader and number, the host whose promise it holds.
+    /// Maps a candidate or leader, and a node number, to the host whose promise it holds.
     promises: VecMap<(usize, Id), usize>,
     /// The host that has led in each ballot.
     leaders: VecMap<Ballot, usize>,
 }
 
-impl Account {
-    /// A crash ends the ballot of `host`.
+impl PromiseLedger {
+    /// Forgets the promises that `host` holds, because its ballot has ended.
     pub(super) fn forget(&mut self, host: usize) {
         self.promises.retain(|(owner, _), _| *owner != host);
     }
 
-    pub(super) fn judge(&mut self, world: &World, step: &Handled, findings: &mut Findings) {
-        let Handled { host, input, states: [(before, stored_before), (after, stored_after)], sends, .. } = step;
+    pub(super) fn check_step(&mut self, world: &World, step: &RecordedStep, findings: &mut Findings) {
+        let RecordedStep { host, input, before, stored_before, after, stored_after, sends, .. } = step;
         let seen = Seen { node: world.node(*host), input, before, stored_before, after, stored_after, sends };
-        let broken = refines::broken(world.seats[*host].1.configurations.at(0), &seen, Extent::AtWhatChanges);
+        let broken = refines::broken(world.seats[*host].replica.configurations.at(0), &seen, Extent::AtWhatChanges);
         findings.require(REFINES_SPEC, broken.is_none(), || format!("host {host} {}", broken.unwrap_or_default()));
         self.note_voters(world, after);
         let delivered = step.sender.zip(seen.delivered().map(|(_, message)| message));
@@ -71,11 +73,11 @@ impl Account {
                 Message::Accepted { ballot, slot }
                     if *ballot == leader.ballot && leader.proposals.contains_key(slot) =>
                 {
-                    self.count(world, (*host, "vote", sender), *slot, findings);
+                    self.count(world, *host, "vote", sender, *slot, findings);
                 }
                 Message::HeartbeatAck { ballot, round } if *ballot == leader.ballot => {
                     for (slot, _) in leader.rounds.range(..=round).map(|(_, reads)| reads) {
-                        self.count(world, (*host, "confirmation of a read", sender), *slot, findings);
+                        self.count(world, *host, "confirmation of a read", sender, *slot, findings);
                         findings.seen.extend(world.is_successor(sender).then_some(READ_CONFIRMED));
                     }
                 }
@@ -84,10 +86,10 @@ impl Account {
         }
         self.note_promises(world, step, findings);
         if let Role::Leading(leader) = &after.role {
-            // A read rests on the promises for the next slot.
+            // A read relies on the promises for the next slot, so that slot is included.
             for slot in after.durable.decided..=leader.next {
                 for (_, giver) in self.promises.iter().filter(|((owner, _), _)| owner == host) {
-                    self.count(world, (*host, "promise", *giver), slot, findings);
+                    self.count(world, *host, "promise", *giver, slot, findings);
                 }
             }
             if world.shares_number(*host) {
@@ -100,14 +102,15 @@ impl Account {
         self.note_witnesses(world, step, findings);
     }
 
-    /// A voter is the store that is registered when the change that names it is decided. With a
-    /// window of one slot, the first replica to apply a change applies nothing after it.
+    /// Records which host is each voter. A voter is the store that is registered when the
+    /// membership change is decided. With a window of one slot, the first replica to apply a change
+    /// applies nothing after it in the same step, so `state` has exactly those registrations.
     fn note_voters(&mut self, world: &World, state: &State<Audit>) {
         let Some(settings) = &state.executor.settings else { return };
         let (first, latest) = settings.configurations.latest();
         if !self.voters.contains_key(&first) {
             let host = |node: Id| match registered_store(settings, node) {
-                Some(store) => world.hosts_of(node).find(|host| world.past(*host).store == store),
+                Some(store) => world.hosts_of(node).find(|host| world.history(*host).store == store),
                 None => world.hosts_of(node).next(),
             };
             let voters = latest.voters().filter_map(|node| Some((node, host(node)?))).collect();
@@ -119,8 +122,8 @@ impl Account {
         self.voters.iter().rfind(|(from, _)| **from <= slot)?.1.get(&node).copied()
     }
 
-    fn note_promises(&mut self, world: &World, step: &Handled, findings: &mut Findings) {
-        let Handled { host, states: [(before, _), (after, _)], .. } = step;
+    fn note_promises(&mut self, world: &World, step: &RecordedStep, findings: &mut Findings) {
+        let RecordedStep { host, before, after, .. } = step;
         let ballot = ballots::ballot(after);
         if ballots::ballot(before) != ballot {
             let held_lost = self.promises.iter().any(|((owner, _), giver)| owner == host && world.is_lost(*giver));
@@ -133,19 +136,20 @@ impl Account {
             }
         } else if let (Role::Preparing(proposer), Some(sender)) = (&before.role, step.sender) {
             let node = world.node(sender);
-            let has_it = match &after.role {
+            let has_promise = match &after.role {
                 Role::Preparing(now) => now.promised.contains(&node),
                 _ => matches!(step.input, Input::Deliver { msg: Message::Promise { .. }, .. }),
             };
-            if has_it && !proposer.promised.contains(&node) && world.shares_number(sender) {
+            if has_promise && !proposer.promised.contains(&node) && world.shares_number(sender) {
                 self.promises.insert((*host, node), sender);
                 findings.seen.extend(world.is_lost(sender).then_some(LOST_PROMISE_TAKEN));
             }
         }
     }
 
-    /// `host` counts `what` of the host `giver` in `slot`.
-    fn count(&self, world: &World, (host, what, giver): (usize, &str, usize), slot: Slot, findings: &mut Findings) {
+    /// Checks that `giver` is the voter in `slot`, when `host` counts a promise, vote or
+    /// confirmation from it. `what` names the kind of message.
+    fn count(&self, world: &World, host: usize, what: &str, giver: usize, slot: Slot, findings: &mut Findings) {
         let Some(voter) = self.voter(slot, world.node(giver)) else { return };
         findings.require(COUNTED_BY_STORE, voter == giver, || {
             format!("host {host} counts a {what} of host {giver} in slot {slot}, whose voter is host {voter}")
@@ -154,8 +158,8 @@ impl Account {
         findings.seen.extend(world.is_successor(giver).then_some(SUCCESSOR_COUNTS));
     }
 
-    fn note_witnesses(&self, world: &World, step: &Handled, findings: &mut Findings) {
-        let Handled { host, sender, states: [(before, _), (after, _)], .. } = step;
+    fn note_witnesses(&self, world: &World, step: &RecordedStep, findings: &mut Findings) {
+        let RecordedStep { host, sender, before, after, .. } = step;
         let is_stale = |sender: usize| {
             let state = world.hosts[sender].state();
             let voter = self.voter(state.durable.decided, world.node(*host));
@@ -167,10 +171,10 @@ impl Account {
         let is_part = matches!(step.input, Input::Deliver { msg: Message::Part { .. }, .. });
         let witnesses = [
             (SUCCESSOR_LEADS, is_successor && matches!(after.role, Role::Leading(_))),
-            (SUCCESSOR_MEETS_OLD_BALLOT, is_successor && sender.is_some_and(is_stale)),
+            (SUCCESSOR_HEARS_OLD_BALLOT, is_successor && sender.is_some_and(is_stale)),
             (SNAPSHOT_AT_CANDIDATE, has_installed && is_part && matches!(before.role, Role::Preparing(_))),
         ];
-        findings.seen.extend(witnesses.into_iter().filter_map(|(witness, is_seen)| is_seen.then_some(witness)));
+        findings.seen.extend(witnesses.into_iter().filter_map(|(witness, is_reached)| is_reached.then_some(witness)));
     }
 }
 
@@ -190,6 +194,6 @@ impl World {
     }
 
     fn is_successor(&self, host: usize) -> bool {
-        self.past(host).is_successor
+        self.history(host).is_successor
     }
 }

@@ -8,33 +8,33 @@ use paxos_model::replica::ballot::Slot;
 use std::fmt;
 use std::sync::Arc;
 
-/// One step.
+/// One step in a scope of replacement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
     /// An action of the scopes of identity. Every message that is sent in it stays in flight.
     Coarse(Action),
-    /// The first hosts raise the feature level.
+    /// The initial members raise the feature level.
     Raise {
-        /// The delay of a change of the members.
+        /// The number of slots before a membership change takes effect.
         horizon: u64,
         /// The slots between two snapshots; 0 for none.
         snapshot_every: u64,
     },
-    /// The script ends.
+    /// Ends the script, and starts the search over single steps.
     Open {
         /// The hosts that take steps from now on.
         hosts: Vec<usize>,
-        /// In how many slots beyond the decided ones a leader may propose.
+        /// The number of slots beyond the decided ones in which a leader may propose.
         slots: Slot,
     },
     /// The message of this kind from the first host arrives at the second.
     Deliver(usize, usize, &'static str),
     /// A timer of the host fires.
     Fire(usize, Timer),
-    /// The first host calls the second: one handshake.
+    /// The first host dials the second, and they perform one handshake.
     Call(usize, usize),
-    /// The host submits the next act of a replacement.
+    /// The host's background task submits the next operation of a replacement.
     Chore(usize),
     /// A client writes at the host.
     Write(usize),

@@ -1,7 +1,8 @@
-//! The choices from which a command is made: either all of them in turn, or seeded ones.
+//! Supplies the choices from which a command is generated: either all combinations in turn, or
+//! random ones from a seed.
 //!
 //! Each field has a usual value, a few near ones, and rare ones such as limits and invalid values.
-//! A near value adds 1 to the *distance* of a command, and a rare one adds 2. So distance 2 has
+//! A near value adds 1 to the *distance* of a command, and a rare one adds 2. So distance 2 covers
 //! every pair of near values, and every rare value.
 
 use serde::de::{self, DeserializeOwned, Visitor, value::Error};
@@ -10,12 +11,12 @@ use serde::de::{self, DeserializeOwned, Visitor, value::Error};
 pub(in super::super) struct Choices {
     /// With a seed, the choices are random.
     seed: Option<u64>,
-    /// The choices to repeat. Each further one takes its first option.
+    /// The choices to replay. Every choice after them takes its first option.
     path: Vec<usize>,
     made: usize,
     /// The distance that is left.
     left: usize,
-    /// The paths to the other options, each with the distance that it leaves.
+    /// The paths to the options not tried yet, each with its remaining distance.
     pending: Vec<(Vec<usize>, usize)>,
 }
 
@@ -24,7 +25,7 @@ impl Choices {
         Choices { seed: Some(seed), ..Choices::default() }
     }
 
-    /// All that `make` can return within `distance`, each with the distance that is left.
+    /// Every value that `make` can return within `distance`, each with the remaining distance.
     pub(in super::super) fn all<T>(distance: usize, mut make: impl FnMut(&mut Choices) -> T) -> Vec<(T, usize)> {
         let mut choices = Choices { pending: vec![(vec![], distance)], ..Choices::default() };
         let mut all = Vec::new();
@@ -35,7 +36,7 @@ impl Choices {
         all
     }
 
-    /// A number below `end`. Any but 0 adds `distance`.
+    /// Chooses a number below `end`. Any number other than 0 costs `distance`.
     pub(in super::super) fn below(&mut self, end: usize, distance: usize) -> usize {
         if let Some(seed) = &mut self.seed {
             // SplitMix64.
@@ -62,14 +63,14 @@ impl Choices {
         self.below(if self.seed.is_some() { 12 } else { 2 }, 2) == 1
     }
 
-    /// Any of `all`, at no distance.
+    /// Chooses any element of `all`, at no cost in distance.
     pub(in super::super) fn any<T: Clone>(&mut self, all: &[T]) -> T {
         all[self.below(all.len(), 0)].clone()
     }
 }
 
 /// The names of an enum's variants. The model's enums are `non_exhaustive`, so the compiler cannot
-/// demand a complete match. A match on these names fails the check when it lacks one.
+/// require a complete match. Instead, a match on these names fails the check if it lacks one.
 pub(super) fn variants<T: DeserializeOwned>() -> Names {
     let mut names: Names = &[];
     let _ = T::deserialize(NameReader(&mut names));

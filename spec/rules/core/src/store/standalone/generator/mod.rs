@@ -7,7 +7,7 @@ mod choices;
 
 pub(super) use choices::Choices;
 
-use super::requests::{credentials, password, released_write};
+use super::requests::{credentials, password, legacy_write};
 use crate::properties::effect::digest;
 use choices::variants;
 use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
@@ -29,15 +29,17 @@ fn missing(variant: &str) -> ! {
 pub(super) struct Generator<'a> {
     choose: &'a mut Choices,
     store: &'a Mvcc,
-    /// The users who call. Other callers are rare.
+    /// The users who usually send the requests. Other callers are rare.
     callers: &'a [&'a str],
-    /// The position in a list. It shifts the usual values, so that the elements differ.
+    /// The index of the list element being generated. It shifts the usual values, so that the
+    /// elements differ.
     position: usize,
     /// Whether calls usually have an idempotency key.
     pub(super) is_keyed: bool,
-    /// How many numbered keys there are beside the others.
+    /// The number of numbered keys, such as `a17`, in addition to the fixed keys.
     pub(super) more_keys: usize,
-    /// Whether lists are longer, and numbers and names have doubles that differ only in a part.
+    /// Whether to generate longer lists, and numbers and names that differ from others only in
+    /// part.
     pub(super) is_wide: bool,
 }
 
@@ -46,7 +48,7 @@ impl<'a> Generator<'a> {
         Generator { choose, store, callers, position: 0, is_keyed: false, more_keys: 0, is_wide: false }
     }
 
-    /// The first value is the usual one.
+    /// Chooses one of `all`. The first is the usual value, and the others are near values.
     fn near<T: Clone>(&mut self, all: &[T]) -> T {
         all[(self.choose.below(all.len(), 1) + self.position) % all.len()].clone()
     }
@@ -66,13 +68,13 @@ impl<'a> Generator<'a> {
         all
     }
 
-    /// Usually two elements, since many bugs spare the first.
+    /// Generates a list. It usually has two elements, because many bugs do not affect the first.
     fn list<T>(&mut self, make: impl FnMut(&mut Self) -> T) -> Vec<T> {
         let length = [2, 1, 3, 0][self.choose.below(4, 1)];
         self.repeat(length, make)
     }
 
-    /// Mostly 0. In a wide run, also a number that a narrow integer takes for 0.
+    /// Usually 0. In a wide run, sometimes 2^32, which a 32-bit integer would truncate to 0.
     fn high_bit(&mut self) -> u64 {
         u64::from(self.is_wide && self.choose.below(6, 0) == 0) << 32
     }
@@ -193,12 +195,12 @@ impl<'a> Generator<'a> {
     }
 
     fn txn(&mut self, depth: u32) -> Txn {
-        let lengths = match self.choose.rarely() {
+        let [compare_count, success_count, failure_count] = match self.choose.rarely() {
             true => self.choose.any(&[[0, 0, 0], [2, 0, 0], [1, 1, 1], [1, 0, 2]]),
             false => [[0, 1, 0], [0, 2, 0], [1, 0, 1]][self.choose.below(3, 1)],
         };
-        let [success, failure] = [1, 2].map(|branch| self.repeat(lengths[branch], |it| it.operation(depth)));
-        Txn { compares: self.repeat(lengths[0], Self::compare), success, failure }
+        let success = self.repeat(success_count, |this| this.operation(depth)); let failure = self.repeat(failure_count, |this| this.operation(depth));
+        Txn { compares: self.repeat(compare_count, Self::compare), success, failure }
     }
 
     fn write(&mut self) -> Write {
@@ -206,7 +208,7 @@ impl<'a> Generator<'a> {
         let [one_of, none_of] = [(); 2].map(|()| {
             self.choose.sometimes().then(|| match self.choose.any(variants::<Versions>()) {
                 "Any" => Versions::Any,
-                "Listed" => Versions::Listed(self.list(|it| it.ver(&key))),
+                "Listed" => Versions::Listed(self.list(|this| this.ver(&key))),
                 other => missing(other),
             })
         });
@@ -242,8 +244,8 @@ impl<'a> Generator<'a> {
     }
 
     fn permissions(&mut self) -> Vec<Permission> {
-        self.list(|it| {
-            let text = it.pick(&["write:b", "read:a", "admin", "write:a"], &["health", "read:", "write:", "write:a1"]);
+        self.list(|this| {
+            let text = this.pick(&["write:b", "read:a", "admin", "write:a"], &["health", "read:", "write:", "write:a1"]);
             text.parse().expect("a permission")
         })
     }
@@ -306,18 +308,18 @@ impl<'a> Generator<'a> {
     fn restore(&mut self) -> Restore {
         match self.choose.any(variants::<Restore>()) {
             "Begin" => Restore::Begin { revision: self.number(&[5]), clock: self.number(&[0]) },
-            "Leases" => Restore::Leases(self.list(|it| (it.lease(), it.ttl()))),
+            "Leases" => Restore::Leases(self.list(|this| (this.lease(), this.ttl()))),
             "Floor" => Restore::Floor(self.unsigned(&[3, 1])),
             "Records" => Restore::Records(self.list(Self::record)),
-            "Entries" => Restore::Entries(self.list(|it| {
-                let key = it.text_key();
-                Entry { ver: it.ver(&key.clone().into()), key, val: it.near(&["y", "x", ""]).into() }
+            "Entries" => Restore::Entries(self.list(|this| {
+                let key = this.text_key();
+                Entry { ver: this.ver(&key.clone().into()), key, val: this.near(&["y", "x", ""]).into() }
             })),
             kind @ ("Users" | "Roles") => {
-                let accounts = self.list(|it| {
-                    let permissions = if it.choose.sometimes() { it.permissions() } else { vec![Permission::Admin] };
-                    let tokens = if it.choose.sometimes() { it.list(Self::token) } else { Vec::new() };
-                    Account { name: it.user(), permissions, tokens }
+                let accounts = self.list(|this| {
+                    let permissions = if this.choose.sometimes() { this.permissions() } else { vec![Permission::Admin] };
+                    let tokens = if this.choose.sometimes() { this.list(Self::token) } else { Vec::new() };
+                    Account { name: this.user(), permissions, tokens }
                 });
                 let enforced = self.choose.sometimes();
                 let secret = self.secret();
@@ -330,10 +332,10 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// Roles of a backup. Usually each of its `accounts` holds them all.
+    /// Generates the roles of a backup. Usually each of its `accounts` holds them all.
     fn roles(&mut self, accounts: &[Account]) -> Roles {
         let grants = self.list(Self::grant);
-        let roles = self.list(|it| Role { name: it.role(), grants: grants.clone() });
+        let roles = self.list(|this| Role { name: this.role(), grants: grants.clone() });
         let mut holders = Vec::from_iter(accounts.iter().skip(self.choose.sometimes().into()).map(|account| {
             let all = roles.iter().map(|role| role.name.clone()).collect();
             let roles = if self.choose.sometimes() { self.list(Self::role) } else { all };
@@ -366,10 +368,10 @@ impl<'a> Generator<'a> {
         let newest = self.store.last_serial();
         let oldest = self.store.oldest_remembered().unwrap_or(1);
         match kind {
-            "Expire" => Maintenance::Expire(self.list(|it| {
-                let lease = it.lease();
-                let serial = it.store.lease(lease).map_or(1, |lease| lease.serial) + it.high_bit();
-                Expiry { lease, serial: [serial, serial - 1, serial + 1][it.choose.below(3, 1)] }
+            "Expire" => Maintenance::Expire(self.list(|this| {
+                let lease = this.lease();
+                let serial = this.store.lease(lease).map_or(1, |lease| lease.serial) + this.high_bit();
+                Expiry { lease, serial: [serial, serial - 1, serial + 1][this.choose.below(3, 1)] }
             })),
             "Sweep" => Maintenance::Sweep,
             "Trim" => Maintenance::Trim(self.revision()),
@@ -383,15 +385,15 @@ impl<'a> Generator<'a> {
                 let enforce = self.choose.sometimes();
                 Maintenance::FirstToken(FirstToken { node, number, name, hash, secret, enforce })
             }
-            "Ages" => Maintenance::Ages(self.list(|it| Age { serial: it.unsigned(&[newest, 1]), ms: it.high_bit() })),
+            "Ages" => Maintenance::Ages(self.list(|this| Age { serial: this.unsigned(&[newest, 1]), ms: this.high_bit() })),
             "Declare" => {
                 let memory_bytes = self.near(&[Some(9), Some(5), None]);
                 let request_bytes = self.near(&[Some(9), None]);
                 Maintenance::Declare(self.unsigned(&[1, 2]), Declaration { memory_bytes, request_bytes })
             }
-            "Label" => Maintenance::Label(self.list(|it| {
-                let kind = it.near(&[LabelKind::Name, LabelKind::PeerUrls, LabelKind::ClientUrls]);
-                Label { node: it.unsigned(&[1, 2]), kind, text: it.near(&["a", "b", ""]).into() }
+            "Label" => Maintenance::Label(self.list(|this| {
+                let kind = this.near(&[LabelKind::Name, LabelKind::PeerUrls, LabelKind::ClientUrls]);
+                Label { node: this.unsigned(&[1, 2]), kind, text: this.near(&["a", "b", ""]).into() }
             })),
             other => missing(other),
         }
@@ -402,7 +404,7 @@ impl<'a> Generator<'a> {
         let request = match kind {
             "Collect" => return Command::Collect { keep: self.unsigned(&[0, 1, 2]) },
             "RaiseFloor" => return Command::RaiseFloor { to: 9 },
-            "Write" if self.choose.rarely() => return released_write(&[("a", "x", None)], false),
+            "Write" if self.choose.rarely() => return legacy_write(&[("a", "x", None)], false),
             "Write" => Request::Write(self.write()),
             "Txn" => Request::Txn(self.txn(1)),
             "Compact" => Request::Compact(self.revision()),
@@ -413,7 +415,7 @@ impl<'a> Generator<'a> {
             "SetHistory" => Request::SetHistory(self.unsigned(&[500, 3000])),
             "Restore" => Request::Restore(self.restore()),
             "LimitRequests" => {
-                let [operations, bytes] = [(); 2].map(|()| self.pick(&[9, 1], &[0]));
+                let operations = self.pick(&[9, 1], &[0]); let bytes = self.pick(&[9, 1], &[0]);
                 Request::LimitRequests(RequestLimits { operations, bytes })
             }
             "Alarm" => {
@@ -422,16 +424,17 @@ impl<'a> Generator<'a> {
                 Request::Alarm { alarm, is_raised: self.near(&[true, false]) }
             }
             "Roles" => {
-                let [takes_certificates, is_open] = [(); 2].map(|()| self.choose.sometimes());
+                let takes_certificates = self.choose.sometimes(); let is_open = self.choose.sometimes();
                 Request::Roles { change: self.role_change(), takes_certificates, is_open, secret: self.secret() }
             }
             _ => return self.maintenance(kind).into(),
         };
         let idempotency_key = (self.is_keyed != self.choose.rarely()).then(|| {
-            // Equal checksums promise equal requests.
+            // Equal checksums must imply equal requests.
             IdempotencyKey { name: (self.near(&[3, 1, 4]), self.high_bit()), checksum: digest(&request) as u32 }
         });
-        // The reply to an attempt lists all that the request requires, whatever its caller may do.
+        // With a nonzero attempt, the reply lists all permissions that the request requires,
+        // whatever its caller may do.
         Call { caller: self.caller(), attempt: self.pick(&[u64::MAX], &[0]), idempotency_key, request }.into()
     }
 

@@ -6,32 +6,32 @@ use super::Reference;
 use paxos_model::mvcc::{Caller, Mvcc, Required, Users};
 
 impl Reference {
-    /// Asks for each user, and for each login that a node could ever have signed.
+    /// Compares the permissions of each user, and of each login that a node could ever have signed.
     pub(in super::super) fn compare_access(&self, machine: &Mvcc, are_users_new: bool) -> Check {
         let names = Vec::from_iter(self.users.accounts.keys().cloned().map(Caller::Certificate));
         let mut all =
             Vec::from_iter(self.leases.keys().flat_map(|id| [Required::Lease(*id), Required::ReadLease(*id)]));
         if are_users_new {
             let ranges = ["\0", "a", "b", "c"].map(|key| ["", "\0", "b", "c", "d"].map(|end| keys(key, end)));
-            all.extend(ranges.into_iter().flatten().flat_map(|it| [Required::Read(it.clone()), Required::Write(it)]));
+            all.extend(ranges.into_iter().flatten().flat_map(|range| [Required::Read(range.clone()), Required::Write(range)]));
             let (version, record) = machine.permissions();
             let users = Users::parse(version, &record);
             let logins = self.users.logins.iter().cloned();
             same!(users, **machine.users(), "the users that the node reads");
             ensure!(self.users.has_roles() || !record.contains('\n'), "no release reads these users without roles");
             for (found, own) in users.roles().holders.iter().zip(self.users.holders.values()) {
-                let [found, wanted] = [found, own].map(|it| it.password.as_ref().map(|hash| hash.reveal()));
+                let found = found.password.as_ref().map(|hash| hash.reveal()); let wanted = own.password.as_ref().map(|hash| hash.reveal());
                 same!(found, wanted, "the password of {} that the node reads", own.name);
             }
             let shown = format!("{:?} {}", users.roles(), serde_json::to_string(users.roles()).unwrap_or_default());
             ensure!(!shown.contains(HASH), "a log or a trace would show the hash of a password");
-            let tokens = self.users.accounts.values().flat_map(|(it, _)| it.tokens.iter().cloned().map(Caller::Token));
+            let tokens = self.users.accounts.values().flat_map(|(user, _)| user.tokens.iter().cloned().map(Caller::Token));
             let others = logins.map(|(name, serial)| Caller::Login(name, serial)).chain(tokens);
             for caller in others.chain([Caller::Anonymous, Caller::Node]).chain(names.clone()) {
                 self.compare_visibility(&users, &caller)?;
             }
         }
-        for (caller, required) in names.iter().flat_map(|caller| all.iter().map(move |it| (caller, it))) {
+        for (caller, required) in names.iter().flat_map(|caller| all.iter().map(move |required| (caller, required))) {
             let wanted = self.authorize(caller, std::slice::from_ref(required)).is_ok();
             same!(machine.authorize(caller, required).is_ok(), wanted, "whether {caller:?} is allowed {required:?}");
         }
@@ -54,13 +54,13 @@ impl Reference {
             same!(users.may_show_hashes(caller, is_open).is_ok(), wanted, "whether {caller:?} sees the hashes");
         }
         for other in ["root", "u", "r", "s"] {
-            let roles = table.accounts.get(other).map(|_| table.holders.get(other).map_or(&[][..], |it| &it.roles));
+            let roles = table.accounts.get(other).map(|_| table.holders.get(other).map_or(&[][..], |holder| &holder.roles));
             let wanted = roles.filter(|_| administers || name == Some(other));
             same!(users.roles_of(caller, other).ok(), wanted, "what {caller:?} sees of user {other}");
             let wanted =
-                table.roles.get(other).filter(|_| administers || name.is_some_and(|it| table.holds(it, other)));
+                table.roles.get(other).filter(|_| administers || name.is_some_and(|user| table.holds(user, other)));
             let found = users.grants_of(caller, other).ok().map(<[_]>::len);
-            same!(found, wanted.map(|it| it.len()), "how many grants {caller:?} sees of role {other}");
+            same!(found, wanted.map(|grants| grants.len()), "how many grants {caller:?} sees of role {other}");
         }
         Ok(())
     }

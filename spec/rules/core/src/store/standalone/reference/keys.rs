@@ -1,4 +1,4 @@
-//! Ranges and transactions, as etcd has them.
+//! The reference model of ranges and transactions, with etcd's semantics.
 
 use super::{Reference, refuse_if, unknown};
 use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX};
@@ -57,7 +57,8 @@ pub(super) fn validate(txn: &Txn, level: u32) -> Result<(), Error> {
     refuse_if(all.any(|txn| has_duplicate(&txn.success) || has_duplicate(&txn.failure)), Error::DuplicateKey)
 }
 
-/// The parents of `txn` have taken `taken` entries.
+/// Validates the lists of `txn`. Its enclosing transactions have already used `taken` of the `most`
+/// allowed entries.
 fn validate_lists(txn: &Txn, taken: usize, most: usize) -> Result<(), Error> {
     let taken = taken + txn.compares.len().max(txn.success.len()).max(txn.failure.len());
     refuse_if(taken > most, Error::TooManyOperations)?;
@@ -80,8 +81,8 @@ fn validate_lists(txn: &Txn, taken: usize, most: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether one entry of `list` may put a key that another may put or delete. etcd overlooks a
-/// deletion without an end, and one in a later nested transaction than that of the put.
+/// Whether one entry of `list` may put a key that another may put or delete. Like etcd, this
+/// overlooks a deletion without an end, and a deletion in a later nested transaction than the put.
 fn has_duplicate(list: &[Operation]) -> bool {
     let clash = |i: usize, j: usize| {
         let is_overlooked = i < j && nested(&list[i]).is_some() && nested(&list[j]).is_some();
@@ -131,9 +132,9 @@ impl Reference {
             records.truncate(limit + 1);
         }
         for field in 0..2 {
-            let of = |record: &Record| [record.mod_revision, record.create_revision][field];
-            records.retain(|record| lowest[field] == 0 || of(record) >= lowest[field]);
-            records.retain(|record| highest[field] == 0 || of(record) <= highest[field]);
+            let revision_of = |record: &Record| [record.mod_revision, record.create_revision][field];
+            records.retain(|record| lowest[field] == 0 || revision_of(record) >= lowest[field]);
+            records.retain(|record| highest[field] == 0 || revision_of(record) <= highest[field]);
         }
         let rank = |record: &Record| match range.sort_target {
             SortTarget::Key => (0, Some(record.key.clone())),
@@ -197,8 +198,8 @@ impl Reference {
         self.branch(txn).1.iter().flat_map(taken).collect()
     }
 
-    /// etcd checks all puts first, and then all reads. Unlike a range by itself, that check takes a
-    /// negative revision for a compacted one.
+    /// Validates and runs a transaction. Like etcd, it checks all puts first, and then all reads.
+    /// Unlike a range by itself, a read here treats a negative revision as a compacted one.
     pub(super) fn txn(&mut self, txn: &Txn) -> Result<TxnResponse, Error> {
         let taken = self.taken(txn);
         for operation in &taken {
@@ -227,9 +228,9 @@ impl Reference {
                 Operation::Txn(txn) => OperationResponse::Txn(self.run(txn, before)?),
                 Operation::Put(put) => {
                     let old = self.keys.get(&put.key).cloned();
-                    let kept = || old.as_ref().ok_or(Error::KeyNotFound);
-                    let value = if put.ignore_value { &kept()?.value } else { &put.value };
-                    let lease = if put.ignore_lease { kept()?.lease } else { put.lease };
+                    let existing = || old.as_ref().ok_or(Error::KeyNotFound);
+                    let value = if put.ignore_value { &existing()?.value } else { &put.value };
+                    let lease = if put.ignore_lease { existing()?.lease } else { put.lease };
                     self.set(&put.key, Some(value.clone()), lease, self.next_ver(&put.key));
                     let previous = old.filter(|_| put.previous).map(Box::new);
                     OperationResponse::Put { revision: self.revision_so_far(), previous }

@@ -1,11 +1,11 @@
-//! A naive store of feature levels 2 and 3. It keeps a full copy of all keys for each revision, has no
-//! index, and undoes a refused request by going back to a copy of itself.
+//! The reference model of the store at feature levels 2 and 3. It keeps a full copy of all keys for
+//! each revision, has no index, and undoes a refused request by going back to a copy of itself.
 //!
 //! It shares only the types of requests and replies, and the limits, with [`Mvcc`]. It computes
 //! lease IDs and serial numbers itself, since nodes of all releases must agree on them. Two choices
 //! are left to the machine, and `Reference::adopt` checks them.
 //!
-//! It knows no limit that takes thousands of keys or leases to reach: see `capacity.rs`.
+//! It implements no limit that takes thousands of keys or leases to reach: see `capacity.rs`.
 
 mod access;
 mod keys;
@@ -33,17 +33,17 @@ use std::sync::Arc;
 /// The keys that exist.
 type Keys = BTreeMap<Bytes, Record>;
 
-/// All about one revision.
+/// The keys and events of one revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Past {
+struct RevisionState {
     keys: Keys,
     /// Each write, with the record that its key had at the revision before.
     events: Vec<(Record, Option<Record>)>,
-    /// The weight of its deletions and of the records that it has replaced.
+    /// The weight of this revision's deletions, and of the records that it replaced.
     history_bytes: u64,
 }
 
-/// A request with an idempotency key that was done.
+/// A completed request with an idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Done {
     user: Option<usize>,
@@ -53,7 +53,7 @@ struct Done {
     response: Response,
 }
 
-/// The store.
+/// The reference store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Reference {
     pub(super) keys: Keys,
@@ -64,20 +64,22 @@ pub struct Reference {
     pub(crate) compacted: Revision,
     pub(super) history_bytes_max: u64,
     pub(super) leases: VecMap<LeaseId, Lease>,
-    /// For the leases that a user was granted at level 3: that user, and whether it has lent them.
+    /// For each lease that was granted to a user at level 3: that user, and whether another user
+    /// has attached a key.
     owners: VecMap<LeaseId, (usize, bool)>,
-    /// The leases that writes have made at level 3, and nobody has renewed.
+    /// The leases that writes have created at level 3, and that nobody has renewed.
     implicit: VecSet<LeaseId>,
     pub(super) level: u32,
     pub(super) users: Arc<users::Table>,
     compacted_by_client: Revision,
-    past: BTreeMap<Revision, Arc<Past>>,
+    past: BTreeMap<Revision, Arc<RevisionState>>,
     /// The writes of the running request.
-    pending: Past,
+    pending: RevisionState,
     pub(super) last_serial: u64,
     done: Vec<Done>,
     pub(super) is_restoring: bool,
-    /// The last revision at level 3 that has added more than half of the limit to the history.
+    /// The last revision at level 3 that added more than half of the limit to the history. It does
+    /// not count towards the limit.
     spared: Option<Revision>,
     pub(super) request_limits: RequestLimits,
     pub(super) declared: VecMap<u64, Declaration>,
@@ -85,12 +87,12 @@ pub struct Reference {
     pub(super) labels: VecMap<(u64, LabelKind), Arc<str>>,
 }
 
-/// What a record counts towards the size of the history.
+/// The number of bytes that a record adds to the size of the history.
 pub(super) fn weight(record: &Record) -> u64 {
     sizes::record(record) as u64 + 128
 }
 
-/// For the variants that an enum of the model may gain.
+/// Panics on a variant that was added to an enum of the model, but not to this reference.
 fn unknown(what: &dyn std::fmt::Debug) -> ! {
     panic!("the reference store does not know {what:?}")
 }
@@ -112,19 +114,19 @@ impl Reference {
         for (place, item) in base.items(None) {
             match place {
                 StoreKey::Floor => store.floor = item.ver,
-                StoreKey::Key(key) if key.is_empty() => store.users = users::Table::released(&item.val).into(),
+                StoreKey::Key(key) if key.is_empty() => store.users = users::Table::from_legacy_record(&item.val).into(),
                 StoreKey::Key(key) if item.val.is_empty() => drop(store.deleted.insert(key.into(), item.ver)),
                 StoreKey::Key(key) => store.set(&key.into(), Some(item.val.into()), 0, item.ver),
             }
         }
-        store.pending = Past::default();
+        store.pending = RevisionState::default();
         store.begin_revision(1);
         store
     }
 
     fn begin_revision(&mut self, revision: Revision) {
         self.revision = revision;
-        self.past.insert(revision, Arc::new(Past { keys: self.keys.clone(), ..std::mem::take(&mut self.pending) }));
+        self.past.insert(revision, Arc::new(RevisionState { keys: self.keys.clone(), ..std::mem::take(&mut self.pending) }));
     }
 
     /// Gives the pending writes their revision, if there are any.
@@ -142,7 +144,7 @@ impl Reference {
             self.begin_revision(revision);
         }
         self.compacted = self.compacted.max(revision);
-        self.past.retain(|kept, _| *kept >= revision);
+        self.past.retain(|stored, _| *stored >= revision);
     }
 
     pub(super) fn get(&self, key: &Bytes) -> Record {
@@ -194,18 +196,18 @@ impl Reference {
         events.map(|(new, old)| (new, old.as_ref().filter(|_| new.mod_revision != self.compacted_by_client)))
     }
 
-    /// The size of the history if all below `start` is compacted and freed.
+    /// The size of the history once all revisions below `start` are compacted and freed.
     pub(super) fn history_bytes(&self, start: Revision) -> u64 {
         self.past.range(start..).map(|(_, past)| past.history_bytes).sum()
     }
 
-    /// The same without the revision that is spared.
+    /// Like [`Self::history_bytes`], but without the `spared` revision.
     pub(super) fn limited_bytes(&self, start: Revision) -> u64 {
         let limited = self.past.range(start..).filter(|(revision, _)| self.spared != Some(**revision));
         limited.map(|(_, past)| past.history_bytes).sum()
     }
 
-    /// The larger limit of level 3 is beyond what this store is asked.
+    /// Applies the request size limit of level 2. No scope comes near the larger limit of level 3.
     fn refuse_if_large(&self, bytes: usize) -> Result<(), Error> {
         refuse_if(self.level < 3 && bytes > REQUEST_BYTES_MAX, Error::RequestTooLarge)
     }
@@ -266,7 +268,7 @@ impl Reference {
             Command::Collect { keep } => return Reply::Collected(self.collect(*keep)),
             Command::Call(call) => {
                 let required = self.required(&call.caller, &call.request);
-                let allowed = self.refuse_late_founder(call).and_then(|()| self.authorize(&call.caller, &required));
+                let allowed = self.refuse_late_bootstrap_restore(call).and_then(|()| self.authorize(&call.caller, &required));
                 let allowed = allowed.and_then(|()| match call.request {
                     Request::Restore(_)
                     | Request::Users { .. }
@@ -308,13 +310,13 @@ impl Reference {
         let response = self.perform_among_owners(&call.caller, &call.request)?;
         self.commit();
         let is_large = sizes::response(&response) > REMEMBERED_BYTES_MAX;
-        let kept = match &response {
+        let remembered = match &response {
             Response::Conflict(_) | Response::ConditionFailed(_) => None,
             Response::Written(_) => Some(response.clone()),
             Response::Txn(txn) if is_large => Some(Response::Txn(TxnResponse { responses: vec![], ..txn.clone() })),
             _ => Some(if is_large { Response::Done } else { response.clone() }),
         };
-        if let Some((key, response)) = call.idempotency_key.zip(kept) {
+        if let Some((key, response)) = call.idempotency_key.zip(remembered) {
             self.last_serial += 1;
             self.done.push(Done { user, key, serial: self.last_serial, revision: self.revision, response });
         }
@@ -331,7 +333,7 @@ impl Reference {
             }
             Request::Renew(ids) => {
                 let renew =
-                    |id: &_| self.leases.get(id).map(|lease| lease.ttl).inspect(|_| self.begin_lease_again(*id));
+                    |id: &_| self.leases.get(id).map(|lease| lease.ttl).inspect(|_| self.restart_lease(*id));
                 return Ok(Response::Renewed(ids.iter().map(renew).collect()));
             }
             Request::Users { change, takes_certificates } => {
@@ -402,7 +404,8 @@ impl Reference {
         refuse_if(id != 0 && !self.leases.contains_key(&id), Error::LeaseNotFound)
     }
 
-    /// Returns the ID. A chosen one comes from a serial number, so it is never chosen again.
+    /// Grants a lease, and returns its ID. An automatic ID is derived from a serial number, so it
+    /// is never reused.
     fn grant(&mut self, mut id: LeaseId, ttl: i64) -> Result<LeaseId, Error> {
         refuse_if(ttl > TTL_MAX, Error::TtlTooLarge)?;
         refuse_if(self.leases.contains_key(&id), Error::LeaseExists)?;
@@ -444,7 +447,7 @@ impl Reference {
                     if self.leases.get(&expiry.lease).is_some_and(|lease| lease.serial == expiry.serial) {
                         match self.refuse_while_restoring() {
                             Ok(()) => self.revoke(expiry.lease),
-                            Err(_) => self.begin_lease_again(expiry.lease),
+                            Err(_) => self.restart_lease(expiry.lease),
                         }
                     }
                 }
@@ -455,15 +458,15 @@ impl Reference {
             Maintenance::FirstToken(token) => Arc::make_mut(&mut self.users).first_token(token)?,
             _ if self.level < 3 => return Err(Error::LevelTooLow),
             Maintenance::Declare(node, declaration) => _ = self.declared.insert(*node, *declaration),
-            Maintenance::Label(all) => self.labels.extend(all.iter().map(|it| ((it.node, it.kind), it.text.clone()))),
+            Maintenance::Label(all) => self.labels.extend(all.iter().map(|label| ((label.node, label.kind), label.text.clone()))),
             Maintenance::Ages(_) => self.last_serial += 1,
             other => unknown(other),
         }
         Ok(())
     }
 
-    /// Checks and takes over what `machine` has chosen in the last command: how far it has
-    /// compacted by itself, and the owners of new users.
+    /// Checks and adopts what `machine` was free to choose in the last command: how far it has
+    /// compacted by itself, and the owner IDs of new users.
     pub(super) fn adopt(&mut self, machine: &Mvcc, are_users_new: bool) -> Check {
         let compacted = machine.compacted();
         if compacted > self.compacted {
@@ -476,7 +479,7 @@ impl Reference {
     }
 }
 
-/// The feature level that has `request`.
+/// The lowest feature level that supports `request`.
 pub(super) fn level_of(request: &Request) -> u32 {
     use Request::{Alarm, LimitRequests, Roles};
     2 + u32::from(matches!(
@@ -485,7 +488,8 @@ pub(super) fn level_of(request: &Request) -> u32 {
     ))
 }
 
-/// Whether a full disk refuses `request`. It must not refuse what frees space or keeps a lease.
+/// Whether a full disk refuses `request`. Requests that free space or keep a lease alive must not
+/// be refused.
 pub(super) fn adds_data(request: &Request) -> bool {
     match request {
         Request::Write(write) => !write.value.is_empty(),
@@ -506,7 +510,8 @@ fn validate(store: &Reference, request: &Request) -> Result<(), Error> {
         }
         _ => {}
     }
-    // The numbers of one record don't count, so that the largest key and value can be restored.
+    // The fixed overhead of one record does not count, so that the largest key and value can be
+    // restored.
     let is_records = matches!(request, Request::Restore(Restore::Records(_)));
     let free = if is_records { sizes::record(&Record::default()) } else { 0 };
     store.refuse_if_large(sizes::request(request) - free)

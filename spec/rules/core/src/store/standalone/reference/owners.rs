@@ -1,4 +1,4 @@
-//! The owners of leases.
+//! The reference model of lease ownership.
 
 use super::super::Check;
 use super::{Reference, keys, refuse_if};
@@ -9,7 +9,8 @@ use paxos_model::mvcc::{
 };
 
 impl Reference {
-    /// The names of `caller` and of the owner, if the lease is that of another user.
+    /// If lease `id` belongs to another user and that restricts `caller`, returns the names of the
+    /// caller and of the owner.
     fn borrows(&self, caller: &Caller, id: LeaseId) -> Option<[std::sync::Arc<str>; 2]> {
         let user = self.users.number_of(caller)?;
         let (owner, _) = *self.owners.get(&id)?;
@@ -18,16 +19,16 @@ impl Reference {
         (is_bound && !self.users.holders.contains_key(&names[1])).then_some(names)
     }
 
-    /// Performs a request, unless it takes a lease from its owner.
+    /// Performs a request, unless the rules of lease ownership forbid it.
     pub(super) fn perform_among_owners(&mut self, caller: &Caller, request: &Request) -> Result<Response, Error> {
         let mut puts = Vec::<(LeaseId, Bytes)>::new();
         match request {
             Request::Write(Write { key, lease: WithLease::Existing(id), .. }) => puts.push((*id, key.clone())),
-            Request::Txn(txn) => puts.extend(keys::operations(txn).into_iter().filter_map(|it| match it {
+            Request::Txn(txn) => puts.extend(keys::operations(txn).into_iter().filter_map(|operation| match operation {
                 Operation::Put(put) => Some((put.lease, put.key.clone())),
                 _ => None,
             })),
-            Request::Restore(Restore::Records(all)) => puts.extend(all.iter().map(|it| (it.lease, it.key.clone()))),
+            Request::Restore(Restore::Records(all)) => puts.extend(all.iter().map(|record| (record.lease, record.key.clone()))),
             Request::Revoke(id) => {
                 if let Some([name, _]) = self.borrows(caller, *id) {
                     refuse_if(self.owners[id].1 || self.keys_of(*id).is_empty(), Error::LeaseOfAnotherUser(name, *id))?;
@@ -64,23 +65,23 @@ impl Reference {
         Ok(response)
     }
 
-    /// Compares what the machine has stored of owners and kept replies. Replies would show a
-    /// difference only several commands later.
+    /// Compares the lease owners and the remembered replies that the machine has stored. A
+    /// difference would show in replies only several commands later.
     pub(in super::super) fn compare_stored(&self, machine: &Mvcc) -> Check {
         let mut owners = Vec::new();
-        let mut kept = Vec::new();
+        let mut remembered = Vec::new();
         for item in machine.items(None) {
             match item {
-                (ItemKey::Remembered(serial), _) => kept.push(serial),
-                (ItemKey::Ownership(id), Item::Table(TableItem::Ownership(it))) => {
-                    let fields = postcard::to_stdvec(&it).and_then(|bytes| postcard::from_bytes(&bytes));
-                    let (serial, is_lent, origin): (Option<u64>, bool, u8) = fields.map_err(|it| it.to_string())?;
-                    owners.push((id, serial.and_then(|it| Some((*self.users.serials.get(&it)?, is_lent))), origin));
+                (ItemKey::Remembered(serial), _) => remembered.push(serial),
+                (ItemKey::Ownership(id), Item::Table(TableItem::Ownership(ownership))) => {
+                    let fields = postcard::to_stdvec(&ownership).and_then(|bytes| postcard::from_bytes(&bytes));
+                    let (serial, is_lent, origin): (Option<u64>, bool, u8) = fields.map_err(|error| error.to_string())?;
+                    owners.push((id, serial.and_then(|serial| Some((*self.users.serials.get(&serial)?, is_lent))), origin));
                 }
                 _ => {}
             }
         }
-        same!(kept, Vec::from_iter(self.done.iter().map(|done| done.serial)), "the kept replies");
+        same!(remembered, Vec::from_iter(self.done.iter().map(|done| done.serial)), "the kept replies");
         let origin = |id| if self.implicit.contains(&id) { 1 + u8::from(self.keys_of(id).is_empty()) } else { 0 };
         let wanted = self.leases.keys().map(|id| (*id, self.owners.get(id).copied(), origin(*id)));
         let wanted = Vec::from_iter(wanted.filter(|(_, owner, origin)| owner.is_some() || *origin > 0));

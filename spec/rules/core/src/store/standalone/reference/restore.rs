@@ -1,4 +1,4 @@
-//! The parts of a restore.
+//! The reference model of restoring a backup, part by part.
 
 use super::{Reference, keys, refuse_if, unknown, users};
 use crate::collections::VecMap;
@@ -25,11 +25,11 @@ pub(super) fn validate(part: &Restore) -> Result<(), Error> {
         }
         Restore::Records(records) => {
             fits(records.len(), RESTORE_BATCH_MAX)?;
-            records.iter().any(|it| {
-                let is_value = it.version > 0 && 0 < it.create_revision && it.create_revision <= it.mod_revision;
-                let is_deletion = it.version == 0 && it.value.is_empty() && it.lease == 0;
-                let is_twice = records.iter().filter(|other| other.key == it.key).count() > 1;
-                is_bad(&it.key, it.ver) || is_twice || !(is_value || is_deletion)
+            records.iter().any(|record| {
+                let is_value = record.version > 0 && 0 < record.create_revision && record.create_revision <= record.mod_revision;
+                let is_deletion = record.version == 0 && record.value.is_empty() && record.lease == 0;
+                let is_twice = records.iter().filter(|other| other.key == record.key).count() > 1;
+                is_bad(&record.key, record.ver) || is_twice || !(is_value || is_deletion)
             })
         }
         Restore::Users { accounts, .. } => {
@@ -51,14 +51,15 @@ impl Reference {
         refuse_if(self.is_restoring && self.level >= 3, Error::RestoreUnfinished)
     }
 
-    /// A founder may begin to restore into an unused store, and go on until the restore has ended.
-    pub(super) fn refuse_late_founder(&self, call: &Call) -> Result<(), Error> {
+    /// Refuses an initial member's restore unless the store is unused, or a restore is still in
+    /// progress.
+    pub(super) fn refuse_late_bootstrap_restore(&self, call: &Call) -> Result<(), Error> {
         let begins = matches!(call.request, Request::Restore(Restore::Begin { .. }));
         let is_in_time = self.is_restoring || begins && self.revision == 1 && self.keys.is_empty();
         refuse_if(call.caller == Caller::Founder && !is_in_time, Error::Seeded)
     }
 
-    pub(super) fn begin_lease_again(&mut self, id: i64) {
+    pub(super) fn restart_lease(&mut self, id: i64) {
         self.implicit.remove(&id);
         self.last_serial += 1;
         if let Some(lease) = self.leases.get_mut(&id) {
@@ -66,7 +67,8 @@ impl Reference {
         }
     }
 
-    /// Whether the store has what a backup has of a key, whose `ver` is not above the store's.
+    /// Whether the store already has the backup's value of a key. The backup's `ver` is not above
+    /// the store's.
     fn agrees(&self, key: &Bytes, value: Option<&Bytes>, ver: u64) -> bool {
         self.keys.get(key).map(|record| (&record.value, record.ver)) == value.map(|value| (value, ver))
     }
@@ -124,7 +126,7 @@ impl Reference {
                     Arc::make_mut(&mut self.users).restore(accounts, *enforced, secret)?;
                 }
                 if self.refuse_while_restoring().is_err() {
-                    Vec::from_iter(self.leases.keys().copied()).into_iter().for_each(|id| self.begin_lease_again(id));
+                    Vec::from_iter(self.leases.keys().copied()).into_iter().for_each(|id| self.restart_lease(id));
                 }
                 self.is_restoring = false;
             }
@@ -139,7 +141,7 @@ impl Reference {
         for record in records.iter().filter(|record| self.check_lease(record.lease).is_ok()) {
             let Record { key, value, version, ver, .. } = record;
             refuse_if(record.mod_revision >= self.compacted, Error::InvalidBackup)?;
-            // A key with a lease may go at any time, also between two attempts to restore it.
+            // A key with a lease may expire at any time, even between two attempts to restore it.
             let has_ended = record.lease != 0 && !self.keys.contains_key(key);
             if *ver > self.get(key).ver {
                 written += 1;
@@ -155,7 +157,8 @@ impl Reference {
             }
         }
         if written > 0 {
-            // These keys make no events, so even a watch that is up to date must be compacted.
+            // Restored keys produce no events, so even a watch that is up to date must see a
+            // compaction.
             next.compact(self.revision + 2);
         }
         *self = next;

@@ -16,7 +16,9 @@ impl Table {
         self.holders.get(user).is_some_and(|holder| holder.roles.iter().any(|own| **own == *role))
     }
 
-    /// The first key that the roles don't allow is that of the range, or follows a grant.
+    /// Whether the holder's roles allow `access` to all of `range`. If a key is not allowed, then
+    /// the first such key starts the range or directly follows a grant, so only those keys are
+    /// tested.
     pub(super) fn roles_allow(&self, holder: &Holder, access: Access, range: &KeyRange) -> bool {
         let grants = || holder.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
         let is_granted =
@@ -42,7 +44,8 @@ impl Table {
         self.holder(&name).map(|holder| holder.has_no_password = has_no_password)
     }
 
-    /// A holder whose logins end gets the serial number 0, until the machine has chosen one.
+    /// Applies `change`. A holder whose logins are invalidated gets the serial number 0, until the
+    /// machine has chosen a new one.
     pub(super) fn change_roles(&mut self, change: &RoleChange) -> Result<(), Error> {
         let is_dispensable = |name: &str| !self.enforced || name != "root";
         match change {
@@ -98,16 +101,16 @@ impl Table {
         Ok(())
     }
 
-    /// A role or a user that exists gets nothing of its namesake in the backup.
+    /// Restores the backup's roles and users. One that already exists is left unchanged.
     pub(super) fn restore_roles(&mut self, accounts: &[Account], backup: &Roles) -> Result<(), Error> {
         for Role { name, grants } in &backup.roles {
             if !self.roles.contains_key(name) {
                 self.change_roles(&RoleChange::AddRole(name.clone()))?;
-                grants.iter().try_for_each(|it| self.change_roles(&RoleChange::Grant(name.clone(), it.clone())))?;
+                grants.iter().try_for_each(|grant| self.change_roles(&RoleChange::Grant(name.clone(), grant.clone())))?;
             }
         }
         for account @ Account { name, .. } in accounts {
-            let holder = backup.holders.iter().find(|it| it.name == *name && !self.accounts.contains_key(name));
+            let holder = backup.holders.iter().find(|holder| holder.name == *name && !self.accounts.contains_key(name));
             let Some(Holder { roles, has_no_password, password, .. }) = holder else { continue };
             self.add_holder(account.clone(), *has_no_password)?;
             self.change_roles(&RoleChange::SetPassword(name.clone(), password.clone()))?;

@@ -1,5 +1,6 @@
-//! The sizes that decide how an entry is applied. They belong to the feature level: a node that
-//! counts otherwise refuses other requests, remembers other replies, or compacts at other times.
+//! The sizes that decide how an entry is applied. They are part of the feature level. A node that
+//! counted differently would refuse other requests, remember other replies, or compact at other
+//! times.
 
 use super::{keys, unknown};
 use paxos_model::mvcc::{
@@ -49,7 +50,7 @@ fn role_change(change: &RoleChange) -> usize {
 
 fn roles(Roles { roles, holders }: &Roles) -> usize {
     sum(roles, |role| 6 + role.name.len() + sum(&role.grants, |grant| range(&grant.keys)))
-        + sum(holders, |it| 16 + it.name.len() + password(&it.password) + sum(&it.roles, |name| 6 + name.len()))
+        + sum(holders, |holder| 16 + holder.name.len() + password(&holder.password) + sum(&holder.roles, |name| 6 + name.len()))
 }
 
 pub(super) fn txn(txn: &Txn) -> usize {
@@ -68,8 +69,8 @@ pub(super) fn txn(txn: &Txn) -> usize {
 pub(in super::super) fn request(request: &Request) -> usize {
     let listed = |versions: &Option<Versions>| if let Some(Versions::Listed(all)) = versions { all.len() } else { 0 };
     96 + match request {
-        Request::Write(it) => it.key.len() + it.value.len() + 16 * (listed(&it.one_of) + listed(&it.none_of)),
-        Request::Txn(it) => txn(it),
+        Request::Write(write) => write.key.len() + write.value.len() + 16 * (listed(&write.one_of) + listed(&write.none_of)),
+        Request::Txn(inner) => txn(inner),
         Request::Renew(ids) => 16 * ids.len(),
         Request::Users { change: UserChange::Set { name, permissions, token }, .. } => {
             let token = match token {
@@ -103,12 +104,12 @@ fn txn_response(txn: &TxnResponse) -> usize {
 
 pub(in super::super) fn response(response: &Response) -> usize {
     24 + match response {
-        Response::Written(it) | Response::Conflict(it) | Response::ConditionFailed(it) | Response::Record(it) => {
-            record(it)
+        Response::Written(entry) | Response::Conflict(entry) | Response::ConditionFailed(entry) | Response::Record(entry) => {
+            record(entry)
         }
         Response::Txn(txn) => txn_response(txn),
         Response::Renewed(ttls) => 16 * ttls.len(),
-        Response::User(it) => account(it),
+        Response::User(user) => account(user),
         Response::Range(range) => sum(&range.records, record),
         Response::Lease(_, keys) => sum(keys, |key| 16 + key.len()),
         Response::Leases(ids) => 16 * ids.len(),

@@ -19,7 +19,7 @@ type Accounts = VecMap<Arc<str>, (Account, usize)>;
 pub(in super::super) struct Table {
     pub(super) accounts: Accounts,
     former: Accounts,
-    /// The owner of each user that there ever was, once the machine has chosen it.
+    /// The owner ID of every user that has ever existed. `None` until the machine has chosen it.
     owners: Vec<Option<Arc<str>>>,
     /// The index of the user that has had each serial number.
     pub(super) serials: VecMap<u64, usize>,
@@ -43,7 +43,7 @@ fn find<'a>(accounts: &'a Accounts, caller: &Caller) -> Option<&'a (Account, usi
 /// Refuses a prefix that no message can carry.
 pub(super) fn validate_permissions(permissions: &[Permission]) -> Result<(), Error> {
     let is_long =
-        |it: &Permission| matches!(it, Permission::Read(prefix) | Permission::Write(prefix) if prefix.len() > 511);
+        |permission: &Permission| matches!(permission, Permission::Read(prefix) | Permission::Write(prefix) if prefix.len() > 511);
     refuse_if(permissions.iter().any(is_long), Error::InvalidUser)
 }
 
@@ -52,8 +52,9 @@ pub(super) fn validate(change: &UserChange) -> Result<(), Error> {
 }
 
 impl Table {
-    /// The users that the releases keep under the empty key. An unreadable record lets nobody in.
-    pub(super) fn released(record: &str) -> Table {
+    /// Parses the legacy record of users, which is stored under the empty key. An unreadable record
+    /// denies all access.
+    pub(super) fn from_legacy_record(record: &str) -> Table {
         let Ok(record) = serde_json::from_str::<Value>(record) else {
             return Table { enforced: !record.is_empty(), ..Table::default() };
         };
@@ -92,7 +93,7 @@ impl Table {
 
     pub(super) fn find(&self, caller: &Caller) -> Option<&(Account, usize)> {
         let Caller::Login(name, serial) = caller else { return find(&self.accounts, caller) };
-        self.holders.get(name).filter(|it| it.password.is_some() && it.serial == *serial).and(self.accounts.get(name))
+        self.holders.get(name).filter(|holder| holder.password.is_some() && holder.serial == *serial).and(self.accounts.get(name))
     }
 
     /// The account of `caller`, if etcd's API has made or changed it.
@@ -139,10 +140,10 @@ impl Table {
     }
 
     pub(super) fn has_administrator(&self, takes_certificates: bool) -> bool {
-        self.accounts.iter().any(|(name, (it, _))| {
+        self.accounts.iter().any(|(name, (account, _))| {
             let has_password = self.holders.get(name).is_some_and(|holder| holder.password.is_some());
-            let can_enter = takes_certificates || has_password || !it.tokens.is_empty();
-            can_enter && (it.permissions.contains(&Permission::Admin) || self.holds(name, "root"))
+            let can_enter = takes_certificates || has_password || !account.tokens.is_empty();
+            can_enter && (account.permissions.contains(&Permission::Admin) || self.holds(name, "root"))
         })
     }
 
@@ -233,16 +234,16 @@ impl Table {
             let caller = Caller::Certificate(name.clone());
             let serial = users.user_of(&caller).or(users.former_user_of(&caller)).map_or(0, |user| user.serial);
             self.serials.get_or_insert_with(serial, || *number);
-            let is_own = self.serials.iter().all(|(other, of)| (*other == serial) == (of == number));
+            let is_own = self.serials.iter().all(|(other, owner_index)| (*other == serial) == (owner_index == number));
             ensure!(serial > 0 && is_own, "{name} has the serial number {serial}, which is not its own");
         }
         self.adopt_roles(users.roles())
     }
 }
 
-/// Whether `range` begins with `prefix`, and can have no key that does not.
+/// Whether every key that `range` can contain begins with `prefix`.
 fn is_covered(range: &KeyRange, prefix: &str) -> bool {
-    // No byte of a text is 255, so the last one can be raised.
+    // No byte of UTF-8 text is 255, so the last byte can be incremented.
     let mut beyond = prefix.as_bytes().to_vec();
     let Some(last) = beyond.last_mut() else { return true };
     *last += 1;
@@ -251,8 +252,8 @@ fn is_covered(range: &KeyRange, prefix: &str) -> bool {
 
 impl Reference {
     fn allows(&self, user @ (permissions, holder): (&[Permission], Option<&Holder>), required: &Required) -> bool {
-        let all_keys = |id, of: fn(KeyRange) -> Required| {
-            self.keys_of(id).into_iter().all(|key| self.allows(user, &of(KeyRange::one(key))))
+        let all_keys = |id, required_for: fn(KeyRange) -> Required| {
+            self.keys_of(id).into_iter().all(|key| self.allows(user, &required_for(KeyRange::one(key))))
         };
         let by_roles = |access, keys| holder.is_some_and(|holder| self.users.roles_allow(holder, access, keys));
         match required {
@@ -292,7 +293,8 @@ impl Reference {
         self.demand(caller, &[Required::Admin])
     }
 
-    /// A role that may write a key need not be allowed to read it, and only `root` may compact.
+    /// The permissions that `request` requires of `caller`. With roles, write access does not imply
+    /// read access, and only `root` may compact.
     pub(super) fn required(&self, caller: &Caller, request: &Request) -> Vec<Required> {
         let mut all = required(request);
         let Some(account) = self.users.with_roles(caller) else { return all };

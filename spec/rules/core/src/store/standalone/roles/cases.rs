@@ -1,4 +1,4 @@
-//! The limits of roles, and the snapshot of the founders.
+//! Test cases for the limits of roles, for logins, and for initial members that restore a snapshot.
 
 use super::super::requests::{call, delete, end_of_restore, keys, password, put, txn};
 use super::super::{Case, Check, raised, snapshot};
@@ -17,13 +17,14 @@ pub(super) const CASES: [Case; 4] = [
     ("a directory has a snapshot and a WAL of etcd", wals),
     ("names, hashes and the table have limits", limits),
     ("a login expires", lifetimes),
-    ("founders restore their snapshot", founders),
+    ("founders restore their snapshot", concurrent_restores),
 ];
 
-/// Applies `command`, which must survive a message, and change nothing if it is refused.
+/// Applies `command`, and returns its result. Checks that the command survives serialization, and
+/// changes nothing if it is refused.
 fn result_of(machine: &mut Mvcc, command: &Command) -> Result<Result<(), Error>, String> {
     fields::note("Command", || command);
-    snapshot::travels(command, Mvcc::size(command))?;
+    snapshot::check_round_trip(command, Mvcc::size(command))?;
     let before = machine.clone();
     let Reply::Returned(returned) = machine.apply(command) else { return Err("a call has no result".into()) };
     ensure!(returned.result.is_ok() || *machine == before, "a request that was not done has changed the machine");
@@ -54,12 +55,13 @@ fn limits() -> Check {
     same!(hashes.each_ref().map(Option::is_some), [true, false], "whether hashes of 96 and 97 bytes are taken");
     let message = postcard::to_stdvec(&hashes[0]).unwrap_or_default();
     let back =
-        |bytes: &[u8]| postcard::from_bytes::<Option<PasswordHash>>(bytes).ok().flatten().map(|it| it.reveal().len());
+        |bytes: &[u8]| postcard::from_bytes::<Option<PasswordHash>>(bytes).ok().flatten().map(|hash| hash.reveal().len());
     let damaged = [&message[..message.len() - 1], b"g"].concat();
     same!([back(&message), back(&damaged)], [Some(96), None], "the length of a hash from a message, and a damaged one");
     ensure!(password("a") != password("b"), "two hashes are equal");
     ensure!(password("a") <= password("a"), "hashes have no order");
-    // Stores have this checksum. The value is a published one of FNV-1a.
+    // This checksum is persisted, so it must not change. The value is a published test vector of
+    // FNV-1a.
     same!(format!("{:?}", PasswordHash::new(b"a")), "Some(PasswordHash(af63dc4c8601ec8c))", "a checksum");
 
     // Holders don't count among the thousand users, so only their size limits them.
@@ -88,7 +90,7 @@ fn limits() -> Check {
 fn lifetimes() -> Check {
     let asked = [(9, None), (10, None), (50, Some(9)), (50, Some(10))];
     let found = [LoginLifetime::Unused(10), LoginLifetime::Fixed(10)]
-        .map(|it| asked.map(|(age, unused)| it.admits(age, unused)));
+        .map(|lifetime| asked.map(|(age, unused)| lifetime.admits(age, unused)));
     same!(found, [[true, false, true, false], [true, false, false, false]], "which tokens count");
     same!([299_999, 300_000].map(|age| LoginLifetime::default().admits(age, None)), [true, false], "which by default");
     Ok(())
@@ -109,9 +111,9 @@ fn wals() -> Check {
     Ok(())
 }
 
-/// Two founders restore the key `a` at once. One client writes whenever a founder would let it,
-/// and another deletes `a` as soon as it can.
-fn founders() -> Check {
+/// Two initial members restore the key `a` concurrently. One client writes whenever a member would
+/// let it, and another deletes `a` as soon as it can.
+fn concurrent_restores() -> Check {
     let record = Record {
         key: "a".into(),
         value: "v".into(),
@@ -126,7 +128,7 @@ fn founders() -> Check {
         [Restore::Begin { revision: 2, clock: 0 }, Restore::Leases(vec![(7, 5)]), Restore::Records(vec![record]), end];
     let parts = parts.map(|part| Command::from(Call::new(Caller::Founder, Request::Restore(part))));
     same!(Mvcc::command_level(&parts[0]), 3, "the level of a founder's call");
-    // Each bit says whose turn it is.
+    // Each bit says which member sends the next part.
     for turns in (0..256_u32).filter(|turns| turns.count_ones() == 4) {
         let mut machine = raised();
         let mut next = [0, 0];

@@ -21,7 +21,7 @@ fn give(user: &str, role: &str) -> RoleChange {
     RoleChange::GiveRole(user.into(), role.into())
 }
 
-/// A change by `root`, at a node that is open and takes no certificates.
+/// A change by `root`, at a node that enforces no permissions and takes no certificates.
 fn by_root(change: RoleChange) -> Command {
     let request = Request::Roles { change, takes_certificates: false, is_open: true, secret: "open".into() };
     Call::new(Caller::Certificate("root".into()), request).into()
@@ -42,7 +42,8 @@ fn leased() -> Vec<Command> {
     grants.into_iter().chain([txn([put_leased("a", "x", 1), put_leased("c", "x", 1)])]).collect()
 }
 
-/// The same with `root` and `u`, who has the roles `r` and `s`. Permissions are enforced.
+/// Like [`leased`], with the user `root`, and the user `u` who has the roles `r` and `s`.
+/// Permissions are enforced.
 fn enforced() -> Vec<Command> {
     let roles = ["r", "s"].into_iter().flat_map(|role| [AddRole(role.into()), give("u", role)]);
     let users = [add_user("root"), give("root", "root"), add_user("u"), Enforce(true)];
@@ -68,7 +69,7 @@ pub fn changes() -> Found {
     Search { starts, steps, depth: 3, reach: 2, questions: questions(), ..wide }.run()
 }
 
-/// The grants overlap, touch and leave gaps.
+/// Searches sequences of grants that overlap, touch and leave gaps.
 pub fn grants() -> Found {
     let of_r = [(ReadWrite, "a", ""), (Read, "a", "b"), (Write, "a", "b"), (ReadWrite, "a", "d"), (Read, "c", "")];
     let of_s = [(ReadWrite, "a\0", "c"), (Read, "b", "c"), (Write, "b", ""), (Write, "c", "\0"), (Read, "\0", "b")];

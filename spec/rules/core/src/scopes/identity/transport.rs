@@ -1,8 +1,10 @@
-//! The hosts that reach each other during one action: their handshakes and their messages. This
-//! file does what the documentation of [`paxos_model::identity`] asks of the runtime, and decides
-//! nothing itself.
+//! Simulates the runtime's transport during one action: the handshakes and messages between the
+//! hosts that can reach each other.
+//!
+//! This file calls [`paxos_model::identity`] as its documentation requires of the runtime, and
+//! makes no decisions itself.
 
-use super::seen::Event;
+use super::observation::Event;
 use super::world::{ActOf, Host, Process, World};
 use crate::collections::VecSet;
 use crate::properties::audit::{Audit, Tagged};
@@ -20,80 +22,87 @@ use std::borrow::Cow;
 
 /// The address of the clients.
 pub(super) const CLIENT: usize = 1 << 10;
-/// How often hosts call again in one action, while each round changes a record.
+/// The maximum number of rounds of dialing in one action. A round is repeated only if it changed an
+/// identity record.
 const CALLS_MAX: usize = 4;
-/// How many ballots a candidate begins in one action.
+/// The maximum number of ballots that a candidate begins in one action.
 const BALLOTS_MAX: usize = 16;
-/// A group has come to rest after this many resend ticks without a decision. A promotion takes two.
+/// A group counts as idle after this many resend ticks without a decision. A promotion takes two
+/// ticks.
 const IDLE_TICKS: usize = 2;
 
-/// A message that is held in its connection.
+/// A message that is delayed in its connection.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Held {
+pub(super) struct DelayedMessage {
     pub(super) to: usize,
-    /// The greeting with which the sender opened the connection.
+    /// The handshake message with which the sender opened the connection.
     greeting: Greeting,
     is_at_its_address: bool,
     message: Msg,
 }
 
-/// One step of a replica.
+/// A recorded step of a replica, with its state and storage before and after.
 #[derive(Clone, Debug)]
-pub(super) struct Handled {
+pub(super) struct RecordedStep {
     pub(super) host: usize,
-    /// The host that has sent the input, if one has.
+    /// The host that sent the input, if it came from a host.
     pub(super) sender: Option<usize>,
     pub(super) input: Input<Msg, Timer>,
-    /// The replica and its storage before the step, and after it.
-    pub(super) states: [(State<Audit>, Option<Stored>); 2],
+    pub(super) before: State<Audit>, pub(super) stored_before: Option<Stored>, pub(super) after: State<Audit>, pub(super) stored_after: Option<Stored>,
     pub(super) sends: Vec<(Id, Msg)>,
 }
 
 /// One end of an open connection.
-struct End {
+struct ConnectionEnd {
     host: usize,
-    /// The greeting of the other end.
+    /// The handshake message from the other end.
     greeting: Greeting,
-    contact: Contact,
-}
+    contact: Contact, }
 
-/// The connections and messages of one action.
-pub(super) struct Meeting<'a> {
+/// An open connection between two hosts.
+struct Connection { caller: ConnectionEnd, callee: ConnectionEnd }
+
+/// A peer that `host` has not admitted yet.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct WaitingPeer { pub(super) host: usize, pub(super) node: Id, pub(super) store: StoreNumber }
+
+/// The connections between hosts, and the messages in flight, during one action.
+pub(super) struct Transport<'a> {
     pub(super) world: &'a mut World,
-    /// The hosts that run, the candidate first.
+    /// The running hosts. The first one tries to lead.
     pub(super) group: Vec<usize>,
-    /// The caller's end and the callee's end of each open connection.
-    links: Vec<[End; 2]>,
-    /// Each host with a peer that it has admitted. It knows the address of that peer.
+    /// The open connections.
+    links: Vec<Connection>,
+    /// Pairs `(host, peer)` where the host has admitted the peer, and so knows its address.
     admitted: VecSet<(usize, usize)>,
-    /// Each host with the number and the store of a peer that it has not admitted yet.
-    pub(super) waiting: VecSet<(usize, Id, StoreNumber)>,
+    /// The peers that wait to be admitted by a host.
+    pub(super) waiting: VecSet<WaitingPeer>,
     network: Network<Msg>,
     answer: Option<OutcomeOf<Audit>>,
-    /// Whether the connections break with the answer.
+    /// Whether all connections break as soon as a client is answered.
     pub(super) breaks: bool,
 }
 
-impl<'a> Meeting<'a> {
-    /// The hosts of `group` that run, without connections.
-    pub(super) fn of(world: &'a mut World, group: &[usize]) -> Meeting<'a> {
+impl<'a> Transport<'a> {
+    /// A transport for the running hosts of `group`, with no connections yet.
+    pub(super) fn new(world: &'a mut World, group: &[usize]) -> Transport<'a> {
         let group = group.iter().copied().filter(|host| world.is_up(*host)).collect();
         let (links, admitted, waiting, network) = Default::default();
-        Meeting { world, group, links, admitted, waiting, network, answer: None, breaks: false }
+        Transport { world, group, links, admitted, waiting, network, answer: None, breaks: false }
     }
 
-    pub(super) fn connected(world: &'a mut World, group: &[usize]) -> Meeting<'a> {
-        let mut meeting = Meeting::of(world, group);
-        meeting.connect();
-        meeting
+    pub(super) fn connected(world: &'a mut World, group: &[usize]) -> Transport<'a> {
+        let mut transport = Transport::new(world, group);
+        transport.connect();
+        transport
     }
 
-    /// Every host calls every other one, and again as long as that opens or changes anything.
+    /// Lets every host dial every other. Repeats while that admits a peer or changes a record.
     pub(super) fn connect(&mut self) {
         self.waiting.clear();
         for (caller, callee) in self.group.iter().flat_map(|a| self.group.iter().map(|b| (*a, *b))).collect::<Vec<_>>()
         {
-            self.call_astray(caller, callee);
+            self.dial_wrong_host(caller, callee);
         }
         for _ in 0..CALLS_MAX {
             let mut pairs: Vec<_> = self.group.iter().flat_map(|a| self.group.iter().map(|b| (*a, *b))).collect();
@@ -114,10 +123,11 @@ impl<'a> Meeting<'a> {
         (self.group.iter().map(record).collect(), self.admitted.len())
     }
 
-    /// A node calls the addresses of the members that it knows, and those of the peers that it has
-    /// admitted. One that joins calls all. An address is in the node's file, or in its log.
+    /// Whether `caller` would dial `callee` now. A node dials the members that it knows, and the
+    /// peers that it has admitted. A joining node dials everybody. It finds addresses in its
+    /// configuration file or in its log.
     fn may_call(&self, caller: usize, callee: usize) -> bool {
-        let is_open = self.links.iter().any(|[from, to]| (from.host, to.host) == (caller, callee));
+        let is_open = self.links.iter().any(|link| link.caller.host == caller && link.callee.host == callee);
         if is_open || self.is_broken() || !self.group.contains(&caller) || !self.group.contains(&callee) {
             return false;
         }
@@ -139,7 +149,7 @@ impl<'a> Meeting<'a> {
 
     /// Whether `message` announces decisions that `host` need not know in order to vote.
     fn can_do_without(&self, host: usize, message: &Msg) -> bool {
-        let horizon = self.world.hosts[host].state().executor.horizon(&self.world.seats[host].1.options);
+        let horizon = self.world.hosts[host].state().executor.horizon(&self.world.seats[host].replica.options);
         matches!(message, Message::Heartbeat { .. }) && horizon > 1
     }
 
@@ -147,15 +157,16 @@ impl<'a> Meeting<'a> {
         self.world.seat(host).addresses.get(self.world.seat(peer).node) == Some(&peer)
     }
 
-    /// `caller` calls the member in whose place `callee` listens, if there is one.
-    fn call_astray(&mut self, caller: usize, callee: usize) {
+    /// If `callee` listens at the address of a member that is down, lets `caller` dial that member
+    /// and reach `callee` instead.
+    fn dial_wrong_host(&mut self, caller: usize, callee: usize) {
         let Some(meant) = self.world.seat(callee).in_place_of.filter(|meant| !self.world.is_up(*meant)) else { return };
         if !self.group.contains(&caller) || !self.group.contains(&callee) || !self.is_at_its_address(caller, meant) {
             return;
         }
         let identity = &self.world.hosts[caller].process().identity;
-        let told = Contact::new(true, false);
-        let mut greeting = identity.greet(self.world.node(meant), told, &self.world.view(caller));
+        let contact_at_peer = Contact::new(true, false);
+        let mut greeting = identity.greet(self.world.node(meant), contact_at_peer, &self.world.view(caller));
         greeting.lacks_quorum = self.lacks_quorum(caller, meant);
         self.note_claim(caller, callee, meant);
         self.world.note_stray_call(caller, callee, meant);
@@ -165,40 +176,40 @@ impl<'a> Meeting<'a> {
 
     fn lacks_quorum(&self, caller: usize, meant: usize) -> bool {
         let identity = &self.world.hosts[caller].process().identity;
-        let connected = self.peers(caller).map(|it| self.world.node(it));
+        let connected = self.peers(caller).map(|peer| self.world.node(peer));
         identity.lacks_quorum(self.world.node(meant), connected, &self.world.view(caller))
     }
 
     fn note_claim(&mut self, caller: usize, callee: usize, meant: usize) {
         let peers = Vec::from_iter(self.peers(caller));
         let is_at_address = self.is_at_its_address(caller, meant);
-        self.world.note_claim((caller, &peers), callee, self.world.node(meant), is_at_address);
+        self.world.note_claim(caller, &peers, callee, self.world.node(meant), is_at_address);
     }
 
-    /// One handshake.
+    /// Lets `caller` dial `callee` and perform one handshake.
     pub(super) fn call(&mut self, caller: usize, callee: usize) {
-        self.call_astray(caller, callee);
+        self.dial_wrong_host(caller, callee);
         if !self.may_call(caller, callee) {
             return;
         }
         let hello = self.end(callee, caller);
-        let verdict = self.take_greeting(&hello, caller, None);
+        let verdict = self.handle_handshake(&hello, caller, None);
         let answer = self.end(caller, callee);
-        let own = self.take_greeting(&answer, callee, Some(verdict));
+        let own = self.handle_handshake(&answer, callee, Some(verdict));
         self.world.findings.events.push(Event::Handshake([caller, callee], [own, verdict]));
         self.note_request(caller, callee, &answer.greeting, answer.contact.is_at_its_address);
         if own.is_ok() && verdict.is_ok() {
-            self.links.push([answer, hello]);
+            self.links.push(Connection { caller: answer, callee: hello });
         }
         self.admit_again(caller);
         self.admit_again(callee);
     }
 
-    /// What `host` gets of `peer` in a handshake.
-    fn end(&self, host: usize, peer: usize) -> End {
+    /// The handshake message and contact details that `host` receives from `peer`.
+    fn end(&self, host: usize, peer: usize) -> ConnectionEnd {
         let world = &*self.world;
-        let told = Contact::new(self.is_at_its_address(peer, host), false);
-        let mut greeting = world.hosts[peer].process().identity.greet(world.node(host), told, &world.view(peer));
+        let contact_at_peer = Contact::new(self.is_at_its_address(peer, host), false);
+        let mut greeting = world.hosts[peer].process().identity.greet(world.node(host), contact_at_peer, &world.view(peer));
         greeting.lacks_quorum = self.lacks_quorum(peer, host);
         if world.hosts[host].is_release || world.hosts[peer].is_release {
             greeting.testimony = None;
@@ -207,17 +218,18 @@ impl<'a> Meeting<'a> {
         let is_rival =
             |other: usize| rival.is_some() && world.hosts[other].process().identity.record().runs.latest() == rival;
         let contact = Contact::new(self.is_at_its_address(host, peer), self.answering(host).any(is_rival));
-        End { host, greeting, contact }
+        ConnectionEnd { host, greeting, contact }
     }
 
-    /// `verdict` is that of `peer`, if it was called.
-    fn take_greeting(&mut self, end: &End, peer: usize, verdict: Option<Result<(), Refusal>>) -> Result<(), Refusal> {
-        let End { host, ref greeting, contact } = *end;
+    /// Lets the host at `end` handle the handshake message of `peer`, and returns its verdict. If
+    /// that host dialed, `verdict` is the answer of `peer`.
+    fn handle_handshake(&mut self, end: &ConnectionEnd, peer: usize, verdict: Option<Result<(), Refusal>>) -> Result<(), Refusal> {
+        let ConnectionEnd { host, ref greeting, contact } = *end;
         let view = self.world.view(host);
         let peers = self.answering(host).collect::<Vec<_>>();
         let is_release = self.world.hosts[host].is_release;
         self.note_claim(peer, host, host);
-        self.world.note_greeting(host, peer, verdict);
+        self.world.note_handshake(host, peer, verdict);
         let Process { identity, repairs, .. } = self.world.hosts[host].process_mut();
         let own = match verdict {
             _ if is_release => identity.admit(greeting, contact, &view),
@@ -232,16 +244,16 @@ impl<'a> Meeting<'a> {
         match own {
             Ok(()) => {
                 self.admitted.insert((host, peer));
-                let told = self.world.hosts[peer].process().calling.told();
+                let advertised = self.world.hosts[peer].process().calling.told();
                 let node = usize::from(self.world.node(peer)) as u64;
                 let calling = &mut self.world.hosts[host].process_mut().calling;
-                if calling.follow(&told) | calling.met_at(node, &peer.to_string()) {
+                if calling.follow(&advertised) | calling.met_at(node, &peer.to_string()) {
                     let abandoned = calling.abandoned().clone();
                     self.world.hosts[host].disk_mut().abandoned = abandoned;
                 }
-                self.world.judge_admission(host, peer, &peers);
+                self.world.check_admission(host, peer, &peers);
             }
-            Err(Refusal::NotAdmittedYet) => _ = self.waiting.insert((host, greeting.node, greeting.store)),
+            Err(Refusal::NotAdmittedYet) => _ = self.waiting.insert(WaitingPeer { host, node: greeting.node, store: greeting.store }),
             Err(_) => {}
         }
         own
@@ -249,7 +261,7 @@ impl<'a> Meeting<'a> {
 
     /// The hosts with which `host` has an open connection.
     pub(super) fn peers(&self, host: usize) -> impl Iterator<Item = usize> + '_ {
-        let other = move |[from, to]: &[End; 2]| match host {
+        let other = move |Connection { caller: from, callee: to }: &Connection| match host {
             _ if from.host == host => Some(to.host),
             _ if to.host == host => Some(from.host),
             _ => None,
@@ -257,12 +269,13 @@ impl<'a> Meeting<'a> {
         self.links.iter().filter_map(other)
     }
 
-    /// The hosts that answer a probe of `host` in the run that it knows. That needs no connection.
+    /// The hosts that would answer a probe from `host` in the incarnation that `host` knows. A
+    /// probe needs no open connection.
     fn answering(&self, host: usize) -> impl Iterator<Item = usize> + '_ {
         let answers = move |other: &usize| {
-            let met = self.world.past(host).met.get(&self.world.node(*other));
+            let last_admitted = self.world.history(host).last_admitted.get(&self.world.node(*other));
             self.is_at_its_address(host, *other)
-                && met.is_some_and(|(_, run)| run.as_ref() == self.world.past(*other).runs.last())
+                && last_admitted.is_some_and(|admitted| admitted.run.as_ref() == self.world.history(*other).runs.last())
         };
         self.peers(host).chain(self.group.iter().copied().filter(answers))
     }
@@ -271,15 +284,16 @@ impl<'a> Meeting<'a> {
     pub(super) fn admit_again(&mut self, host: usize) {
         let view = self.world.view(host);
         let identity = &mut self.world.hosts[host].process_mut().identity;
-        let mut admits = |end: &End| end.host != host || identity.admit_again(&end.greeting, &view).is_ok();
-        self.links.retain(|ends| ends.iter().all(&mut admits));
+        let mut admits = |end: &ConnectionEnd| end.host != host || identity.admit_again(&end.greeting, &view).is_ok();
+        self.links.retain(|link| admits(&link.caller) && admits(&link.callee));
         for peer in self.peers(host).collect::<Vec<_>>() {
             self.world.note_connection(host, peer);
         }
     }
 
-    /// `message` arrives from the host `sender`, or else from a client or a connection of the past.
-    pub(super) fn receive(&mut self, host: usize, (sender, src): (Option<usize>, Id), message: Msg) {
+    /// Delivers `message` to `host`. `sender` is the sending host, or `None` for a client or a
+    /// delayed message.
+    pub(super) fn receive(&mut self, host: usize, sender: Option<usize>, src: Id, message: Msg) {
         if self.world.participation(host).takes_message(&message) {
             self.handle(host, sender, Input::Deliver { src, msg: message });
         }
@@ -291,7 +305,7 @@ impl<'a> Meeting<'a> {
         }
     }
 
-    /// One step of a replica.
+    /// Runs one step of the replica at `host`, and queues its messages.
     fn handle(&mut self, host: usize, sender: Option<usize>, input: Input<Msg, Timer>) {
         let node = self.world.node(host);
         let before = self.world.view(host);
@@ -306,18 +320,16 @@ impl<'a> Meeting<'a> {
         let process = hosts[host].process_mut();
         let state = Cow::Owned(process.state.take().expect("no handler runs"));
         let Stepped { state, saved, sends, will_flush } =
-            cluster::step_among(&seats[host].1, (node, &|peer| peers.contains(&peer)), state, input);
+            cluster::step_among(&seats[host].replica, node, &|peer| peers.contains(&peer), state, input);
         process.state = Some(state.into_owned());
         let noted = noted.map(|(input, state)| (input, state, sends.clone()));
         self.network.flushes.extend(will_flush.then_some(host));
         sends.into_iter().for_each(|(dst, message)| self.send(host, dst, message));
         saved.into_iter().for_each(|durable| self.world.hosts[host].disk_mut().durable = durable);
-        if let (Some((input, state, sends)), Some(all)) = (noted, &mut self.world.handled) {
-            all.push(Handled { host, sender, input, states: [state, copy(&self.world.hosts[host])], sends });
-        }
+        if let (Some((input, (before, stored_before), sends)), Some(all)) = (noted, &mut self.world.handled) { let (after, stored_after) = copy(&self.world.hosts[host]); all.push(RecordedStep { host, sender, input, before, stored_before, after, stored_after, sends }); }
         let view = self.world.view(host);
         if view != before {
-            self.world.judge_decisions(host, before.applied);
+            self.world.check_decisions(host, before.applied);
             self.world.hosts[host].process_mut().identity.observe(&view);
             self.admit_again(host);
         }
@@ -328,14 +340,14 @@ impl<'a> Meeting<'a> {
             self.answer = Some(outcome);
             return;
         }
-        self.world.judge_sent(host, &message);
+        self.world.check_sent(host, &message);
         let is_receiver = |peer: &usize| self.world.node(*peer) == dst;
         let to = self.peers(host).chain([host]).find(is_receiver);
         self.network.messages.extend(to.map(|to| (host, to, message)));
     }
 
     fn deliver(&mut self) {
-        cluster::settle(self, Meeting::open_network, Meeting::arrive);
+        cluster::settle(self, Transport::open_network, Transport::arrive);
     }
 
     fn open_network(&mut self) -> &mut Network<Msg> {
@@ -354,13 +366,13 @@ impl<'a> Meeting<'a> {
         if !self.group.contains(&to) {
             self.hold_message(from, to, message);
         } else if from == to || self.peers(to).any(|peer| peer == from) {
-            self.world.judge_delivery(from, to, &message);
+            self.world.check_delivery(from, to, &message);
             self.world.findings.events.push(Event::Message([from, to]));
-            self.receive(to, (Some(from), self.world.node(from)), message);
+            self.receive(to, Some(from), self.world.node(from), message);
         }
     }
 
-    /// The first host tries to lead, and the group runs until it has come to rest.
+    /// Lets the group's first host try to lead, and runs the group until it is idle.
     pub(super) fn run(&mut self) {
         let Some(&candidate) = self.group.first() else { return };
         self.tick(candidate);
@@ -387,7 +399,7 @@ impl<'a> Meeting<'a> {
             let before = self.decided();
             self.connect();
             for host in self.group.clone() {
-                // Rivals of the candidate keep quiet as long as it tries to lead.
+                // Rival candidates and leaders get no ticks while this candidate tries to lead.
                 let follows = |host: usize| matches!(self.world.hosts[host].state().role, Role::Following);
                 if host == candidate || follows(host) || follows(candidate) {
                     self.tick(host);
@@ -427,12 +439,13 @@ impl<'a> Meeting<'a> {
         requests.writes.keys().chain(requests.reads.keys()).copied().collect()
     }
 
-    /// A client asks `host`, the group runs, and then the request's deadline passes.
+    /// Sends a client request to `host`, runs the group, and then lets the request's deadline
+    /// expire. Returns the answer, if one came before the deadline.
     fn ask(&mut self, host: usize, request: Request<Tagged, Query>) -> Option<OutcomeOf<Audit>> {
         if !self.group.contains(&host) {
             return None;
         }
-        self.receive(host, (None, CLIENT.into()), Message::Request { number: 0, timeout_ms: 1, request });
+        self.receive(host, None, CLIENT.into(), Message::Request { number: 0, timeout_ms: 1, request });
         self.run();
         let answer = self.answer.take();
         for number in self.requests(host) {
@@ -442,13 +455,13 @@ impl<'a> Meeting<'a> {
         answer
     }
 
-    /// Returns whether the act took effect.
+    /// Submits `act` at `host`. Returns whether it took effect.
     pub(super) fn submit(&mut self, host: usize, act: ActOf) -> bool {
         let answer = self.ask(host, Request::Write { session: None, act });
         matches!(answer, Some(Outcome::Done(done)) if !matches!(done, Done::Set { allowed: false, .. }))
     }
 
-    /// Writes a key that no other write has. Returns whether that was answered.
+    /// Writes a new, unique key at `host`. Returns whether the write was answered.
     pub(super) fn write(&mut self, host: usize) -> bool {
         let tag = self.world.writes;
         let put = Put { key: tag.to_string().into(), val: "v".into(), ver: None };
@@ -457,7 +470,7 @@ impl<'a> Meeting<'a> {
         self.world.writes = tag.saturating_add(is_served.into());
         let is_answered = self.submit(host, Act::Apply(Tagged { tag, command }));
         if is_answered {
-            self.world.judge_write(host, tag);
+            self.world.check_write(host, tag);
             self.world.findings.events.push(Event::Written(tag));
         }
         is_answered
@@ -471,11 +484,11 @@ impl<'a> Meeting<'a> {
         }
     }
 
-    /// Reads all keys. Returns the slot that the answer shows.
+    /// Reads all keys at `host`. Returns the number of applied slots that the answer reflects.
     pub(super) fn read(&mut self, host: usize) -> Option<Slot> {
         let query = Query::Keys { prefix: "".into(), start: "".into(), limit: 1 << 8 };
         let Outcome::Answer { applied, answer } = self.ask(host, Request::Read(query))? else { return None };
-        self.world.judge_read(host, &answer);
+        self.world.check_read(host, &answer);
         self.world.findings.events.push(Event::Read);
         Some(applied)
     }
@@ -484,38 +497,34 @@ impl<'a> Meeting<'a> {
     pub(super) fn hold(world: &'a mut World, group: &[usize]) {
         let all: Vec<usize> = (0..world.hosts.len()).collect();
         let Some(&first) = group.first().filter(|host| world.is_up(**host)) else { return };
-        let mut meeting = Meeting::of(world, &all);
-        all.iter().for_each(|host| meeting.call(first, *host));
-        meeting.group = group.iter().copied().filter(|host| meeting.world.is_up(*host)).collect();
-        meeting.connect();
-        meeting.write(first);
+        let mut transport = Transport::new(world, &all);
+        all.iter().for_each(|host| transport.call(first, *host));
+        transport.group = group.iter().copied().filter(|host| transport.world.is_up(*host)).collect();
+        transport.connect();
+        transport.write(first);
     }
 
     fn hold_message(&mut self, from: usize, to: usize, message: Msg) {
-        let Some([_, end]) = self.links.iter().find(|[caller, callee]| (caller.host, callee.host) == (from, to)) else {
-            return;
-        };
-        if !self.world.held.iter().any(|held| (held.to, &held.greeting, &held.message) == (to, &end.greeting, &message))
-        {
-            self.world.judge_delivery(from, to, &message);
+        let link = self.links.iter().find(|link| link.caller.host == from && link.callee.host == to); let Some(Connection { callee: end, .. }) = link else { return }; let is_duplicate = |held: &DelayedMessage| held.to == to && held.greeting == end.greeting && held.message == message; if !self.world.held.iter().any(is_duplicate) {
+            self.world.check_delivery(from, to, &message);
             let greeting = end.greeting.clone();
             let is_at_its_address = end.contact.is_at_its_address;
-            self.world.held.push(Held { to, greeting, is_at_its_address, message });
+            self.world.held.push(DelayedMessage { to, greeting, is_at_its_address, message });
         }
     }
 
     /// See [`super::Action::Arrive`].
-    pub(super) fn let_arrive(&mut self) {
-        for Held { to, greeting, is_at_its_address, message } in std::mem::take(&mut self.world.held) {
+    pub(super) fn deliver_delayed(&mut self) {
+        for DelayedMessage { to, greeting, is_at_its_address, message } in std::mem::take(&mut self.world.held) {
             if !self.world.is_up(to) {
                 continue;
             }
             let view = self.world.view(to);
             let contact = Contact::new(is_at_its_address, false);
             if self.world.hosts[to].process().identity.clone().admit(&greeting, contact, &view).is_ok() {
-                self.world.judge_late_delivery(greeting.node, to);
+                self.world.check_not_removed(greeting.node, to);
                 self.group = vec![to];
-                self.receive(to, (None, greeting.node), message);
+                self.receive(to, None, greeting.node, message);
                 self.deliver();
             }
         }

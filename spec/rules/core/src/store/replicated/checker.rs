@@ -1,7 +1,7 @@
-//! The properties and the witnesses, and the judgment of proposals and applied states.
+//! The names of the properties and witnesses, and the checks of proposals and applied states.
 
 use super::leases::LEASE;
-use super::serial::{Row, Serial, Shown, row, told};
+use super::serial::{Row, SerialStore, ClientResult, row, describe_rows};
 use super::world::{VOTERS, World};
 use crate::collections::{VecMap, VecSet};
 use paxos_model::mvcc::{Command, KeyRange, Maintenance, Request, Revision};
@@ -23,7 +23,7 @@ pub(super) const OUTDATED: &str = "outdated-write-is-void";
 pub(super) const MEMBERS_KEPT: &str = "raise-keeps-members";
 pub(super) const RAISE_WAITS: &str = "raise-waits-for-all";
 pub(super) const NO_EARLY_COMMAND: &str = "commands-wait-for-level";
-pub(super) const FOUNDED: &str = "founded-as-marked";
+pub(super) const BOOTSTRAPPED: &str = "founded-as-marked";
 
 pub(super) const PROPERTIES: [&str; 13] = [
     SERIALIZABLE,
@@ -38,7 +38,7 @@ pub(super) const PROPERTIES: [&str; 13] = [
     MEMBERS_KEPT,
     RAISE_WAITS,
     NO_EARLY_COMMAND,
-    FOUNDED,
+    BOOTSTRAPPED,
 ];
 
 pub(super) const SNAPSHOT_INSTALLED: &str = "sometimes a host catches up by a snapshot";
@@ -65,7 +65,7 @@ pub(super) const RAISED: &str = "sometimes the level is raised above 1";
 pub(super) const RAISE_REFUSED: &str = "sometimes a raise is refused";
 pub(super) const RAISE_OVERTAKEN: &str = "sometimes a raise is done that names earlier members";
 pub(super) const SENT_AGAIN: &str = "sometimes an outdated write is done in the new form";
-pub(super) const FOUNDED_AT: [&str; 5] = [
+pub(super) const BOOTSTRAPPED_AT: [&str; 5] = [
     "sometimes a cluster begins at level 0",
     "sometimes a cluster begins at level 1",
     "sometimes a cluster begins at level 2",
@@ -75,32 +75,35 @@ pub(super) const FOUNDED_AT: [&str; 5] = [
 
 type Members = Vec<(Id, Role)>;
 
-/// What the judge has seen in the messages between hosts.
+/// Ghost state: what the checker has derived from the messages between hosts.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Judge {
-    /// The naive store and the members before each slot, and after the last decided one.
-    history: Vec<Arc<(Serial, Members)>>,
+pub(super) struct Checker {
+    /// The reference store and the members before each slot, and after the last decided slot.
+    history: Vec<Arc<(SerialStore, Members)>>,
     /// For each undecided slot, the proposal of the highest ballot. No other can be decided.
     proposed: VecMap<Slot, (Ballot, Entry<Command>)>,
-    /// Until slot 0 is decided: the promises that have arrived, and the entries proposed for it.
+    /// Until slot 0 is decided: the promises that have arrived. `first_entries` has the entries
+    /// proposed for that slot.
     promises: VecSet<(Ballot, usize)>,
     first_entries: VecSet<Entry<Command>>,
-    /// The result of each command that was done, by its sequence number.
-    pub(super) done: VecMap<u64, Shown>,
+    /// The result of each applied command, by its sequence number.
+    pub(super) done: VecMap<u64, ClientResult>,
     /// The last slot in which a command was outdated, by its sequence number.
     pub(super) outdated: VecMap<u64, Slot>,
     /// The milliseconds that have passed outside of outages.
     pub(super) now: u64,
-    /// The slot of the last grant or renewal, and the latest time at which a done one was sent.
-    pub(super) renewed: (Slot, u64),
+    /// The slot of the last grant or renewal of the lease.
+    pub(super) renewed_in: Slot,
+/// The latest time at which an applied grant or renewal was sent.
+pub(super) renewal_sent_at: u64,
 }
 
-impl Judge {
-    pub(super) fn new() -> Judge {
+impl Checker {
+    pub(super) fn new() -> Checker {
         let members = (0..VOTERS).map(|host| (host.into(), Role::Voter)).collect();
-        let (proposed, promises, first_entries, done, outdated, now, renewed) = Default::default();
-        let history = vec![Arc::new((Serial::new(), members))];
-        Judge { history, proposed, promises, first_entries, done, outdated, now, renewed }
+        
+        let history = vec![Arc::new((SerialStore::new(), members))];
+        Checker { history, proposed: VecMap::new(), promises: VecSet::new(), first_entries: VecSet::new(), done: VecMap::new(), outdated: VecMap::new(), now: 0, renewed_in: 0, renewal_sent_at: 0 }
     }
 
     /// The first slot that no host has applied.
@@ -108,17 +111,17 @@ impl Judge {
         self.history.len() as Slot - 1
     }
 
-    /// The naive store before `slot`.
-    pub(super) fn at(&self, slot: Slot) -> &Serial {
+    /// The reference store before `slot`.
+    pub(super) fn at(&self, slot: Slot) -> &SerialStore {
         &self.history[slot as usize].0
     }
 
-    pub(super) fn latest(&self) -> &Serial {
+    pub(super) fn latest(&self) -> &SerialStore {
         self.at(self.decided())
     }
 
-    /// The states that the naive store has had since it was before `slot`.
-    pub(super) fn since(&self, slot: Slot) -> impl Iterator<Item = &Serial> {
+    /// The states of the reference store from just before `slot` until now.
+    pub(super) fn since(&self, slot: Slot) -> impl Iterator<Item = &SerialStore> {
         (slot..=self.decided()).map(|slot| self.at(slot))
     }
 
@@ -143,12 +146,12 @@ fn level_asked(entry: &Entry<Command>) -> u32 {
 }
 
 impl World {
-    pub(super) fn witness(&mut self, name: &'static str, is_seen: bool) {
-        self.findings.seen.extend(is_seen.then_some(name));
+    pub(super) fn witness(&mut self, name: &'static str, is_reached: bool) {
+        self.findings.seen.extend(is_reached.then_some(name));
     }
 
-    /// Judges an `Accept` that a leader sends.
-    pub(super) fn judge_proposal(&mut self, ballot: Ballot, slot: Slot, entry: &Entry<Command>) {
+    /// Checks an `Accept` that a leader sends.
+    pub(super) fn check_proposal(&mut self, ballot: Ballot, slot: Slot, entry: &Entry<Command>) {
         let level_needed = |(_, act): (u64, &Act<Command>)| match act {
             Act::Apply(Command::Maintain(work))
                 if matches!(**work, Maintenance::Ages(_) | Maintenance::Declare(..)) =>
@@ -159,44 +162,44 @@ impl World {
             _ => None,
         };
         if let Some(needed) = acts(entry).filter_map(level_needed).max() {
-            let level = self.judge.latest().level;
+            let level = self.checker.latest().level;
             let why = || format!("a command of level {needed} is proposed for slot {slot} at level {level}");
             self.findings.require(NO_EARLY_COMMAND, level >= needed, why);
         }
-        if slot < self.judge.decided() {
+        if slot < self.checker.decided() {
             return;
         }
-        if slot == 0 && self.judge.first_entries.insert(entry.clone()) {
-            let promised = self.judge.promises.iter().filter(|(to, _)| *to == ballot).map(|(_, host)| *host);
+        if slot == 0 && self.checker.first_entries.insert(entry.clone()) {
+            let promised = self.checker.promises.iter().filter(|(to, _)| *to == ballot).map(|(_, host)| *host);
             let marks: Vec<u32> = promised.chain([ballot.node.into()]).map(|host| self.seats[host].mark).collect();
             let level = level_asked(entry);
             let why = || format!("stores with the marks {marks:?} found a cluster at level {level}");
-            self.findings.require(FOUNDED, marks.iter().min() == Some(&level), why);
+            self.findings.require(BOOTSTRAPPED, marks.iter().min() == Some(&level), why);
         }
-        let earlier = self.judge.proposed.get(&slot);
+        let earlier = self.checker.proposed.get(&slot);
         if earlier.is_none_or(|(earlier, _)| *earlier < ballot) {
             self.witness(INHERITED, earlier.is_some_and(|(by, same)| by.node != ballot.node && same == entry));
-            self.judge.proposed.insert(slot, (ballot, entry.clone()));
+            self.checker.proposed.insert(slot, (ballot, entry.clone()));
         }
     }
 
-    /// Compares what `host` has applied with the naive store at the same slot.
-    pub(super) fn judge_applied(&mut self, host: usize) {
+    /// Compares the state that `host` has applied with the reference store at the same slot.
+    pub(super) fn check_applied(&mut self, host: usize) {
         let slot = self.applied(host);
-        let property = if slot > self.judge.decided() { self.decide(host) } else { SERIALIZABLE };
-        let serial = self.judge.at(slot);
+        let property = if slot > self.checker.decided() { self.decide(host) } else { SERIALIZABLE };
+        let serial = self.checker.at(slot);
         let store = self.store(host);
         let rows: Vec<Row> = store.records(&KeyRange::all()).map(|record| row(&record)).collect();
         let found = (store.revision(), rows, store.lease(LEASE).is_some(), store.released().is_none());
         let expected = (serial.revision, serial.rows(), serial.has_lease, serial.level > 1);
-        let tell = |(revision, rows, has_lease, is_raised): &(Revision, Vec<Row>, bool, bool)| {
+        let describe = |(revision, rows, has_lease, is_raised): &(Revision, Vec<Row>, bool, bool)| {
             let lease = if *has_lease { "the" } else { "no" };
             let level = if *is_raised { "at" } else { "below" };
-            format!("{} and {lease} lease at revision {revision}, {level} level 2", told(rows))
+            format!("{} and {lease} lease at revision {revision}, {level} level 2", describe_rows(rows))
         };
         let why =
-            || format!("before slot {slot}, host {host} has {}; it should have {}", tell(&found), tell(&expected));
-        // A store that nobody has written to says nothing about transactions.
+            || format!("before slot {slot}, host {host} has {}; it should have {}", describe(&found), describe(&expected));
+        // A store without any write does not exercise the property, so do not count it as checked.
         if found != expected || serial.revision > 1 || property != SERIALIZABLE {
             self.findings.require(property, found == expected, why);
         }
@@ -209,46 +212,43 @@ impl World {
         (executor.level(), latest.members.iter().map(|(node, role)| (*node, *role)).collect())
     }
 
-    /// Applies the slot that `host` is the first to apply. Returns the property that says what that
-    /// must do to the keys.
+    /// Applies to the reference store the slot that `host` is the first to apply. Returns the
+    /// property that is violated if the host's keys then differ.
     fn decide(&mut self, host: usize) -> &'static str {
-        let slot = self.judge.decided();
-        let (_, entry) = self.judge.proposed.remove(&slot).expect("a slot is proposed before it is applied");
-        let (mut serial, mut members) = (*self.judge.history[slot as usize]).clone();
+        let slot = self.checker.decided();
+        let (_, entry) = self.checker.proposed.remove(&slot).expect("a slot is proposed before it is applied");
+        let (mut serial, mut members) = (*self.checker.history[slot as usize]).clone();
         let mut property = SERIALIZABLE;
         if slot == 0 {
             let level = self.settings(host).0;
             let asked = level_asked(&entry);
-            self.findings.require(FOUNDED, level == asked, || format!("founding at level {asked} gives level {level}"));
-            self.witness(FOUNDED_AT[asked as usize], true);
-            (serial.level, self.judge.promises, self.judge.first_entries) = (asked, VecSet::new(), VecSet::new());
+            self.findings.require(BOOTSTRAPPED, level == asked, || format!("founding at level {asked} gives level {level}"));
+            self.witness(BOOTSTRAPPED_AT[asked as usize], true);
+            serial.level = asked; self.checker.promises = VecSet::new(); self.checker.first_entries = VecSet::new();
         } else if let Some((sequence, act)) = acts(&entry).next() {
             match act {
-                Act::Apply(command) if !self.judge.done.contains_key(&sequence) => {
+                Act::Apply(command) if !self.checker.done.contains_key(&sequence) => {
                     property = self.decide_command(host, sequence, command, &mut serial);
                 }
                 Act::RaiseLevel(settings) => {
                     let level = self.settings(host).0;
                     let is_raised = std::mem::replace(&mut serial.level, level) < level;
                     self.witness(RAISE_REFUSED, level < settings.level);
-                    self.witness(
-                        RAISE_OVERTAKEN,
-                        is_raised && !settings.latest().members.clone().into_iter().eq(members.clone()),
-                    );
+                    let is_overtaken = is_raised && !settings.latest().members.clone().into_iter().eq(members.clone()); self.witness(RAISE_OVERTAKEN, is_overtaken);
                     if is_raised && level > 1 {
-                        self.judge_raise(host, &members);
+                        self.check_raise(host, &members);
                     }
                 }
-                // `settings-as-specified` says when a change is refused.
+                // Trust the host here: `settings-as-specified` checks when a change is refused.
                 Act::ChangeMembers { .. } => members = self.settings(host).1,
                 _ => {}
             }
         }
-        self.judge.history.push(Arc::new((serial, members)));
+        self.checker.history.push(Arc::new((serial, members)));
         property
     }
 
-    fn judge_raise(&mut self, host: usize, members: &Members) {
+    fn check_raise(&mut self, host: usize, members: &Members) {
         self.witness(RAISED, true);
         let (level, after) = self.settings(host);
         let why = || format!("the raise changes the members from {members:?} to {after:?}");
@@ -259,30 +259,30 @@ impl World {
         }
     }
 
-    fn decide_command(&mut self, host: usize, sequence: u64, command: &Command, serial: &mut Serial) -> &'static str {
+    fn decide_command(&mut self, host: usize, sequence: u64, command: &Command, serial: &mut SerialStore) -> &'static str {
         let had_lease = serial.has_lease;
         if had_lease && matches!(command, Command::Maintain(work) if matches!(**work, Maintenance::Expire(_))) {
-            self.judge_expiry(host, serial);
+            self.check_expiry(host, serial);
         }
         let before = serial.revision;
         let shown = serial.apply(command);
-        self.judge_second_attempt(sequence, serial.revision != before);
-        if shown == Shown::Outdated {
-            self.judge.outdated.insert(sequence, self.judge.decided());
+        self.check_second_attempt(sequence, serial.revision != before);
+        if shown == ClientResult::Outdated {
+            self.checker.outdated.insert(sequence, self.checker.decided());
             return OUTDATED;
         }
-        if let (Command::Call(call), Shown::Result { failed: false, .. }) = (command, &shown)
+        if let (Command::Call(call), ClientResult::Result { failed: false, .. }) = (command, &shown)
             && matches!(call.request, Request::Grant { .. } | Request::Renew(_))
         {
             self.note_renewal(sequence);
         }
-        self.witness(SENT_AGAIN, self.judge.outdated.contains_key(&sequence));
+        self.witness(SENT_AGAIN, self.checker.outdated.contains_key(&sequence));
         let property = match shown {
-            Shown::Denied => PERMISSIONS,
+            ClientResult::Denied => PERMISSIONS,
             _ if had_lease && !serial.has_lease => LEASE_KEYS,
             _ => SERIALIZABLE,
         };
-        self.judge.done.insert(sequence, shown);
+        self.checker.done.insert(sequence, shown);
         property
     }
 }

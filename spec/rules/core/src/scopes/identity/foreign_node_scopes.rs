@@ -3,8 +3,8 @@
 use super::IdentityScope;
 use super::action::Action::{self, Call, Chores, Empty, Image, Listen, Meet, Raise, Remove, Restart, Restore, Stop};
 use super::action::Founding::{self, Implicit, Init};
-use super::catalogue::{founded, g, joined, read, scope, write};
-use super::judge::{FOREIGN_MET, NEW_STORE_FENCED, WRITE_ANSWERED};
+use super::catalogue::{bootstrapped, hosts_in, joined, read, scope, write};
+use super::safety::{FOREIGN_HANDSHAKE, NEW_STORE_FENCED, WRITE_ANSWERED};
 use super::serving::PAUSED;
 use super::world::Seat;
 
@@ -21,8 +21,8 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
 fn forgotten_node() -> IdentityScope {
     let description = "A cluster runs on two hosts of an earlier trial. Old, empty and restored disks start beside it.";
     let mut seats = Seat::cluster(3, 3, true);
-    seats.push(Seat { addresses: g("013"), ..seats[2].clone() });
-    let script: [&[Action]; 3] = [&founded("013", Implicit), &[Stop(3)], &founded("012", Implicit)];
+    seats.push(Seat { addresses: hosts_in("013"), ..seats[2].clone() });
+    let script: [&[Action]; 3] = [&bootstrapped("013", Implicit), &[Stop(3)], &bootstrapped("012", Implicit)];
     let starts = vec![
         Restart(3),
         Restore(1, 1),
@@ -33,8 +33,8 @@ fn forgotten_node() -> IdentityScope {
         Empty(3, Implicit),
     ];
     IdentityScope {
-        moves: vec![(2, starts), (2, vec![Meet(g("0123")), Meet(g("3210")), write("31"), Restart(0)])],
-        witnesses: vec![FOREIGN_MET],
+        moves: vec![(2, starts), (2, vec![Meet(hosts_in("0123")), Meet(hosts_in("3210")), write("31"), Restart(0)])],
+        witnesses: vec![FOREIGN_HANDSHAKE],
         ..scope("forgotten-node", description, seats, &[&script.concat(), &[Image(2)]])
     }
 }
@@ -43,18 +43,18 @@ fn strangers_with_late_clocks() -> IdentityScope {
     let description = "A later cluster looks older, and has the addresses of one that serves. It may raise its level.";
     let mut seats = Vec::from_iter(Seat::cluster(3, 3, true).into_iter().map(|seat| Seat { clock: 100, ..seat }));
     let strangers = Seat::cluster(3, 3, false).into_iter().zip(["345", "045", "015"]);
-    seats.extend(strangers.map(|(seat, to)| Seat { site: 1, addresses: g(to), ..seat }));
+    seats.extend(strangers.map(|(seat, to)| Seat { site: 1, addresses: hosts_in(to), ..seat }));
     IdentityScope {
         moves: vec![
-            (2, vec![Raise(g("345")), Chores(g("345")), Remove(3, g("435")), Stop(2)]),
-            (2, vec![Meet(g("012345")), Call(5, 0), Call(4, 0), write("345")]),
+            (2, vec![Raise(hosts_in("345")), Chores(hosts_in("345")), Remove(3, hosts_in("435")), Stop(2)]),
+            (2, vec![Meet(hosts_in("012345")), Call(5, 0), Call(4, 0), write("345")]),
         ],
-        witnesses: vec![FOREIGN_MET],
+        witnesses: vec![FOREIGN_HANDSHAKE],
         ..scope(
             "strangers-with-late-clocks",
             description,
             seats,
-            &[&founded("012", Implicit), &founded("345", Implicit)],
+            &[&bootstrapped("012", Implicit), &bootstrapped("345", Implicit)],
         )
     }
 }
@@ -64,7 +64,7 @@ fn wiped_and_alone() -> IdentityScope {
     let description = "A member that joined is wiped, and starts at its address as node 0 of a cluster of one.";
     let mut seats = Seat::cluster(3, 1, true);
     seats.push(Seat { addresses: vec![3], site: 1, in_place_of: Some(2), ..seats[0].clone() });
-    let grown: [&[Action]; 4] = [&founded("0", Implicit), &[Chores(g("0"))], &joined("01"), &joined("012")];
+    let grown: [&[Action]; 4] = [&bootstrapped("0", Implicit), &[Chores(hosts_in("0"))], &joined("01"), &joined("012")];
     IdentityScope {
         moves: vec![
             (1, vec![Empty(3, Implicit), Empty(3, Init)]),
@@ -79,7 +79,7 @@ fn witness_without_a_quorum() -> IdentityScope {
     let description = "A cluster of one runs at the address of a member of four, of which one or two call it.";
     let mut seats = Seat::cluster(4, 4, true);
     seats.push(Seat { file: 1, addresses: vec![4], site: 1, in_place_of: Some(3), ..seats[0].clone() });
-    let script: [&[Action]; 3] = [&founded("0123", Implicit), &[Stop(3)], &founded("4", Implicit)];
+    let script: [&[Action]; 3] = [&bootstrapped("0123", Implicit), &[Stop(3)], &bootstrapped("4", Implicit)];
     IdentityScope {
         moves: vec![(4, vec![Call(0, 4), write("014"), Listen, write("4")])],
         witnesses: vec![PAUSED, WRITE_ANSWERED],
@@ -91,8 +91,8 @@ fn restored_twice() -> IdentityScope {
     let description = "One snapshot is restored a second time, while a node of the first restore still runs.";
     let again = [Empty(0, Founding::Restore), Empty(1, Founding::Restore)];
     IdentityScope {
-        moves: vec![(5, vec![Meet(g("012")), Listen, write("01"), Restart(0)])],
-        witnesses: vec![PAUSED, FOREIGN_MET],
-        ..scope("restored-twice", description, Seat::cluster(3, 3, true), &[&founded("012", Founding::Restore), &again])
+        moves: vec![(5, vec![Meet(hosts_in("012")), Listen, write("01"), Restart(0)])],
+        witnesses: vec![PAUSED, FOREIGN_HANDSHAKE],
+        ..scope("restored-twice", description, Seat::cluster(3, 3, true), &[&bootstrapped("012", Founding::Restore), &again])
     }
 }

@@ -1,4 +1,4 @@
-//! What an onlooker sees of a [`World`], for the Explorer. No property reads it.
+//! A read-only view of a [`World`], for the Explorer. No property reads it.
 
 use super::world::World;
 use crate::properties::audit::Audit;
@@ -10,7 +10,8 @@ use paxos_model::replica::durable::Durable;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// The first host calls the second. The verdicts are those of the caller and of the callee.
+    /// The first host dials the second. The verdicts are the caller's and the callee's, in that
+    /// order.
     Handshake([usize; 2], [Result<(), Refusal>; 2]),
     /// A message of the replica passes from the first host to the second.
     Message([usize; 2]),
@@ -20,28 +21,28 @@ pub enum Event {
     Read,
 }
 
-/// A host that has a disk.
+/// What the Explorer shows of a host that has a disk.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Seen<'a> {
-    /// What it knows of its own store and those of its peers.
+    /// The host's identity record: what it knows about its own store and its peers' stores.
     pub record: &'a Record,
-    /// What its replica has saved.
+    /// The replica's saved state.
     pub durable: &'a Durable<Audit>,
-    /// Its replica, and what that may take part in; `None` if the host is down.
+    /// The replica's state, and how far it may take part in consensus. `None` if the host is down.
     pub running: Option<(&'a State<Audit>, Participation)>,
-    /// The number of its store. Stores are numbered in the order of their creation.
+    /// The number of the host's store. Stores are numbered in the order of their creation.
     pub store: u64,
-    /// Whether an earlier store had its node number.
+    /// Whether an earlier store had the same node number.
     pub is_successor: bool,
     /// Whether the store was copied while its node ran, or has started elsewhere since.
     pub is_old_copy: bool,
-    /// Whether it runs an earlier release.
+    /// Whether the host runs a legacy release.
     pub is_release: bool,
 }
 
 impl World {
-    /// What can be seen of `host`; `None` if it has no disk yet.
+    /// A view of `host`, or `None` if it has no disk yet.
     pub fn seen(&self, host: usize) -> Option<Seen<'_>> {
         let at = &self.hosts[host];
         let disk = self.hosts[host].disk.as_ref()?;
@@ -49,9 +50,9 @@ impl World {
             record: at.process.as_ref().map_or(&disk.record, |process| process.identity.record()),
             durable: &disk.durable,
             running: self.is_up(host).then(|| (at.state(), self.participation(host))),
-            store: disk.past.store,
-            is_successor: disk.past.is_successor,
-            is_old_copy: disk.past.is_old_copy,
+            store: disk.history.store,
+            is_successor: disk.history.is_successor,
+            is_old_copy: disk.history.is_old_copy,
             is_release: at.is_release,
         })
     }

@@ -1,8 +1,10 @@
-//! What a node does by itself, one step at a time: it admits the successor of a lost store, saves
-//! for such a successor, registers its own store, and as the leader promotes a learner.
-//! `repair.rs` has one more chore.
+//! Simulates a node's background tasks, one step at a time.
+//!
+//! A node admits the replacement of a lost disk, saves its decisions for such a replacement, and
+//! registers its own disk ID. A leader also promotes learners. The task that repairs a damaged node
+//! is in `repair.rs`.
 
-use super::meeting::Meeting;
+use super::transport::Transport;
 use super::recovery::EVERY_MEMBER_VOTES;
 use super::world::{ActOf, change_of_members};
 use paxos_model::identity::{Step, StoreNumber};
@@ -12,15 +14,15 @@ use paxos_model::replica::registration::{Promotion, Registration};
 use paxos_model::replica::{Role, Timer};
 use stateright::actor::Id;
 
-/// More chores than this in a row never end.
-const CHORES_MAX: usize = 64;
-/// A write that changes nothing. The vote for it saves what a node has decided.
+/// If the hosts run this many background tasks in a row, they are assumed never to finish.
+const TASKS_MAX: usize = 64;
+/// A write that changes nothing. Voting for it makes a node save its decisions.
 pub(super) const SAVE: ActOf = Act::ExpireUnused(0);
 
-impl Meeting<'_> {
-    pub(super) fn do_chores(&mut self) {
-        for _ in 0..CHORES_MAX {
-            if !self.do_chore() {
+impl Transport<'_> {
+    pub(super) fn run_all_tasks(&mut self) {
+        for _ in 0..TASKS_MAX {
+            if !self.run_one_task() {
                 return;
             }
             self.connect();
@@ -29,26 +31,26 @@ impl Meeting<'_> {
     }
 
     /// See [`super::Action::ChoreAndBreak`].
-    pub(super) fn do_chore_and_break(&mut self) {
+    pub(super) fn run_one_task_and_break(&mut self) {
         self.breaks = true;
-        // A candidate asks again before the chore, which it would else hand on to nobody.
+        // Let a candidate repeat its request for promises first. Otherwise no leader would be there
+        // to take the task's write.
         if let Some(&candidate) = self.group.first() {
             self.fire(candidate, &Timer::Resend);
         }
-        self.do_chore();
+        self.run_one_task();
     }
 
-    /// Returns whether some host has got something done.
-    pub(super) fn do_chore(&mut self) -> bool {
+    /// Runs one background task at one host. Returns whether any task made progress.
+    pub(super) fn run_one_task(&mut self) -> bool {
         // A promotion comes last: the leader first asks the learner, and waits for a resend tick.
-        let chores: [fn(&mut Self, usize) -> bool; 5] =
+        let tasks: [fn(&mut Self, usize) -> bool; 5] =
             [Self::repair, Self::admit, Self::save, Self::register, Self::promote];
-        chores.into_iter().any(|chore| self.group.clone().into_iter().any(|host| chore(self, host)))
+        tasks.into_iter().any(|task| self.group.clone().into_iter().any(|host| task(self, host)))
     }
 
     fn admit(&mut self, host: usize) -> bool {
-        let waiting: Vec<_> = self.waiting.iter().filter(|(at, ..)| *at == host).copied().collect();
-        waiting.into_iter().any(|(_, peer, store)| self.replace(host, peer, store))
+        let waiting: Vec<_> = self.waiting.iter().filter(|peer| peer.host == host).copied().collect(); waiting.into_iter().any(|peer| self.replace(host, peer.node, peer.store))
     }
 
     fn replace(&mut self, host: usize, peer: Id, store: StoreNumber) -> bool {
@@ -66,7 +68,8 @@ impl Meeting<'_> {
                 true
             }
             _ => {
-                // The node reads again when the store calls again. It may hear no leader otherwise.
+                // The runtime repeats the read when the new disk dials again. Without the read, the
+                // node might never hear from a leader.
                 self.read(host);
                 self.world.view(host).applied > view.applied
             }
