@@ -20,7 +20,7 @@
 
 pub(crate) mod built;
 
-use crate::report::method::Method;
+use crate::report::method::{Method, count_using};
 use crate::report::{ScopeReport, files};
 use paxos_digest::{MODEL, Package, Sources};
 use serde::{Deserialize, Serialize};
@@ -184,7 +184,8 @@ pub(crate) fn write_with_names(
     kept.retain(|scope| all_larger.as_ref().is_none_or(|all| all.contains(&scope.name)));
     let record = Record { fingerprint, scopes: counts(scopes), larger: larger.map_or(kept, counts) };
     let dependencies = built::DEPENDENCIES.split_terminator(',').map(String::from).collect();
-    let [seeded, cases] = [Method::Seeded, Method::Cases].map(|method| method.count(scopes));
+    let seeded = count_using(Method::Seeded, scopes);
+    let cases = count_using(Method::Cases, scopes);
     store(root, &Stored { record, all_larger: all_larger.or(old_names), crates, dependencies, seeded, cases })
 }
 

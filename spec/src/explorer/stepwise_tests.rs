@@ -2,7 +2,7 @@
 
 use crate::catalogues::kv::Scopes;
 use crate::cli::{Catalogue, RunOptions};
-use crate::report::{Counterexample, StepKind, files, method::Method};
+use crate::report::{Counterexample, StepKind, files, method::method_of};
 use paxos_rules::scopes::identity::{self, Action, IdentityScope};
 use paxos_rules::scopes::standalone;
 use serde_json::Value;
@@ -133,7 +133,7 @@ fn a_panic_in_a_script_of_identity_is_its_last_step() {
 #[test]
 fn a_scope_that_is_no_search_says_what_it_checks() {
     // Some lists of cases end with a search.
-    for alone in standalone::all().into_iter().filter(|it| !Method::of(it.bounds).is_search() && it.ui().is_none()) {
+    for alone in standalone::all().into_iter().filter(|it| !method_of(it.name).is_exhaustive() && it.ui().is_none()) {
         let why = Scopes.begin(alone.name).unwrap_err();
         assert!(why.contains(alone.property) && !why.contains('\n'), "{why}");
     }

@@ -20,7 +20,7 @@ mod telling;
 use crate::cli::Catalogue;
 use crate::explorer::stateright_page::StaterightServer;
 use crate::explorer::{embed, source::Source};
-use crate::report::method::Method;
+use crate::report::method::method_of;
 use paxos_rules::scopes::standalone;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
@@ -152,8 +152,7 @@ impl<'a> Gallery<'a> {
             json!({"name": name, "title": title, "summary": summary, "steps": steps, "href": layout.story(name)})
         });
         let scopes = self.scopes().into_iter().filter(|_| layout == Layout::Served).map(|(name, description)| {
-            let is_search = standalone::find(&name).is_none_or(|scope| Method::of(scope.bounds).is_search());
-            let ui = is_search.then(|| scope_path(&name));
+            let ui = method_of(&name).is_exhaustive().then(|| scope_path(&name));
             let href = has_walk(&name).then(|| scope_path(&name) + "walk").or(ui.clone());
             json!({"name": name, "description": description, "href": href, "stateright": ui})
         });

@@ -1,60 +1,55 @@
-//! How a scope was checked. Only an exhaustive search speaks for every state.
+//! Finds out how the scope of a report was checked.
 //!
-//! A report has the bounds of its scope only as text, so the method is read from that.
+//! [`ScopeReport`] is released and cannot gain a field, so the method is looked up by the scope's
+//! name.
 
 use super::ScopeReport;
+pub(crate) use paxos_rules::scopes::standalone::Method;
+use paxos_rules::scopes::{identity, level_2, standalone};
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Method {
-    /// Exhaustive; a step is one message, timer or call.
-    SingleSteps,
-    /// Exhaustive; a step is a whole exchange of messages, in order.
-    CoarseSteps,
-    /// Random runs with fixed seeds.
-    Seeded,
-    /// A list of cases.
-    Cases,
+/// The method of each scope that the engine does not run, by name.
+static METHODS: LazyLock<BTreeMap<&str, Method>> = LazyLock::new(|| {
+    let standalone = standalone::listed().into_iter().map(|listed| (listed.scope.name, listed.method));
+    let identity = identity::scopes().into_iter().map(|scope| scope.name);
+    let replicated_store = level_2::scopes().into_iter().map(|scope| scope.name);
+    let coarse = identity.chain(replicated_store).map(|name| (name, Method::CoarseSteps));
+    standalone.chain(coarse).collect()
+});
+
+/// Returns the method of the scope `name`. Every other kind of scope, including those that users
+/// define, is an exhaustive search of single steps.
+pub(crate) fn method_of(name: &str) -> Method {
+    METHODS.get(name).copied().unwrap_or(Method::SingleSteps)
 }
 
-impl Method {
-    pub(crate) fn of(bounds: &str) -> Method {
-        let markers =
-            [("seeded", Method::Seeded), ("fixed cases", Method::Cases), ("coarse steps", Method::CoarseSteps)];
-        markers.into_iter().find(|(marker, _)| bounds.contains(marker)).map_or(Method::SingleSteps, |(_, it)| it)
-    }
-
-    pub(crate) fn is_search(self) -> bool {
-        matches!(self, Method::SingleSteps | Method::CoarseSteps)
-    }
-
-    /// How many of `scopes` use this method.
-    pub(crate) fn count<'a>(self, scopes: impl IntoIterator<Item = &'a ScopeReport>) -> usize {
-        scopes.into_iter().filter(|scope| Method::of(&scope.bounds) == self).count()
-    }
+/// Counts the `scopes` that use `method`.
+pub(crate) fn count_using<'a>(method: Method, scopes: impl IntoIterator<Item = &'a ScopeReport>) -> usize {
+    scopes.into_iter().filter(|scope| method_of(&scope.name) == method).count()
 }
 
-/// Those of `scopes` whose method visits every state.
+/// Returns the `scopes` whose method visits every state.
 pub(super) fn exhaustive<'a>(scopes: &[&'a ScopeReport]) -> Vec<&'a ScopeReport> {
-    scopes.iter().copied().filter(|scope| Method::of(&scope.bounds).is_search()).collect()
+    scopes.iter().copied().filter(|scope| method_of(&scope.name).is_exhaustive()).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Method;
+    use super::{Method, method_of};
     use crate::cli::Catalogue;
     use crate::scopes::run::Scopes;
-    use paxos_rules::scopes::{identity, level_2};
 
+    /// Readers of a report learn the method from the bounds, so the two must agree.
     #[test]
-    fn the_bounds_of_each_scope_tell_its_method() {
-        let all = Vec::from_iter(Scopes.scopes().into_iter().map(|it| (Method::of(&Scopes.bounds(&it.name)), it.name)));
-        let with = |method| Vec::from_iter(all.iter().filter(|it| it.0 == method).map(|it| it.1.as_str()));
-        assert_eq!(with(Method::Seeded), ["all-features", "wide-numbers", "store-seeded-wide", "store-seeded"]);
-        let cases = "member-roles promotions upgrades replica-cases identity-cases storage-cases storage-plan-cases \
-                     store-role-cases store-bulk store-cases store-capacity store-quotas store-listings \
-                     store-operators store-small-members store-login-ages store-rewrites";
-        assert_eq!(with(Method::Cases).join(" "), cases);
-        // Five scopes have full disks, and four a lost majority.
-        assert_eq!(with(Method::CoarseSteps).len(), identity::scopes().len() + level_2::scopes().len() + 9);
+    fn the_bounds_of_each_scope_state_its_method() {
+        let phrases =
+            [(Method::Seeded, "seeded"), (Method::Cases, "fixed cases"), (Method::CoarseSteps, "coarse steps")];
+        for scope in Scopes.scopes() {
+            let bounds = Scopes.bounds(&scope.name);
+            for (method, phrase) in phrases {
+                assert_eq!(method_of(&scope.name) == method, bounds.contains(phrase), "{}: {bounds}", scope.name);
+            }
+        }
     }
 }

@@ -5,7 +5,7 @@
 //! states. The text of a run that has passed has at most 45 lines of 100 columns.
 
 use super::guarantees::{GUARANTEES, Guarantee};
-use super::method::{Method, exhaustive};
+use super::method::{Method, count_using, exhaustive};
 use super::table::{GREEN, PLAIN, RED, duration, odds, thousands};
 use super::{OWN, RunReport, ScopeReport, Verdict, having, is_violated, ranges};
 use paxos_rules::scopes::level_2;
@@ -96,7 +96,7 @@ fn agreement(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
 /// The guarantees that the `ended` scopes have exercised, and their bounds.
 fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Context<'_>) {
     let searched = exhaustive(ended);
-    let coarse = Method::CoarseSteps.count(ended.iter().copied());
+    let coarse = count_using(Method::CoarseSteps, ended.iter().copied());
     let mut said = match searched[..] {
         [] => String::new(),
         [scope] => format!("Visited every state of scope `{}`. {}", scope.name, scope.description),
@@ -145,7 +145,7 @@ fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Con
 fn samples(scopes: &[&ScopeReport]) -> Option<String> {
     let kinds = [(Method::Seeded, "set", "seeded runs"), (Method::Cases, "list", "cases")];
     let told = kinds.into_iter().filter_map(|(method, unit, what)| {
-        let count = method.count(scopes.iter().copied()) as u64;
+        let count = count_using(method, scopes.iter().copied()) as u64;
         (count > 0).then(|| format!("{} of {what}", counted(count, unit)))
     });
     told.reduce(|first, second| format!("{first} and {second}"))

@@ -8,7 +8,12 @@ mod reports;
 mod roles;
 mod settings;
 
-use super::standalone::Alone;
+use super::standalone::{ListedScope, Method};
 
 /// The scopes.
-pub(super) const SCOPES: [Alone; 4] = [settings::SCOPE, roles::SCOPE, reports::PROMOTIONS, reports::UPGRADES];
+pub(super) const SCOPES: [ListedScope; 4] = [
+    ListedScope { method: Method::SingleSteps, scope: settings::SCOPE },
+    ListedScope { method: Method::Cases, scope: roles::SCOPE },
+    ListedScope { method: Method::Cases, scope: reports::PROMOTIONS },
+    ListedScope { method: Method::Cases, scope: reports::UPGRADES },
+];

@@ -3,6 +3,8 @@
 
 #[doc(inline)]
 pub use paxos_rules_core::scopes::standalone::{Alone, Found, scope};
+#[doc(hidden)]
+pub use paxos_rules_core::scopes::standalone::{ListedScope, Method};
 
 use super::{
     anywhere, comparisons, full_disks, full_node_behind, identity_cases, machine, membership, plan_cases,
@@ -26,21 +28,30 @@ pub const PLAIN_COUNT: usize = super::plain::SCOPES.len();
 
 /// All scopes of this kind.
 pub fn all() -> Vec<Alone> {
-    let cases = [replica_cases::SCOPE, identity_cases::SCOPE, widths::SCOPE];
-    super::plain::SCOPES
-        .into_iter()
-        .chain([super::combinations::SCOPE])
-        .chain(ALL)
+    listed().into_iter().map(|listed| listed.scope).collect()
+}
+
+/// All scopes of this kind, each with its method.
+#[doc(hidden)]
+pub fn listed() -> Vec<ListedScope> {
+    checked_by(Method::SingleSteps, super::plain::SCOPES)
+        .chain(checked_by(Method::Seeded, [super::combinations::SCOPE]))
+        .chain(checked_by(Method::SingleSteps, ALL))
         .chain(membership::SCOPES)
-        .chain(full_disks::SCOPES)
-        .chain(full_node_behind::SCOPES)
-        .chain(cases)
+        .chain(checked_by(Method::CoarseSteps, full_disks::SCOPES))
+        .chain(checked_by(Method::CoarseSteps, full_node_behind::SCOPES))
+        .chain(checked_by(Method::Cases, [replica_cases::SCOPE, identity_cases::SCOPE]))
+        .chain(checked_by(Method::Seeded, [widths::SCOPE]))
         .chain(crate::storage::SCOPES.iter().copied())
-        .chain(crate::storage::OPERATOR)
-        .chain([plan_cases::SCOPE])
+        .chain(checked_by(Method::SingleSteps, crate::storage::OPERATOR))
+        .chain(checked_by(Method::Cases, [plan_cases::SCOPE]))
         .chain(crate::store::standalone::SCOPES.iter().copied())
-        .chain(crate::store::LOST_MAJORITY)
+        .chain(checked_by(Method::CoarseSteps, crate::store::LOST_MAJORITY))
         .collect()
+}
+
+fn checked_by<const N: usize>(method: Method, scopes: [Alone; N]) -> impl Iterator<Item = ListedScope> {
+    scopes.into_iter().map(move |scope| ListedScope { method, scope })
 }
 
 /// The scope called `name`.

@@ -9,6 +9,7 @@ pub fn scope_names() -> Vec<&'static str> {
     let standalone = standalone::SCOPES
         .iter()
         .chain(crate::storage::SCOPES)
+        .map(|listed| &listed.scope)
         .chain(&crate::storage::OPERATOR)
         .chain([&crate::scopes::plan_cases::SCOPE])
         .chain(&LOST_MAJORITY)

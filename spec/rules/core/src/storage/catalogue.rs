@@ -6,7 +6,7 @@ use super::saves::Save::{Chunk, DecisionsAndSnapshot, LosingVote, PeerSnapshot, 
 use super::search::Scope;
 use super::search::Witness::{CrashInCheckpoint, Noted, PeerSnapshotInCheckpoint, Refused};
 use super::world::StorageStep::{Commit, Kill, Measure, Offer, Raise, RunLegacyRelease};
-use crate::scopes::standalone::Alone;
+use crate::scopes::standalone::{Alone, ListedScope, Method};
 use paxos_model::storage::Event::{Checkpointed, DeadSector, Grown, Settled, Torn, Wrapped};
 use paxos_model::storage::Format;
 
@@ -79,35 +79,38 @@ const NUMBERS: Scope = Scope { record: u32::MAX - 2, ..PLAIN };
 macro_rules! scope {
     ($name:literal, $default:literal, $description:literal, $scope:expr, sectors $first:literal to $most:literal,
         steps $depth:literal, crashes $crashes:literal, faults $faults:literal, damages $damages:literal) => {
-        Alone {
-            name: $name,
-            description: $description,
-            bounds: concat!(
-                "one disk, a ring of ",
-                $first,
-                " to ",
-                $most,
-                " sectors, ",
-                $depth,
-                " steps after a script; within them crashes: ",
-                $crashes,
-                ", failed actions: ",
-                $faults,
-                ", damaged sectors: ",
-                $damages
-            ),
-            default: $default,
-            property: "commit-survives",
-            explore: || {
-                let sectors = ($first, $most);
-                Scope { sectors, depth: $depth, crashes: $crashes, faults: $faults, damages: $damages, ..$scope }
-                    .search()
+        ListedScope {
+            method: Method::SingleSteps,
+            scope: Alone {
+                name: $name,
+                description: $description,
+                bounds: concat!(
+                    "one disk, a ring of ",
+                    $first,
+                    " to ",
+                    $most,
+                    " sectors, ",
+                    $depth,
+                    " steps after a script; within them crashes: ",
+                    $crashes,
+                    ", failed actions: ",
+                    $faults,
+                    ", damaged sectors: ",
+                    $damages
+                ),
+                default: $default,
+                property: "commit-survives",
+                explore: || {
+                    let sectors = ($first, $most);
+                    Scope { sectors, depth: $depth, crashes: $crashes, faults: $faults, damages: $damages, ..$scope }
+                        .search()
+                },
             },
         }
     };
 }
 
-pub static SCOPES: &[Alone] = &[
+pub static SCOPES: &[ListedScope] = &[
     scope!("storage-power-cuts", true, "Power fails at every action, also during recovery, and keeps any unsynced sectors.",
         RING, sectors 6 to 6, steps 3, crashes 3, faults 0, damages 0),
     scope!("storage-failed-syncs", true, "Any write, sync or transaction finds no space, or fails.",
@@ -132,7 +135,7 @@ pub static SCOPES: &[Alone] = &[
         ZEROS, sectors 3 to 3, steps 2, crashes 1, faults 1, damages 0),
     scope!("storage-last-record", true, "The numbers of records run out.",
         NUMBERS, sectors 6 to 6, steps 3, crashes 1, faults 0, damages 0),
-    cases::SCOPE,
+    ListedScope { method: Method::Cases, scope: cases::SCOPE },
     scope!("storage-power-cuts-longer", false, "As storage-power-cuts, twice around the ring.",
         RING, sectors 6 to 6, steps 5, crashes 3, faults 0, damages 0),
     scope!("storage-failed-syncs-longer", false, "As storage-failed-syncs, with more steps and faults.",

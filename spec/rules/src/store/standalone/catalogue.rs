@@ -2,7 +2,7 @@
 
 use super::generator::kinds;
 use super::requests::{
-    call, call_by, change, delete, first_token, get, if_exists, keys, nest, put, put_leased, legacy_write, set_user,
+    call, call_by, change, delete, first_token, get, if_exists, keys, legacy_write, nest, put, put_leased, set_user,
     txn, write,
 };
 use super::search::{Search, USERS};
@@ -10,7 +10,8 @@ use super::{
     Questions, ages, bulk, capacity, cases, listings, locks, odd_member, operators, owners, quotas, random, released,
     roles, run_cases, seeded_runs, several, streams, timers, waiting,
 };
-use crate::scopes::standalone::{Alone, Found};
+use crate::scopes::standalone::Method::{self, Cases, Seeded, SingleSteps};
+use crate::scopes::standalone::{Alone, Found, ListedScope};
 use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
 use paxos_model::mvcc::limits::TTL_MAX;
 use paxos_model::mvcc::{
@@ -19,301 +20,362 @@ use paxos_model::mvcc::{
     TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
 
-const fn scope(name: &'static str, description: &'static str, bounds: &'static str, explore: fn() -> Found) -> Alone {
-    Alone { name, description, bounds, default: true, property: "store-as-specified", explore }
+const fn scope(
+    method: Method,
+    name: &'static str,
+    description: &'static str,
+    bounds: &'static str,
+    explore: fn() -> Found,
+) -> ListedScope {
+    let scope = Alone { name, description, bounds, default: true, property: "store-as-specified", explore };
+    ListedScope { method, scope }
 }
 
-const fn larger(scope: Alone) -> Alone {
-    Alone { default: false, ..scope }
+/// Leaves the scope out of the default check, so that it runs only with `--full` or by its name.
+const fn larger(mut listed: ListedScope) -> ListedScope {
+    listed.scope.default = false;
+    listed
+}
+
+/// Makes the scope check `property` instead of `store-as-specified`.
+const fn checking(property: &'static str, mut listed: ListedScope) -> ListedScope {
+    listed.scope.property = property;
+    listed
 }
 
 const OWNERS: &str = "no replicas; 4 users, 4 keys, 1 named lease and those of writes; up to 3 commands";
 const LOCKS: &str = "no replicas; 1 lock, 3 calls with 1 to 3 leases; their transactions in every order";
 
 /// The scopes.
-pub(crate) static SCOPES: &[Alone] = &[
+pub(crate) static SCOPES: &[ListedScope] = &[
     scope(
+        SingleSteps,
         "store-ranges",
         "Ranges filter, sort, limit and count as those of a naive store do.",
         "no replicas; 3 keys, up to 3 writes; every sort with 3 limits, and every filter",
         ranges,
     ),
     scope(
+        SingleSteps,
         "store-transactions",
         "Transactions do what those of a naive store do, and a refused one changes nothing.",
         "no replicas; 2 keys, up to 2 commands; then every compare, and every pair of 17 operations, also nested",
         transactions,
     ),
     scope(
+        SingleSteps,
         "store-versions",
         "Writes with a version or a condition, and collections, act as in a naive store.",
         "no replicas; 2 keys, new or from level 1; up to 3 commands, with low and the highest versions",
         versions,
     ),
     scope(
+        SingleSteps,
         "store-history",
         "Reads and watches at every revision are those of a naive store, whatever is compacted.",
         "no replicas; 2 keys, new or from level 1; up to 4 writes, compactions, trims, sweeps and limits",
         history,
     ),
     scope(
+        SingleSteps,
         "store-leases",
         "Grants, renewals, revocations and expiries act as in a naive store.",
         "no replicas; 2 keys, 2 named leases and chosen ones; up to 4 commands",
         leases,
     ),
     scope(
+        SingleSteps,
         "store-users",
         "Users and their tokens change as in a naive store, also those from level 1.",
         "no replicas; 2 users, new or from 4 records of level 1; up to 3 changes",
         users,
     ),
     scope(
+        SingleSteps,
         "store-permissions",
         "Each request, read and watch is allowed exactly if a naive store allows it.",
         "no replicas; 5 sets of permissions, 5 callers, 1 lease; up to 2 commands, and generated ones",
         permissions,
     ),
     scope(
+        SingleSteps,
         "store-roles",
         "etcd's users, passwords and roles change as in a naive table, and no login outlives its password.",
         "no replicas; 2 users, 3 roles, open or enforced; up to 3 changes, and generated ones",
         roles::changes,
     ),
     scope(
+        SingleSteps,
         "store-grants",
         "Roles allow a request exactly if they allow each key that it reads, writes or shows.",
         "no replicas; up to 3 of 12 grants in 2 roles, 2 leases; access to 20 ranges, and generated requests",
         roles::grants,
     ),
     scope(
+        Cases,
         "store-role-cases",
         "Roles go with tokens, come back in a restore, and have limits. Founders restore a snapshot once.",
         "no replicas; fixed cases on both sides of each limit; 2 founders with 4 parts each, in every order",
         roles::beside_tokens,
     ),
     scope(
+        SingleSteps,
         "store-idempotency",
         "A request with an idempotency key is done once for each user, until the key is forgotten.",
         "no replicas; 1 key of 5 requests, 3 callers; up to 5 commands",
         idempotency,
     ),
     scope(
+        SingleSteps,
         "store-restore",
         "The parts of a restore act as in a naive store, in any order and among writes.",
         "no replicas; 2 keys, new or from level 1, 1 lease, 1 user; up to 3 commands, also amid a restore",
         restore,
     ),
     scope(
+        SingleSteps,
         "store-three-compares",
         "Each of several compares, operations and listed versions counts, wherever it stands.",
         "no replicas; 3 keys, up to 3 writes; after up to 2, every list of 3 of 6 compares, 7 operations or 3 versions",
         || several::compares(true),
     ),
     scope(
+        SingleSteps,
         "store-three-leases",
         "Leases with similar or chosen IDs stay apart, and a chosen ID never returns.",
         "no replicas; 3 keys, 3 named leases and chosen ones, serial numbers around 2^32; up to 3 commands",
         || several::leases(true),
     ),
     scope(
+        SingleSteps,
         "store-three-ranges",
         "Each range and lease of a request is authorized, whatever it shares with the others.",
         "no replicas; 1 user with 3 permissions in each order, 3 leases; every pair of 27 accesses, every 3 of 5",
         several::ranges,
     ),
     scope(
+        SingleSteps,
         "store-similar-users",
         "Users whose names, tokens or idempotency keys are nearly equal stay apart.",
         "no replicas; 4 users, 3 idempotency keys, first tokens of 3 nodes; up to 2 commands",
         several::users,
     ),
     scope(
+        SingleSteps,
         "store-owners",
         "Other users attach keys to a user's lease, and revoke it, exactly if a naive store allows it.",
         OWNERS,
         || owners::as_specified(NEWEST_LEVEL),
     ),
-    scope("store-at-level-2", "As store-owners at feature level 2, where leases have no owners.", OWNERS, || {
-        owners::as_specified(2)
-    }),
     scope(
+        SingleSteps,
+        "store-at-level-2",
+        "As store-owners at feature level 2, where leases have no owners.",
+        OWNERS,
+        || owners::as_specified(2),
+    ),
+    scope(
+        SingleSteps,
         "store-unswept",
         "Commands and restarts meet a history that is compacted and not yet swept.",
         "no replicas; 3 keys with 3 to 5 records, revisions around 2^31 and 2^32; up to 3 commands",
         several::unswept,
     ),
     larger(scope(
+        SingleSteps,
         "store-all-pairs",
         "Commands of any two kinds, by any users, act as in a naive store.",
         "no replicas; 5 users, 3 roles, 3 leases; generated commands and pairs of them, up to distance 2",
         || Search::of(&kinds(), USERS, [2, 2]).run(),
     )),
     larger(scope(
+        SingleSteps,
         "store-three-compares-longer",
         "As store-three-compares, with its lists after the third write, too.",
         "no replicas; 3 keys, up to 3 writes; then every list of 3 of 6 compares, 7 operations or 3 versions",
         || several::compares(false),
     )),
     larger(scope(
+        SingleSteps,
         "store-three-leases-longer",
         "As store-three-leases, with its lists after the third command, too.",
         "no replicas; 3 keys, 3 named leases and chosen ones; up to 3 commands, then every 3 renewals or expiries",
         || several::leases(false),
     )),
     scope(
+        Seeded,
         "store-seeded-wide",
         "As store-seeded, with restarts, similar names, longer lists, and numbers beyond 32 bits.",
         "no replicas; up to 200 keys, 5 users; not every sequence, but 16 seeded ones of 300 commands",
         || random::wide_runs(0..16),
     ),
     scope(
+        Cases,
         "store-bulk",
         "No element of a long list is left out: of compares, permissions, revisions, watches or leases.",
         "no replicas; fixed cases with lists at their limits, and 12,000 revisions, watches and leases",
         || run_cases(&bulk::CASES),
     ),
     scope(
+        Seeded,
         "store-seeded",
         "Long runs that mix all commands act as in a naive store.",
         "no replicas; up to 200 keys; not every sequence, but 16 seeded ones of 300 commands",
         || seeded_runs(0..16),
     ),
     scope(
+        Cases,
         "store-cases",
         "Requests at and beyond each limit, long and extreme values, and odd keys act as in a naive store.",
         "no replicas; fixed cases, on both sides of each limit",
         || run_cases(&[&cases::CASES[..], &super::generated::CASES].concat()),
     ),
     scope(
+        Cases,
         "store-capacity",
         "The store takes as many keys, leases, users and bytes as its limits say, and no more.",
         "no replicas; fixed cases with up to 125,000 keys and 100,000 leases",
         || run_cases(&capacity::CASES),
     ),
     scope(
+        Cases,
         "store-quotas",
         "Large requests and replies, the memory quota and the history's age hold as feature level 3 says.",
         "no replicas; fixed cases on both sides of each limit; up to 3 writes or pauses before a trim",
         || run_cases(&quotas::CASES),
     ),
     scope(
+        Cases,
         "store-listings",
         "An answer that is read page by page has each record once, and ends.",
         "no replicas; fixed cases with 5 keys, and with 1,027 events",
         || run_cases(&listings::CASES),
     ),
     scope(
+        Cases,
         "store-operators",
         "Labels of members, alarms and auto-compaction do what operators of etcd expect.",
         "no replicas; fixed cases on both sides of each limit",
         operators::explore,
     ),
     scope(
+        SingleSteps,
         "store-timers",
         "An expiry is due exactly when the TTL has passed with a quorum, also if the applied state goes back.",
         "no replicas; 3 leases, 10 states of the store; up to 5 of 15 kinds of ticks and allowances",
         timers::explore,
     ),
     scope(
+        SingleSteps,
         "store-waiting",
         "A waiting watch is woken exactly if its keys have changed or it may have missed a change.",
         "no replicas; 2 watches of 4 ranges, 5 revisions in any order",
         waiting::explore,
     ),
     scope(
+        SingleSteps,
         "store-local-backups",
         "A node that was down gives its old state to a removed user only after it has looked for a leader in vain.",
         "no replicas; leaders, connections, a fence and up to 31 seconds in any order",
         super::local_backups::explore,
     ),
     scope(
+        SingleSteps,
         "store-barriers",
         "Reads share read barriers, and each sees the writes that were answered before it arrived.",
         "no replicas; 4 reads and 2 writes in every order, with any number of barriers at a time",
         super::barriers::explore,
     ),
-    Alone {
-        property: "lease-stays-with-owner",
-        ..scope(
+    checking(
+        "lease-stays-with-owner",
+        scope(
+            SingleSteps,
             "store-lease-takeover",
             "Two users attach keys to the lease of a third, delete them, and revoke it.",
             "no replicas; 3 users, 4 keys, 1 lease; up to 6 commands",
             owners::stays_with_owner,
-        )
-    },
-    Alone {
-        property: "minority-limits-nobody",
-        ..scope(
+        ),
+    ),
+    checking(
+        "minority-limits-nobody",
+        scope(
+            Cases,
             "store-small-members",
             "Voters and a learner have any memory quotas, or have declared none.",
             "no replicas; fixed cases of 1 to 5 voters and a learner, each with any of 5 quotas; a new and an upgraded store",
             || run_cases(&odd_member::QUOTAS),
-        )
-    },
-    Alone {
-        property: "login-lasts-its-ttl",
-        ..scope(
+        ),
+    ),
+    checking(
+        "login-lasts-its-ttl",
+        scope(
+            Cases,
             "store-login-ages",
             "A node checks a token while the wall clocks are right, or wrong in either direction.",
             "no replicas; fixed cases of 1 login at any of 24 times; 3 paces of barriers, 5 offsets; with and without a restart",
             || run_cases(&odd_member::CLOCKS),
-        )
-    },
-    Alone {
-        property: "rewrites-use-up-no-leases",
-        ..scope(
+        ),
+    ),
+    checking(
+        "rewrites-use-up-no-leases",
+        scope(
+            Cases,
             "store-rewrites",
             "A key is written again and again, each time with a new lease.",
             "no replicas; fixed cases with 1,100 writes, and with 100,000 leases",
             || run_cases(&owners::REWRITES),
-        )
-    },
-    Alone {
-        property: "remaining-time-is-true",
-        ..scope(
+        ),
+    ),
+    checking(
+        "remaining-time-is-true",
+        scope(
+            SingleSteps,
             "store-lease-ages",
             "Nodes pause and restart, and learn the ages of leases from reports that may be late or lost.",
             "no replicas; the timers of 3 nodes, 3 leases; up to 4 of 9 kinds of steps, with ticks of 100 ms",
             ages::explore,
-        )
-    },
-    Alone {
-        property: "stream-progress-is-true",
-        ..scope(
+        ),
+    ),
+    checking(
+        "stream-progress-is-true",
+        scope(
+            SingleSteps,
             "store-streams",
             "The watches of one stream resume, poll, share and wait while the node's state moves.",
             "no replicas; 3 watches, 2 users; 6 states in any order, with a denial and a compaction",
             streams::explore,
-        )
-    },
-    Alone {
-        property: "lock-has-one-holder",
-        ..scope(
+        ),
+    ),
+    checking(
+        "lock-has-one-holder",
+        scope(
+            SingleSteps,
             "store-locks",
             "Calls contend for a lock, give up, resign and lose their leases.",
             LOCKS,
             locks::one_holder,
-        )
-    },
-    Alone {
-        property: "fencing-tokens-rise",
-        ..scope(
+        ),
+    ),
+    checking(
+        "fencing-tokens-rise",
+        scope(
+            SingleSteps,
             "store-fencing-tokens",
             "As store-locks, for the tokens of successive holders.",
             LOCKS,
             locks::tokens_rise,
-        )
-    },
-    Alone {
-        property: "same-as-released",
-        ..scope(
+        ),
+    ),
+    checking(
+        "same-as-released",
+        scope(
+            SingleSteps,
             "store-below-level-2",
             "Below feature level 2, the store has the released items, replies, bytes, JSON and sizes.",
             "no replicas; 4 keys, among them that of the users; up to 3 commands",
             released::explore,
-        )
-    },
+        ),
+    ),
 ];
 
 /// A value and a tombstone from feature level 1.

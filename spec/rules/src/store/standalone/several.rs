@@ -2,7 +2,7 @@
 //! the last element of a list, or confuse names and numbers that differ only in a part.
 
 use super::requests::{
-    call, call_by, change, delete, first_token, get, if_exists, keys, nest, put, put_leased, legacy_write, set_user,
+    call, call_by, change, delete, first_token, get, if_exists, keys, legacy_write, nest, put, put_leased, set_user,
     txn, write,
 };
 use super::search::Search;

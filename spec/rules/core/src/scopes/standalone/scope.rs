@@ -121,7 +121,9 @@ impl Alone {
         let mut report = found.report(self.name, self.description, self.bounds.into(), start.elapsed().as_secs_f64());
         let mut verdict = if found.broken.is_some() { Verdict::Violated } else { Verdict::Holds };
         if let (Some(limit), None) = (context.limit, &found.broken) {
-            report.exhausted = false; report.why_incomplete = Some(limit.into()); verdict = Verdict::Incomplete;
+            report.exhausted = false;
+            report.why_incomplete = Some(limit.into());
+            verdict = Verdict::Incomplete;
         }
         report.properties.push(PropertyReport { name: self.property.into(), verdict });
         (report, found.broken.map(|(path, why)| story(self.name, self.property, &path, &why)))

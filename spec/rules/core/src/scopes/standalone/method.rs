@@ -1,0 +1,32 @@
+//! How a scope is checked. Only an exhaustive search proves something about every state.
+
+use super::Alone;
+
+/// How a scope is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Method {
+    /// An exhaustive search, in which a step is one message, timer or call.
+    SingleSteps,
+    /// An exhaustive search, in which a step is a whole exchange of messages, in order.
+    CoarseSteps,
+    /// Random runs with fixed seeds.
+    Seeded,
+    /// A list of cases.
+    Cases,
+}
+
+impl Method {
+    /// Whether this method visits every reachable state.
+    pub fn is_exhaustive(self) -> bool {
+        matches!(self, Method::SingleSteps | Method::CoarseSteps)
+    }
+}
+
+/// A standalone scope with its method. [`Alone`] is released, and so cannot gain that field.
+#[derive(Clone, Copy, Debug)]
+pub struct ListedScope {
+    /// How the scope's `explore` function checks it.
+    pub method: Method,
+    /// The scope.
+    pub scope: Alone,
+}
