@@ -220,13 +220,13 @@ fn every_name_in_backquotes_exists() {
     }
 }
 
-/// The review names scopes and tests of the Go original, too.
+/// The page about the Go original names its scopes and tests, too.
 #[test]
-fn every_name_in_the_review_exists() {
+fn every_name_in_the_page_about_the_original_exists() {
     let exhibit: String =
         ["actor", "lib", "tests", "trace"].map(|file| read(&format!("spec/original/src/{file}.rs"))).concat();
     let known: BTreeSet<String> = [scope_names(), mutant_names(), properties()].into_iter().flatten().collect();
-    for word in quoted(&read("spec/review.md")).into_iter().filter(|word| !word.starts_with('_')) {
+    for word in quoted(&read("spec/original/README.md")).into_iter().filter(|word| !word.starts_with('_')) {
         if is_name(word) {
             assert!(known.contains(word) || exhibit.contains(&format!("\"{word}\"")), "there is no {word}");
         } else if word.matches('_').count() > 2 && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
